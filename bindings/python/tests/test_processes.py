@@ -271,6 +271,40 @@ def test_a_handler_of_a_signal_may_make_calls_itself(scene: dict[str, Any]) -> N
     assert said == "handled\nb'v'\n"
 
 
+def test_a_handler_of_a_signal_may_go_on_with_the_scan_that_it_interrupted(
+    scene: dict[str, Any],
+) -> None:
+    process = scene["servers"]["lonely"]
+    try:
+        said = run(
+            f"""
+            import signal
+            import annulet.sync
+            from servers import send
+
+            with annulet.sync.connect() as client:
+                bucket = client.bucket("single")
+                bucket.multi_put((f"interrupted/{{number}}", b"v") for number in range(9))
+                scan = bucket.scan(page_entries=2, timeout=30)
+                found = []
+
+                def handle(*_):
+                    send({process}, "CONT")
+                    found.extend(next(scan) for _ in range(5))
+
+                signal.signal(signal.SIGALRM, handle)
+                send({process}, "STOP")
+                signal.setitimer(signal.ITIMER_REAL, 0.2)
+                found += list(scan)
+                print(sorted(found) == sorted(bucket.scan()))
+            """,
+            scene["profiles"]["lonely"],
+        )
+    finally:
+        send(process, "CONT")
+    assert said == "True\n"
+
+
 def test_a_handler_of_a_signal_may_fork(scene: dict[str, Any]) -> None:
     process = scene["servers"]["lonely"]
     try:

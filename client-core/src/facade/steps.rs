@@ -8,6 +8,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::options::Entry;
 use crate::scan::{self, ScanPage};
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
 use std::sync::{Arc, Mutex as Lock, PoisonError};
 use tokio::sync::Mutex;
 
@@ -15,7 +17,12 @@ use tokio::sync::Mutex;
 #[derive(Clone, Debug)]
 pub struct Scan {
     owned: Arc<Owned<Mutex<Pages>>>,
+    /// The page that callers wait for. It is given up with the last of them.
+    coming: Arc<Lock<Option<WeakShared<Coming>>>>,
 }
+
+/// A page on its way.
+type Coming = BoxFuture<'static, Result<NumberedPage>>;
 
 /// A scan and the page that it gave last.
 #[derive(Debug)]
@@ -40,6 +47,7 @@ impl Scan {
                 scan,
                 last: NumberedPage::default(),
             }))),
+            coming: Arc::default(),
         }
     }
 
@@ -74,8 +82,30 @@ impl Scan {
         &self,
         seen: u64,
     ) -> impl Future<Output = Result<NumberedPage>> + Send + use<> {
-        let owned = Arc::clone(&self.owned);
+        let scan = self.clone();
         async move {
+            // No lock of the parent's is touched in a forked process.
+            scan.owned.get()?;
+            loop {
+                let page = scan.coming(seen).await?;
+                // Else it was what somebody waited for who had seen fewer.
+                if page.number > seen {
+                    return Ok(page);
+                }
+            }
+        }
+    }
+
+    /// The page that follows, which any of those who wait for it brings on: the first one may stand
+    /// still until a later one is done, as when the handler of a signal has interrupted it.
+    fn coming(&self, seen: u64) -> Shared<Coming> {
+        let mut coming = self.coming.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = coming.as_ref().and_then(WeakShared::upgrade);
+        if let Some(page) = known.filter(|page| page.peek().is_none()) {
+            return page;
+        }
+        let owned = Arc::clone(&self.owned);
+        let page = async move {
             let mut pages = owned.get()?.lock().await;
             if pages.last.number <= seen {
                 let page = pages.scan.next_page().await?;
@@ -83,7 +113,10 @@ impl Scan {
                 pages.last = NumberedPage { number, page };
             }
             Ok(pages.last.clone())
-        }
+        };
+        let page = page.boxed().shared();
+        *coming = page.downgrade();
+        page
     }
 }
 
@@ -183,6 +216,25 @@ mod tests {
         };
         let in_time = async { Ok(tokio::time::timeout(PATIENCE, looked).await.is_ok()) };
         assert_eq!(wait(in_time, || true), Some(Ok(true)));
+    }
+
+    #[test]
+    fn who_interrupts_a_caller_of_a_scan_does_not_wait_for_that_one() {
+        let silent = wait(async { Ok(Silent::new().await) }, || true);
+        let silent = silent.expect("it is waited for").expect("a client");
+        let options = scan::ScanOptions {
+            timeout: Some(Duration::from_millis(200)),
+            ..scan::ScanOptions::default()
+        };
+        let scan = Scan::new(silent.bucket().scan(options).expect("sound options"));
+        let both = async {
+            let mut first = std::pin::pin!(scan.next_page(0));
+            assert!(first.as_mut().now_or_never().is_none());
+            // The first one stands still meanwhile.
+            let second = tokio::time::timeout(PATIENCE, scan.next_page(0)).await;
+            Ok(second.is_ok())
+        };
+        assert_eq!(wait(both, || true), Some(Ok(true)));
     }
 
     #[test]
