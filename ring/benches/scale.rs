@@ -6,9 +6,9 @@
 //! fullest server against its fair share.
 //!
 //! Then, for each size, the view: its bytes, what it takes in memory, how long it takes to look up
-//! the owners of a key and to apply an epoch; and the epochs of one join, from the newcomer's
-//! admission until it owns its share, with their bytes. They are planned as by a keeper that has
-//! heard of nobody yet.
+//! the owners of a key, beside one bare read of a table as large, and to apply an epoch; and the
+//! epochs of one join, from the newcomer's admission until it owns its share, with their bytes.
+//! They are planned as by a keeper that has heard of nobody yet.
 //!
 //! At the end, each target for the largest size with what was measured. One that is missed ends the
 //! program with an error, unless it is a time, which depends on the machine.
@@ -147,6 +147,19 @@ fn look_up(view: &View) -> f64 {
     took.as_nanos() as f64 / LOOKUPS as f64
 }
 
+/// Nanoseconds for one read at a random place of so many bytes, which the next one waits for: what
+/// this machine's memory takes, whatever is looked up.
+fn memory_read(bytes: usize) -> f64 {
+    const READS: u64 = 2_000_000;
+    let memory: Vec<u8> = (0..bytes).map(|at| at as u8).collect();
+    let (_, took) = timed(|| {
+        let place = |random: u64| (((random >> 32) * bytes as u64) >> 32) as usize;
+        let read = |last: u8, index| memory[place(mixed(index + u64::from(last)))];
+        black_box((0..READS).fold(0, read))
+    });
+    took.as_nanos() as f64 / READS as f64
+}
+
 /// The bytes of the records of one join, and how long the slowest took to make and to apply.
 fn join(view: View) -> (Vec<usize>, Duration, Duration) {
     let mut join = Join::begin(view);
@@ -166,20 +179,21 @@ fn join(view: View) -> (Vec<usize>, Duration, Duration) {
 }
 
 fn serve_views() -> Vec<Target> {
-    let titles = "servers | view | in memory | look-up | epochs of a join | bytes | longest";
-    println!("| {titles} | planned | applied |");
-    println!("|{}", "---|".repeat(9));
+    let titles = "servers | view | in memory | look-up | one read | epochs of a join | bytes";
+    println!("| {titles} | longest | planned | applied |");
+    println!("|{}", "---|".repeat(10));
     let mut targets = Vec::new();
     for count in SIZES {
         let bytes = codec::encode(&view(count));
         let view = decode_view(&bytes).unwrap();
         let memory = in_memory(&view) as f64 / 1e6;
         let look_up = look_up(&view);
+        let read = memory_read(view.table.regions[0].size());
         let (records, made, applied) = join(view);
         let (all, longest) = (records.iter().sum::<usize>(), records.iter().max().unwrap());
         let size = bytes.len() as f64 / 1e6;
         print!(
-            "| {count} | {size:.1} MB | {memory:.1} MB | {look_up:.0} ns | {} ",
+            "| {count} | {size:.1} MB | {memory:.1} MB | {look_up:.0} ns | {read:.0} ns | {} ",
             records.len()
         );
         println!("| {all} | {longest} | {made:.0?} | {applied:.0?} |");

@@ -41,9 +41,22 @@ impl Owners {
     // of members, which are close together.
     #[inline]
     pub fn of(view: &View, bucket: &Bucket, hash: KeyHash) -> Self {
-        let table = &view.table;
-        let partition = hash.partition(table.partitions);
+        let partition = hash.partition(view.table.partitions);
         let most = usize::from(bucket.replicas);
+        match three(view, partition).filter(|_| most > 0) {
+            Some([first, second, third]) => {
+                let nodes = [first, second, third, NodeId(0), NodeId(0)];
+                let nodes = Nodes::from_buf_and_len(nodes, most.min(3));
+                let regions = Lists::from_buf([RegionOwners { region: 0, nodes }]);
+                Self::stable(regions, view.table.lists_epoch(partition))
+            }
+            None => Self::of_any(view, most, partition),
+        }
+    }
+
+    /// The first owners of a partition, whatever its lists are like.
+    fn of_any(view: &View, most: usize, partition: u32) -> Self {
+        let table = &view.table;
         // Written where it stays: nothing is copied from one place to another.
         let mut owners = Self {
             regions: Lists::new(),
@@ -166,6 +179,18 @@ pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     list.collect()
 }
 
+/// The owners of a stable partition in the usual cluster, of one region with lists of three. They
+/// are found in so few steps that a processor waits for the memory of several look-ups at once.
+#[inline]
+fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
+    let ([lists], None) = (&view.table.regions[..], view.table.joint(partition)) else {
+        return None;
+    };
+    let [first, second, third] = lists.whole_list(partition)?;
+    let id = |index: usize| view.members.ids().get(index).copied();
+    Some([id(first)?, id(second)?, id(third)?])
+}
+
 /// The first owners of a joint partition as they are to be. `None`: in a bucket of few replicas
 /// they may be the same.
 #[cold]
@@ -212,3 +237,56 @@ fn have_same_nodes(one: &Lists, other: &Lists) -> bool {
 
 /// Partitions passed in a row that bring no new fallback.
 const FRUITLESS_MAX: u32 = 1_024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Plan;
+    use annulet_protocol::ids::ClusterId;
+    use annulet_protocol::view::{Member, MemberState};
+
+    #[test]
+    fn the_short_way_finds_the_same_owners_as_the_long_one() {
+        let member = |id| Member {
+            id: NodeId(id),
+            address: format!("host-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: String::new(),
+            state: MemberState::Active,
+        };
+        let plan = Plan {
+            cluster: ClusterId([7; 16]),
+            name: "test".into(),
+            seed: 1,
+            epoch: 5,
+            value_bytes_max: 1_000,
+            partitions: 16,
+            list_length: 3,
+            members: (1..=6).map(member).collect(),
+            buckets: vec![Bucket::new(1, "default")],
+        };
+        let mut view = plan.view().expect("a sound plan");
+        view.table.regions[0].set(1, &[4, 2]);
+        for (partition, takes) in [(2, None), (3, Some(true))] {
+            let (region, next) = (String::new(), vec![5, 0, 3]);
+            let joint = Joint {
+                partition,
+                region,
+                next,
+            };
+            view.table.open(joint, 6);
+            takes.and_then(|takes| view.table.settle(partition, takes, 7));
+        }
+        let short: Vec<_> = (0..4).map(|at| three(&view, at).is_some()).collect();
+        assert_eq!(short, [true, false, false, true]);
+        for (partition, replicas) in (0..16).flat_map(|at| (1..=5).map(move |n| (at, n))) {
+            let bucket = Bucket {
+                replicas,
+                ..Bucket::new(1, "default")
+            };
+            let short = Owners::of(&view, &bucket, KeyHash::arc(partition, 16).0);
+            assert_eq!(short, Owners::of_any(&view, replicas.into(), partition));
+        }
+    }
+}

@@ -74,6 +74,28 @@ impl RegionTable {
         self.read(&self.owners)
     }
 
+    /// The same all at once, which is several times as quick.
+    pub fn unpacked(&self) -> Vec<u32> {
+        if self.place_bytes != 2 {
+            return self.places().collect();
+        }
+        let places = self.owners.as_chunks().0.iter();
+        places.map(|place| widened(*place)).collect()
+    }
+
+    /// The owners of a partition, if there are `N` places of two bytes, as in nearly all clusters,
+    /// and none of them is empty.
+    #[inline]
+    pub fn whole_list<const N: usize>(&self, partition: u32) -> Option<[usize; N]> {
+        if self.place_bytes != 2 || usize::from(self.length) != N {
+            return None;
+        }
+        let lists = self.owners.as_chunks::<2>().0.as_chunks::<N>().0;
+        let list = lists.get(partition as usize)?.map(u16::from_le_bytes);
+        // Empty places are the last ones.
+        (list.last() != Some(&u16::MAX)).then(|| list.map(usize::from))
+    }
+
     #[inline]
     fn read<'a>(&self, bytes: &'a [u8]) -> Places<'a> {
         Places {

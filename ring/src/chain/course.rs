@@ -16,6 +16,7 @@ use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX, MEMBER_CHANGES_MAX};
 use annulet_protocol::table::{Joint, RegionTable};
 use annulet_protocol::view::{Member, MemberState, View};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Members that do not answer, or have little room, each time in order of id.
@@ -153,20 +154,17 @@ fn settle(view: &mut View, done: &[u32], missing: Missing<'_>, epoch: u64) -> Ve
         let mut owners = table.into_iter().flat_map(|t| t.list(joint.partition));
         !owners.any(|owner| owner == *index as usize)
     };
-    let mut active = BTreeMap::<&str, usize>::new();
-    for member in view
-        .members
-        .iter()
-        .filter(|m| m.state == MemberState::Active)
-    {
-        *active.entry(&member.region).or_default() += 1;
-    }
     let length = list_length(view);
+    let mut due = BTreeMap::<&str, usize>::new();
+    for Joint { region, .. } in &view.table.joint {
+        let is_here = |m: &&Member| m.state == MemberState::Active && m.region == *region;
+        let count = || view.members.iter().filter(is_here).take(length).count();
+        due.entry(region).or_insert_with(count);
+    }
     let is_short = |joint: &Joint| {
         let table = view.table.regions.iter().find(|t| t.region == joint.region);
         let current = table.map_or(0, |table| table.list(joint.partition).count());
-        let active = active.get(joint.region.as_str()).copied();
-        let due = active.unwrap_or(0).min(length);
+        let due = due.get(joint.region.as_str()).copied().unwrap_or(0);
         joint.next.len() < due && joint.next.len() < current
     };
     let is_lost = |index: usize| standing(view, missing, index) == Standing::Lost;
@@ -349,10 +347,10 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
     };
     let present: Vec<_> = view.table.regions.iter().map(present).collect();
     let under_way: Vec<_> = view.table.joint.iter().map(under_way).collect();
-    let then: Vec<_> = present
-        .iter()
-        .map(|lists| lists.after(&under_way))
-        .collect();
+    let then: Cow<'_, [_]> = match under_way.is_empty() {
+        true => Cow::Borrowed(&present),
+        false => present.iter().map(|now| now.after(&under_way)).collect(),
+    };
     let wanted = planner::rebalance(&then, &members, &wish)?;
     let limits = Limits {
         total: limits.total.min(JOINT_MAX),
@@ -396,7 +394,7 @@ pub(crate) fn present(table: &RegionTable) -> Present {
     Present {
         region: table.region.clone(),
         length: usize::from(table.length),
-        owners: table.places().collect(),
+        owners: table.unpacked(),
     }
 }
 

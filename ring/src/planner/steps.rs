@@ -173,8 +173,7 @@ pub fn moves<Z: PartialEq>(
     let busy: HashSet<_> = under_way.iter().map(|one| one.partition).collect();
     for plan in wanted {
         let lists = present.iter().find(|lists| lists.region == plan.region);
-        let partitions = plan.owners.chunks(plan.length.max(1));
-        for (partition, want) in (0u32..).zip(partitions) {
+        for (partition, want) in unlike(plan, lists) {
             let have = lists.map_or(&[][..], |lists| lists.list(partition));
             if have == want {
                 continue;
@@ -230,6 +229,24 @@ pub fn moves<Z: PartialEq>(
         chosen = budget.choose(&candidates, false);
     }
     chosen
+}
+
+/// The lists of a plan, without long runs of them that are as the present ones: nearly all are, and
+/// to compare many at once takes a fraction of the time.
+fn unlike<'a>(
+    plan: &'a RegionPlan,
+    present: Option<&'a Present>,
+) -> impl Iterator<Item = (u32, &'a [u32])> {
+    /// Lists of a run.
+    const RUN: usize = 64;
+    let length = plan.length.max(1);
+    let present = present.filter(|lists| lists.length == length);
+    let runs = plan.owners.chunks(RUN * length).enumerate();
+    let runs = runs.filter(move |(at, run)| {
+        let places = at * RUN * length..at * RUN * length + run.len();
+        present.and_then(|lists| lists.owners.get(places)) != Some(run)
+    });
+    runs.flat_map(move |(at, run)| ((at * RUN) as u32..).zip(run.chunks(length)))
 }
 
 /// The lists as they are, and what is known of those that own them.

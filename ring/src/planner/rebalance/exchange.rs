@@ -146,7 +146,17 @@ impl Exchange<'_> {
         if limit >= length {
             return;
         }
+        // A byte for each node stays in the processor's nearest cache, and tells of nearly all
+        // lists that no zone stands there twice.
+        let bit_of: Vec<_> = self.zone_of.iter().map(|zone| (zone % 64) as u8).collect();
         for list in self.lists.chunks_exact_mut(length) {
+            let bits = list.iter().filter_map(|node| bit_of.get(*node as usize));
+            let (_, twice) = bits.fold((0u64, 0u64), |(once, twice), bit| {
+                (once | 1 << bit, twice | once & 1 << bit)
+            });
+            if twice == 0 {
+                continue;
+            }
             // Whoever is not there stands alone.
             let mut zones = [NONE; MAX_LIST_LENGTH];
             for (zone, node) in zones.iter_mut().zip(&*list) {
@@ -273,12 +283,8 @@ impl Exchange<'_> {
             .iter()
             .map(|node| Vec::with_capacity(self.held[*node as usize] as usize))
             .collect();
-        for (partition, list) in (0u32..).zip(self.lists.chunks_exact(self.region.length)) {
-            for &owner in list {
-                if let Some(at) = marks.find(owner) {
-                    places[at].push(partition);
-                }
-            }
+        for (at, partition, _) in marks.places(self.lists, self.region.length) {
+            places[at].push(partition);
         }
         places
     }

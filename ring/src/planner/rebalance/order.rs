@@ -137,11 +137,9 @@ impl Prefix<'_> {
             .iter()
             .map(|node| Vec::with_capacity(held(node)))
             .collect();
-        for (partition, list) in (0u32..).zip(self.lists.chunks_exact(self.length)) {
-            for &owner in &list[self.position..] {
-                if let Some(at) = marks.find(owner) {
-                    lists[at].push(partition);
-                }
+        for (at, partition, position) in marks.places(self.lists, self.length) {
+            if position >= self.position {
+                lists[at].push(partition);
             }
         }
         for lists in &mut lists {
