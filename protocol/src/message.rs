@@ -399,6 +399,9 @@ pub struct Hello {
     /// How much room it has on disk.
     #[serde(default = "disk_ok")]
     pub disk: DiskState,
+    /// Whether its clock is so far off its peers' that it takes no new writes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub clock_off: bool,
     /// The hash of its epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hash: EpochHash,

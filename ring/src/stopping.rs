@@ -3,12 +3,14 @@
 //! A stop is safe if every quorum that the server is part of can still be had from the others, in
 //! its region, of all regions together and from both lists of a partition that moves; if the
 //! keepers still have a majority; and if the server holds nothing that others should have by now.
-//! Partitions that it does not own do not count: whether it runs changes nothing for them.
+//! Partitions that it does not own do not count: whether it runs changes nothing for them. An
+//! owner that answers and takes no writes is no part of their quorums.
 
 use crate::owners::{Nodes, current_lists, next_lists, replica_counts};
 use crate::quorum::majority;
 use annulet_protocol::epoch::{number_of, ordinal};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{DiskState, Hello};
 use annulet_protocol::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +23,8 @@ pub struct Surroundings<'a> {
     pub own: NodeId,
     /// Peers that answer, each with the ordinal of the newest epoch that it holds.
     pub peers: &'a BTreeMap<NodeId, u64>,
+    /// Servers that take no new writes, itself perhaps among them.
+    pub hindered: &'a BTreeMap<NodeId, Hindrance>,
     /// Whether it has asked others what it missed since its start.
     pub has_begun: bool,
     /// Records that it keeps for owners that were away.
@@ -31,6 +35,24 @@ pub struct Surroundings<'a> {
     pub handing_over: usize,
     /// Whether it is not known here what became of a vote for the next epoch.
     pub undecided: bool,
+}
+
+/// Why a server takes no new writes, although it answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    /// Its disk is full.
+    Disk,
+    /// Its clock is off its peers'.
+    Clock,
+}
+
+impl Hindrance {
+    /// That of who greets so, if there is one.
+    #[must_use]
+    pub fn of(hello: &Hello) -> Option<Self> {
+        let disk = (hello.disk == DiskState::Full).then_some(Self::Disk);
+        disk.or(hello.clock_off.then_some(Self::Clock))
+    }
 }
 
 /// A reason to wait.
@@ -50,6 +72,8 @@ pub enum Reason {
         /// to do without one.
         missing: BTreeSet<NodeId>,
     },
+    /// Writes would have no quorum, since this other owner takes none.
+    Hindered(NodeId, Hindrance),
     /// Too few keepers would be left to decide on anything.
     Keepers {
         /// Other keepers that answer and are not behind.
@@ -100,7 +124,14 @@ pub fn reasons(known: &Surroundings<'_>) -> Vec<Reason> {
     if newest > known.view.ordinal() {
         reasons.push(Reason::Behind(number_of(newest)));
     }
-    reasons.extend(lost_quorums(known));
+    let lost = lost_quorums(known.view, known.own, known.peers);
+    let reason = |(replicas, (partitions, missing)): (u8, Lost)| Reason::Quorum {
+        replicas,
+        partitions: partitions.len() as u32,
+        missing,
+    };
+    reasons.extend(lost.into_iter().map(reason));
+    reasons.extend(lost_writes(known));
     reasons.extend(lost_keepers(known));
     let hints = known.hints.iter().filter(|(_, records)| **records > 0);
     reasons.extend(hints.map(|(owner, records)| Reason::Hints {
@@ -129,13 +160,13 @@ fn each_version(view: &View, mut look: impl FnMut(u32, &[Nodes])) {
     }
 }
 
-/// What would be lost, by the number of replicas of buckets.
-fn lost_quorums(known: &Surroundings<'_>) -> Vec<Reason> {
-    let Surroundings {
-        view, own, peers, ..
-    } = *known;
+/// Partitions without a quorum, and those of their owners that are missed.
+type Lost = (BTreeSet<u32>, BTreeSet<NodeId>);
+
+/// What would be lost while only these peers are there, by the number of replicas of buckets.
+fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTreeMap<u8, Lost> {
     let replicas = replica_counts(view);
-    let mut lost = BTreeMap::<u8, (BTreeSet<u32>, BTreeSet<NodeId>)>::new();
+    let mut lost = BTreeMap::<u8, Lost>::new();
     each_version(view, |partition, lists| {
         let since = view.table.lists_epoch(partition);
         // Where it acts under an epoch of an earlier generation it serves nobody.
@@ -151,12 +182,23 @@ fn lost_quorums(known: &Surroundings<'_>) -> Vec<Reason> {
             }
         }
     });
-    let reason = |(replicas, (partitions, missing)): (u8, (BTreeSet<u32>, _))| Reason::Quorum {
-        replicas,
-        partitions: partitions.len() as u32,
-        missing,
-    };
-    lost.into_iter().map(reason).collect()
+    lost
+}
+
+/// Owners that take no writes, and whose places this server fills in the quorums of those. If it
+/// takes none either, it fills no place: where all disks are full, each may be stopped for a larger
+/// one.
+fn lost_writes(known: &Surroundings<'_>) -> Vec<Reason> {
+    if known.hindered.is_empty() || known.hindered.contains_key(&known.own) {
+        return Vec::new();
+    }
+    let mut writing = known.peers.clone();
+    writing.retain(|node, _| !known.hindered.contains_key(node));
+    let lost = lost_quorums(known.view, known.own, &writing);
+    let is_missed = |node: &NodeId| lost.values().any(|(_, missing)| missing.contains(node));
+    let missed = known.hindered.iter().filter(|(node, _)| is_missed(node));
+    let reasons = missed.map(|(node, hindrance)| Reason::Hindered(*node, *hindrance));
+    reasons.take(NAMED_MAX).collect()
 }
 
 /// The owners that have no quorum without this server, in buckets of so many replicas: those of all
@@ -236,6 +278,14 @@ impl Reason {
                     ),
                 }
             }
+            Self::Hindered(owner, hindrance) => format!(
+                "writes would have no quorum, since {} takes none: {}",
+                place(owner),
+                match hindrance {
+                    Hindrance::Disk => "make room on its disk first",
+                    Hindrance::Clock => "set its clock first",
+                }
+            ),
             Self::Keepers { others, keepers } => format!(
                 "it is one of {keepers} keepers, and {others} of the others answer with the newest \
                  epoch: too few to change a bucket or a member without it"

@@ -92,6 +92,7 @@ impl State {
         let served = self.served();
         let peer = served.view.member(to);
         Hello {
+            clock_off: !self.pipeline.trusts_clock(),
             store: self.known.of(self.node),
             known: known.map(|mark| KnownStore { node: to, mark }),
             peer_address: peer.map(|peer| peer.address.clone()),

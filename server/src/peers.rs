@@ -27,7 +27,8 @@ use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, SKEW_MS_MAX};
 use annulet_protocol::message::Hello;
-use annulet_protocol::view::View;
+use annulet_protocol::view::{Member, View};
+use futures_util::{StreamExt, stream};
 use link::Link;
 use offset::Sample;
 use std::collections::BTreeMap;
@@ -111,6 +112,15 @@ impl Judged {
 struct Peer {
     node: NodeId,
     address: String,
+}
+
+impl Peer {
+    fn of(member: &Member) -> Self {
+        Self {
+            node: member.id,
+            address: member.address.clone(),
+        }
+    }
 }
 
 /// What a peer said last.
@@ -225,11 +235,7 @@ fn sample(view: &View, own: NodeId) -> Vec<Peer> {
         others.extend(rest);
     }
     taken.extend(others);
-    let taken = taken.into_iter().map(|member| Peer {
-        node: member.id,
-        address: member.address.clone(),
-    });
-    taken.collect()
+    taken.into_iter().map(Peer::of).collect()
 }
 
 /// Greets samples of the peers for ever.
@@ -348,6 +354,20 @@ async fn greet(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Heard, Stri
         at: Clocks::now(),
         disagrees: state.peers.compare(&theirs, &ours),
     })
+}
+
+/// What these members say of themselves now, of those that answer.
+pub(crate) async fn hellos(state: &Arc<State>, nodes: &[NodeId]) -> Vec<Hello> {
+    let view = state.view();
+    let members = nodes.iter().filter_map(|node| view.member(*node));
+    let peers: Vec<_> = members.map(Peer::of).collect();
+    let ask = |peer: Peer| async move {
+        let greeted = timeout(GREETING, say_hello(state, &state.links.tls, &peer)).await;
+        let theirs = greeted.ok()?.ok()?.theirs;
+        (theirs.node == peer.node).then_some(theirs)
+    };
+    let asked = stream::iter(peers).map(ask).buffer_unordered(SAMPLE_MAX);
+    asked.filter_map(std::future::ready).collect().await
 }
 
 /// What was said.

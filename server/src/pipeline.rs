@@ -384,6 +384,11 @@ impl Pipeline {
         self.shared.clock_trusted.store(trusted, Ordering::Relaxed);
     }
 
+    /// What was said last by [`Self::trust_clock`].
+    pub(crate) fn trusts_clock(&self) -> bool {
+        self.shared.clock_trusted.load(Ordering::Relaxed)
+    }
+
     /// Waits until the store fails.
     pub(crate) async fn failure(&self) {
         let mut failure = self.shared.failure.subscribe();

@@ -67,8 +67,8 @@ impl ServedView {
         })
     }
 
-    /// What this server says of itself, without its data. `first`: the epoch that its chain begins
-    /// with.
+    /// What this server says of itself, without its data and what it thinks of its clock. `first`:
+    /// the epoch that its chain begins with.
     pub(crate) fn hello(&self, node: NodeId, time_ms: u64, disk: DiskState, first: u64) -> Hello {
         Hello {
             cluster: self.view.cluster,
@@ -77,6 +77,7 @@ impl ServedView {
             view_digest: self.digest,
             time_ms,
             disk,
+            clock_off: false,
             hash: self.view.tip.hash,
             first,
             generation: self.view.tip.generation,

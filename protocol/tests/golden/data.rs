@@ -11,12 +11,12 @@ use annulet_protocol::codec::{
 };
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
-use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
+use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{DEPTH_MAX, OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use annulet_protocol::message::{
-    Absent, Answer, DiskState, Failure, FailureKind, Hello, Hint, Lacking, Load, Operation, Read,
-    Refusal, RefusalKind, Reply, Request, RequestOf, Source, Touch, Write, Written,
+    Absent, Answer, Failure, FailureKind, Hint, Lacking, Load, Operation, Read, Refusal,
+    RefusalKind, Reply, Request, RequestOf, Source, Touch, Write, Written,
 };
 use annulet_protocol::record::{Expiry, Head, Origin, Record, Version};
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
@@ -526,7 +526,7 @@ fn answers_to_writes_and_refusals_never_change() {
 }
 
 #[test]
-fn failures_greetings_and_views_never_change() {
+fn failures_and_views_never_change() {
     let failure = Failure {
         kind: FailureKind::Overloaded,
         message: "busy".into(),
@@ -538,28 +538,6 @@ fn failures_greetings_and_views_never_change() {
         decode_failure,
         "83a46b696e64aa4f7665726c6f61646564a76d657373616765a462757379ae7265747279\
              5f61667465725f6d7328",
-    );
-    let hello = Hello {
-        cluster: CLUSTER,
-        node: NodeId(9),
-        epoch: 8,
-        view_digest: 0xdead_beef,
-        time_ms: 1_700_000_000_002,
-        disk: DiskState::Filling,
-        hash: EpochHash::default(),
-        first: 0,
-        generation: 0,
-        store: None,
-        known: None,
-        peer_address: None,
-    };
-    pin(
-        "hello",
-        &hello,
-        decode_hello,
-        "86a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a56570\
-         6f636808ab766965775f646967657374cedeadbeefa774696d655f6d73cf0000018bcfe5\
-         6802a46469736ba766696c6c696e67",
     );
     pin(
         "view",

@@ -1,8 +1,9 @@
 //! Bytes of what servers say of themselves, pinned.
 
-use annulet_protocol::codec::{decode_status, decode_stop_reply, encode};
-use annulet_protocol::ids::NodeId;
+use annulet_protocol::codec::{decode_hello, decode_status, decode_stop_reply, encode};
+use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
+use annulet_protocol::message::{DiskState, Hello};
 use annulet_protocol::status::{
     CopyState, DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReason, StopReasonKind, StopReply,
 };
@@ -17,6 +18,40 @@ const COPY: CopyState = CopyState {
     copied_ppm: 250_000,
     over: false,
 };
+
+#[test]
+fn greetings_never_change() {
+    let plain = Hello {
+        cluster: ClusterId([0xc1; 16]),
+        node: NodeId(9),
+        epoch: 8,
+        view_digest: 0xdead_beef,
+        time_ms: 1_700_000_000_002,
+        disk: DiskState::Filling,
+        clock_off: false,
+        hash: EpochHash::default(),
+        first: 0,
+        generation: 0,
+        store: None,
+        known: None,
+        peer_address: None,
+    };
+    let off = Hello {
+        clock_off: true,
+        ..plain.clone()
+    };
+    let fields = "a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a56570\
+        6f636808ab766965775f646967657374cedeadbeefa774696d655f6d73cf0000018bcfe5\
+        6802a46469736ba766696c6c696e67";
+    for (hello, golden) in [
+        (plain, format!("86{fields}")),
+        (off, format!("87{fields}a9636c6f636b5f6f6666c3")),
+    ] {
+        let bytes = encode(&hello);
+        assert_eq!(hex(&bytes), golden);
+        assert_eq!(decode_hello(&bytes).unwrap(), hello);
+    }
+}
 
 #[test]
 fn how_a_server_is_never_changes() {

@@ -57,6 +57,7 @@ fn quiet<'a>(
         view,
         own: NodeId(1),
         peers,
+        hindered: const { &BTreeMap::new() },
         has_begun: true,
         hints,
         unspread: 0,
@@ -101,6 +102,47 @@ fn with_another_owner_away_it_has_to_wait() {
         }
     );
     assert!(keepers.describe(&view).contains("one of 3 keepers"));
+}
+
+/// What member 1 says while all others answer, and these take no writes.
+fn asked_beside(view: &View, hindered: &[(u64, Hindrance)]) -> Vec<Reason> {
+    let others = view.members.ids()[1..].iter();
+    let peers = others.map(|node| (*node, view.epoch)).collect();
+    let hindered = hindered.iter().map(|(id, why)| (NodeId(*id), *why));
+    let hints = BTreeMap::new();
+    reasons(&Surroundings {
+        hindered: &hindered.collect(),
+        ..quiet(view, &peers, &hints)
+    })
+}
+
+#[test]
+fn an_owner_that_takes_no_writes_is_no_part_of_their_quorums() {
+    let view = one_region(3);
+    for (hindrance, advice) in [(Hindrance::Disk, "disk"), (Hindrance::Clock, "clock")] {
+        let reasons = asked_beside(&view, &[(3, hindrance)]);
+        assert_eq!(reasons, [Reason::Hindered(NodeId(3), hindrance)]);
+        let text = reasons[0].describe(&view);
+        assert!(
+            text.contains("host-3:7400") && text.contains(advice),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn who_takes_no_writes_itself_is_missed_by_none() {
+    let full = [1, 2, 3].map(|id| (id, Hindrance::Disk));
+    assert_eq!(asked_beside(&one_region(3), &full), []);
+}
+
+#[test]
+fn one_that_takes_no_writes_and_owns_nothing_with_it_does_not_matter() {
+    let mut view = one_region(5);
+    for partition in 0..16 {
+        view.table.regions[0].set(partition, &[0, 1, 2]);
+    }
+    assert_eq!(asked_beside(&view, &[(5, Hindrance::Clock)]), []);
 }
 
 #[test]

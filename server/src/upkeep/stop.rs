@@ -6,13 +6,17 @@ use super::in_store;
 use crate::clock;
 use crate::epochs::course;
 use crate::http::State;
+use crate::peers;
 use crate::store::wrap::Plain;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Hello;
 use annulet_protocol::status::{STOP_REASONS_MAX, StopReason, StopReasonKind, StopReply};
 use annulet_replica::hints::Tally;
 use annulet_replica::holdings::Holdings;
 use annulet_replica::spread;
 use annulet_replica::store::StoreError;
-use annulet_ring::stopping::{self, Reason, Surroundings};
+use annulet_ring::stopping::{self, Hindrance, Reason, Surroundings};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -49,6 +53,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let asked = in_store(state, |state| stopping::to_ask(&state.view(), state.node));
     let asked = asked.await.ok_or_else(stops)?;
     let peers = course::held_by(state, asked.into_iter().collect()).await;
+    let hindered = hindered(state, &peers).await;
     let undecided = state.epochs.is_undecided().await;
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
@@ -59,6 +64,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             view: &view,
             own: state.node,
             peers: &peers,
+            hindered: &hindered,
             has_begun: state.epochs.has_begun(),
             hints: &Tally::of(&store)?.waiting,
             unspread: spread::unspread(&store, before_ms, covered)?,
@@ -79,15 +85,46 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     looked.await.unwrap_or_else(|| Err(stops()))
 }
 
+/// Who takes no new writes, of these peers and this server.
+async fn hindered(
+    state: &Arc<State>,
+    peers: &BTreeMap<NodeId, u64>,
+) -> BTreeMap<NodeId, Hindrance> {
+    let nodes: Vec<_> = peers.keys().copied().collect();
+    let mut hellos = peers::hellos(state, &nodes).await;
+    hellos.push(state.hello(clock::now_ms(), state.node));
+    let hindered = |hello: &Hello| Some((hello.node, Hindrance::of(hello)?));
+    hellos.iter().filter_map(hindered).collect()
+}
+
 fn kind(reason: &Reason) -> StopReasonKind {
     match reason {
         Reason::Starting => StopReasonKind::Starting,
         Reason::Behind(_) => StopReasonKind::Behind,
-        Reason::Quorum { .. } => StopReasonKind::Quorum,
+        Reason::Quorum { .. } | Reason::Hindered(..) => StopReasonKind::Quorum,
         Reason::Keepers { .. } => StopReasonKind::Keepers,
         Reason::Hints { .. } => StopReasonKind::Hints,
         Reason::Unspread(_) => StopReasonKind::Unspread,
         Reason::HandingOver(_) => StopReasonKind::HandingOver,
         Reason::Undecided => StopReasonKind::Undecided,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Server;
+    use crate::support::{Authority, NODE, alone};
+
+    #[tokio::test]
+    async fn a_server_whose_clock_is_off_says_that_it_takes_no_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        let (state, nobody) = (&server.state, BTreeMap::new());
+        assert_eq!(hindered(state, &nobody).await, [].into());
+        state.pipeline.trust_clock(false);
+        let off = [(NODE, Hindrance::Clock)].into();
+        assert_eq!(hindered(state, &nobody).await, off);
     }
 }

@@ -2,6 +2,8 @@
 
 use crate::support::many::Many;
 use crate::support::{Caller, eventually};
+use annulet_protocol::codec;
+use annulet_protocol::status::StopReason;
 use annulet_server::cluster_file::ClusterFile;
 
 /// Three servers; the last one's cluster file is changed.
@@ -62,4 +64,27 @@ async fn another_epoch_is_no_disagreement() {
     let cluster = three(|file| file.epoch = 2).await;
     settles(&cluster, "annulet_peers_heard", [2, 2, 2]).await;
     settles(&cluster, "annulet_peers_disagreeing", [0, 0, 0]).await;
+}
+
+#[tokio::test]
+async fn a_peer_whose_disk_is_full_keeps_others_from_being_stopped() {
+    let mut cluster = Many::prepare(3, |mut config| {
+        if config.data.parent().is_some_and(|own| own.ends_with("2")) {
+            config.limits.disk_reserve_bytes = u64::MAX;
+        }
+        config
+    });
+    cluster.start_all().await;
+    let reasons = async |at| {
+        let got = cluster
+            .caller(at, "client")
+            .await
+            .get("/v1/safe-to-stop")
+            .await;
+        codec::decode_stop_reply(&got.body).unwrap().reasons
+    };
+    // Nobody misses it for its writes.
+    eventually(async || reasons(2).await.is_empty()).await;
+    let told = |one: &StopReason| one.message.ends_with("make room on its disk first");
+    eventually(async || reasons(0).await.iter().any(told)).await;
 }

@@ -45,6 +45,7 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         view_digest: 0,
         time_ms: 0,
         disk: DiskState::Ok,
+        clock_off: false,
         hash: EpochHash::default(),
         first: 0,
         generation: 0,

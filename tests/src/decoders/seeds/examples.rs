@@ -192,6 +192,7 @@ pub(super) fn hello() -> Hello {
         view_digest: 0xdead_beef,
         time_ms: 1_700_000_000_002,
         disk: DiskState::Filling,
+        clock_off: false,
         hash: EpochHash([5; 16]),
         first: 1,
         generation: 0,
