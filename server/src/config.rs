@@ -3,6 +3,7 @@
 use crate::disk::Bounds;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use annulet_replica::copy::throttle::BYTES_PER_SECOND_MIN;
 use annulet_replica::restore::DAMAGE_WAIT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
 use annulet_replica::spread::CLIENT_HAS_MS;
@@ -132,6 +133,9 @@ pub struct Limits {
     pub disk_ballast_bytes: u64,
     /// Bytes on disk that records kept for servers that are away may take.
     pub hint_bytes: u64,
+    /// Bytes a second that copies to and from this server may move at whatever clients notice, from
+    /// 1,000,000. Above that they move as fast as clients hardly notice.
+    pub copy_bytes_per_second_min: u64,
     /// How often what is kept for others is looked at, in milliseconds.
     pub deliver_ms: u64,
     /// How long a client has to send on what was minted here before this server does, in
@@ -166,6 +170,7 @@ impl Default for Limits {
             disk_soft_percent: 80,
             disk_ballast_bytes: 64 << 20,
             hint_bytes: HINT_BYTES_MAX,
+            copy_bytes_per_second_min: BYTES_PER_SECOND_MIN,
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
             sweep_ms: 100,
@@ -333,10 +338,16 @@ impl Config {
             4 << 20,
             usize::MAX,
         );
+        let copies = (
+            "limits.copy_bytes_per_second_min",
+            self.limits.copy_bytes_per_second_min as usize,
+            1_000_000,
+            usize::MAX,
+        );
         let ranges = cache
             .into_iter()
             .chain(values)
-            .chain([writes])
+            .chain([writes, copies])
             .chain(self.limits.ranges());
         for (name, is, least, most) in ranges {
             if !(least..=most).contains(&is) {

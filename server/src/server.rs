@@ -147,7 +147,7 @@ impl Server {
             links: Links::new(Arc::clone(&tls)),
             known: Known::new(node, marks),
             membership,
-            upkeep: Upkeep::default(),
+            upkeep: Upkeep::new(&config.limits),
             metrics,
             memory,
             stopping: AtomicBool::new(false),

@@ -75,7 +75,7 @@ const PARTS: [(&str, Part); 9] = [
 ];
 
 /// What the parts of the upkeep share with the rest of the server.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Upkeep {
     courier: Mutex<Courier>,
     copier: Mutex<Copier>,
@@ -112,6 +112,18 @@ impl Written {
 }
 
 impl Upkeep {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            courier: Mutex::default(),
+            copier: Mutex::default(),
+            pace: Mutex::default(),
+            gate: throttle::Gate::new(limits.copy_bytes_per_second_min),
+            written: Written::default(),
+            listing: Arc::default(),
+            stop: stop::Last::default(),
+        }
+    }
+
     /// A peer was heard of: what waits for it can go at once.
     pub(crate) fn heard_of(&self, peer: NodeId) {
         self.courier().handle_sign_of_life(peer);

@@ -9,11 +9,12 @@
 //!    nine and then four instead. With `MOVES_KILL=1` one that stays is killed each time while
 //!    lists move, and comes back. With the argument `servers` only this is measured.
 //! 2. A second server joins one that has over two gigabytes, in records of 10 kB, and takes half of
-//!    them over, once with nothing else to do and once while clients put and get. The bars are
-//!    100 MB a second and a p99 within twice that of before. Each record has one replica, so that a
-//!    put is as much work with two servers as with one, and what differs is what moves.
-//!    `MOVES_RECORDS=n` takes fewer, for a slow machine. With the argument `copies` only this is
-//!    measured, with `alone` or `beside` one half of it.
+//!    them over: with nothing else to do, while clients put and get, and the same where servers are
+//!    told to copy 100 MB a second whatever clients notice. The bars are that rate and a p99 within
+//!    twice that of before. Each record has one replica, so that a put is as much work with two
+//!    servers as with one, and what differs is what moves. `MOVES_RECORDS=n` takes fewer, for a
+//!    slow machine. With the argument `copies` only this is measured, with `alone`, `beside` or
+//!    `hurried` one part of it.
 #![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
 
 use annulet::{Bucket, BucketOptions, Client, Forecast, Mode};
@@ -66,26 +67,49 @@ fn main() {
         .enable_all()
         .build();
     let asked = |part: &str| std::env::args().any(|argument| argument == part);
-    let [servers, copies, alone, beside] = ["servers", "copies", "alone", "beside"].map(asked);
+    let copies = Copying::ALL.into_iter();
+    let all = !asked("servers") && !copies.clone().any(|one| asked(one.name()));
+    let copies: Vec<_> = copies.filter(|one| all || asked(one.name())).collect();
     runtime.unwrap().block_on(async {
-        if !(copies || alone || beside) {
+        if asked("servers") || all && !asked("copies") {
             grow_and_shrink().await;
         }
-        if servers {
-            return;
-        }
         let records = std::env::var("MOVES_RECORDS").map_or(RECORDS, |text| text.parse().unwrap());
-        println!(
-            "A second server takes over half of {records} records of {RECORD_BYTES} bytes; \
-             at least 100 MB/s"
-        );
-        if !beside {
-            copied(records, false).await;
-        }
-        if !alone {
-            copied(records, true).await;
+        for copying in copies {
+            copied(records, copying).await;
         }
     });
+}
+
+/// How records are copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Copying {
+    /// With nothing else to do.
+    Alone,
+    /// Beside clients, as fast as these hardly notice.
+    Beside,
+    /// Beside clients, whatever these notice.
+    Hurried,
+}
+
+impl Copying {
+    const ALL: [Self; 3] = [Self::Alone, Self::Beside, Self::Hurried];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Alone => "alone",
+            Self::Beside => "beside",
+            Self::Hurried => "hurried",
+        }
+    }
+
+    /// Lines of the servers' `[limits]`.
+    fn limits(self) -> &'static str {
+        match self {
+            Self::Alone | Self::Beside => "",
+            Self::Hurried => "copy_bytes_per_second_min = 100_000_000",
+        }
+    }
 }
 
 /// Puts and gets at quorum, half of each.
@@ -274,8 +298,13 @@ async fn leave(admin: &Client, address: &str) {
 }
 
 /// Has records come to a server that joins.
-async fn copied(records: usize, is_loaded: bool) {
-    let mut cluster = Cluster::bootstrap().await;
+async fn copied(records: usize, copying: Copying) {
+    println!(
+        "A second server takes over half of {records} records of {RECORD_BYTES} bytes, {}; at \
+         least 100 MB/s",
+        copying.name()
+    );
+    let mut cluster = Cluster::bootstrap_with(copying.limits()).await;
     let client = cluster.admin().await;
     let options = BucketOptions {
         replicas: Some(1),
@@ -284,13 +313,9 @@ async fn copied(records: usize, is_loaded: bool) {
     client.create_bucket("single", &options).await.unwrap();
     let bucket = client.bucket("single");
     store(&bucket, records).await;
-    println!(
-        "{}",
-        ["  without clients", "  with clients"][usize::from(is_loaded)]
-    );
-    let load = match is_loaded {
-        true => Some(Load::prepare(bucket, SHARE_COPYING).await),
-        false => None,
+    let load = match copying {
+        Copying::Alone => None,
+        Copying::Beside | Copying::Hurried => Some(Load::prepare(bucket, SHARE_COPYING).await),
     };
     let before = match &load {
         Some(load) => load.run(BEFORE).await,

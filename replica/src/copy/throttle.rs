@@ -6,6 +6,9 @@
 //! are alike and falls by a part once requests take much longer, as congestion control does (Chiu
 //! and Jain 1989); to yield to what others send is as in LEDBAT (RFC 6817).
 //!
+//! Whatever requests take, pages move at a least rate, pauses included: a ring that is always busy
+//! must come to be whole, and how soon is for those who run it to say.
+//!
 //! One of these governs all pages of a server, those that it takes and those that it gives.
 
 #[cfg(test)]
@@ -13,8 +16,12 @@ mod tests;
 
 /// What pages move at to begin with, in bytes a second.
 const RATE_FIRST: f64 = 32e6;
-/// They move at least so fast, or a ring that is always busy would never be whole.
-const RATE_MIN: f64 = 4e6;
+/// They move at least so fast, unless configured.
+pub const BYTES_PER_SECOND_MIN: u64 = 4_000_000;
+/// Pages that are behind the least rate catch up at so many times that.
+const CATCHING_UP: f64 = 2.0;
+/// They catch up with so much time at most: there may have been nothing to move.
+const BEHIND_MOST_US: f64 = 2e6;
 /// More than any machine moves.
 const RATE_MAX: f64 = 20e9;
 /// Pages that wait are let go so much ahead of the rate, or its timers would slow it down.
@@ -81,6 +88,9 @@ type Took = [Vec<u32>; 2];
 #[derive(Clone, Debug)]
 pub struct Throttle {
     rate: f64,
+    /// What the rate is at least, and by how many bytes pages are behind that.
+    least: f64,
+    behind: f64,
     /// When the pages that were let go are paid for.
     free_us: u64,
     /// When a page was let go last.
@@ -129,10 +139,14 @@ pub enum Turn {
     Wait(u64),
 }
 
-impl Default for Throttle {
-    fn default() -> Self {
+impl Throttle {
+    /// One that lets pages move at so many bytes a second at least, which is 1 or more.
+    pub fn new(bytes_per_second_min: u64) -> Self {
+        let least = (bytes_per_second_min as f64).clamp(1.0, RATE_MAX);
         Self {
-            rate: RATE_FIRST,
+            rate: RATE_FIRST.max(least),
+            least,
+            behind: 0.0,
             free_us: 0,
             last_us: None,
             phase: Phase::Paused,
@@ -145,9 +159,7 @@ impl Default for Throttle {
             slow: 0,
         }
     }
-}
 
-impl Throttle {
     /// Until when it matters what requests take, if no page comes any more.
     pub fn active_until_us(&self) -> u64 {
         self.last_us.map_or(0, |last| last + FORGOTTEN_US)
@@ -175,10 +187,12 @@ impl Throttle {
     /// way.
     pub fn turn(&mut self, bytes: usize, waiting: bool, now_us: u64) -> Turn {
         if now_us >= self.active_until_us() {
-            *self = Self::default();
+            *self = Self::new(self.least as u64);
             self.began_us = now_us;
         }
-        self.last_us = Some(now_us);
+        let last_us = self.last_us.replace(now_us).unwrap_or(now_us);
+        let behind = self.behind + self.least * now_us.saturating_sub(last_us) as f64 / 1e6;
+        self.behind = behind.min(self.least * BEHIND_MOST_US / 1e6);
         self.look(waiting, now_us);
         if self.phase == Phase::Paused {
             let over_us = self.began_us + self.lasts_us().0;
@@ -187,8 +201,8 @@ impl Throttle {
         if self.free_us > now_us + AHEAD_US {
             return Turn::Wait(self.free_us - now_us - AHEAD_US);
         }
-        self.free_us = self.free_us.max(now_us) + (bytes as f64 / self.rate * 1e6) as u64;
-        self.bytes += bytes as f64;
+        self.free_us = self.free_us.max(now_us) + (bytes as f64 / self.pace() * 1e6) as u64;
+        self.count(bytes as f64);
         Turn::Go
     }
 
@@ -196,9 +210,29 @@ impl Throttle {
     /// a whole.
     pub fn moved(&mut self, most: usize, bytes: usize, now_us: u64) {
         let more = bytes.max(most / COMPARED) as f64 - most as f64;
-        let free_us = self.free_us as f64 + more / self.rate * 1e6;
+        let free_us = self.free_us as f64 + more / self.pace() * 1e6;
         self.free_us = free_us.clamp(0.0, now_us as f64 + DEBT_MOST_US) as u64;
-        self.bytes += more;
+        self.count(more);
+    }
+
+    /// Notes that so many bytes more have moved, or fewer.
+    fn count(&mut self, bytes: f64) {
+        self.bytes += bytes;
+        // What was ahead may still turn out to be shorter, and is no credit beyond that.
+        self.behind = (self.behind - bytes).max(-self.least * WINDOW_US as f64 / 1e6);
+    }
+
+    /// Whether pages have moved at less than the least rate, by more than a window's worth.
+    fn is_behind(&self) -> bool {
+        self.behind > self.least * WINDOW_US as f64 / 1e6
+    }
+
+    /// What pages move at just now.
+    fn pace(&self) -> f64 {
+        match self.is_behind() {
+            true => self.rate.max(CATCHING_UP * self.least),
+            false => self.rate,
+        }
     }
 
     /// How long a window lasts at least and at most.
@@ -254,7 +288,7 @@ impl Throttle {
             Phase::Moving { until_us } => {
                 self.adapt(seen, used);
                 let due = now_us >= until_us && seen != Seen::Nobody;
-                if due || self.slow >= SLOW_MAX {
+                if (due || self.slow >= SLOW_MAX) && !self.is_behind() {
                     self.phase = Phase::Paused;
                 }
             }
@@ -299,7 +333,7 @@ impl Throttle {
         };
         // What is not used up says nothing about more.
         if is_slow || used > self.rate / 2.0 {
-            self.rate = (self.rate * factor).clamp(RATE_MIN, RATE_MAX);
+            self.rate = (self.rate * factor).clamp(self.least, RATE_MAX);
         }
     }
 }

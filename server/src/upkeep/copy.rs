@@ -467,6 +467,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn pages_move_as_fast_as_the_configuration_says_they_may() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = alone(folder.path(), &Authority::new());
+        config.limits.copy_bytes_per_second_min = 1 << 34;
+        let server = Server::bind(config).await.unwrap();
+        let gate = &server.state.upkeep.gate;
+        let _first = gate.pass(64 << 20, clock::now() + PAGE).await;
+        // At the usual rate it takes two seconds to pay for that.
+        let soon = clock::now() + Duration::from_secs(1);
+        assert!(gate.pass(PAGE_BYTES, soon).await.is_some());
+    }
+
+    #[tokio::test]
     async fn what_is_lacking_waits_while_the_disk_is_nearly_full() {
         let folder = tempfile::tempdir().unwrap();
         let mut config = alone(folder.path(), &Authority::new());

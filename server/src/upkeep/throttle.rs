@@ -39,19 +39,18 @@ pub(crate) struct Passed<'a> {
     bytes: usize,
 }
 
-impl Default for Gate {
-    fn default() -> Self {
+impl Gate {
+    /// One that lets so many bytes a second through at least.
+    pub(crate) fn new(bytes_per_second_min: u64) -> Self {
         Self {
             began: clock::now(),
-            throttle: Mutex::default(),
+            throttle: Mutex::new(Throttle::new(bytes_per_second_min)),
             active_until_us: AtomicU64::new(0),
             under_way: AtomicUsize::new(0),
             ended_us: AtomicU64::new(0),
         }
     }
-}
 
-impl Gate {
     /// A client's request begins.
     pub(crate) fn times(&self, kind: Kind) -> Timed<'_> {
         self.under_way.fetch_add(1, Ordering::Relaxed);

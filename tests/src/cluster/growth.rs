@@ -7,9 +7,18 @@ use ::annulet::NodeId;
 impl Cluster {
     /// Starts one server that begins a cluster.
     pub async fn bootstrap() -> Self {
-        let options = Options::default();
+        Self::bootstrap_with("").await
+    }
+
+    /// The same with these lines of `[limits]`, which those that join have as well.
+    pub async fn bootstrap_with(limits: &str) -> Self {
+        let options = Options {
+            limits: limits.into(),
+            ..Options::default()
+        };
         let node = new_node(0, "bootstrap = true", false);
         let mut cluster = Self::prepare(vec![node], &options);
+        cluster.joining = options;
         cluster.restart(0).await;
         cluster
     }
@@ -57,7 +66,7 @@ impl Cluster {
     }
 
     fn configure(&self, index: usize) {
-        self.nodes[index].write_config(self.folder(), index, &Options::default());
+        self.nodes[index].write_config(self.folder(), index, &self.joining);
     }
 }
 

@@ -89,6 +89,8 @@ pub struct Cluster {
     // In this order: processes end before their folder goes.
     nodes: Vec<Node>,
     folder: TempDir,
+    /// How servers are set up that join.
+    joining: Options,
 }
 
 /// The id of every test cluster.
@@ -159,7 +161,11 @@ impl Cluster {
     /// Certificates, the cluster file, the servers' configurations, and the profile of a client.
     fn prepare(nodes: Vec<Node>, options: &Options) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let cluster = Self { nodes, folder };
+        let cluster = Self {
+            nodes,
+            folder,
+            joining: Options::default(),
+        };
         let certs = cluster.folder().join("certs");
         let certs = certs.to_str().expect("a folder with a plain name");
         annulet(&["cert", "ca", "--dir", certs, "--cluster", CLUSTER]);

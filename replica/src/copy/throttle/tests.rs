@@ -27,7 +27,7 @@ struct Machine {
 impl Machine {
     fn new(every_us: u64, took_us: fn(f64) -> f64) -> Self {
         Self {
-            throttle: Throttle::default(),
+            throttle: Throttle::new(BYTES_PER_SECOND_MIN),
             now_us: 1_000_000,
             most: 400e6,
             every_us,
@@ -115,11 +115,22 @@ fn pages_move_as_fast_as_requests_hardly_take_longer() {
 }
 
 #[test]
-fn where_requests_are_slow_because_of_pages_alone_some_still_move() {
+fn where_requests_are_slow_because_of_pages_alone_these_move_at_the_least_rate() {
+    for least in [BYTES_PER_SECOND_MIN, 100_000_000] {
+        let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
+        machine.throttle = Throttle::new(least);
+        machine.run(10);
+        let part = machine.run(30) / least as f64;
+        assert!((0.98..3.0).contains(&part), "{least}: {part}");
+    }
+}
+
+#[test]
+fn pages_that_cannot_reach_the_least_rate_do_not_pause() {
     let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
-    machine.run(10);
-    let rate = machine.run(30);
-    assert!((0.5 * RATE_MIN..3.0 * RATE_MIN).contains(&rate), "{rate}");
+    machine.throttle = Throttle::new(2 * machine.most as u64);
+    machine.run(2);
+    assert!(machine.run(20) > 0.98 * machine.most);
 }
 
 #[test]
@@ -167,7 +178,7 @@ fn of_requests_of_which_nothing_is_known_yet_none_makes_pages_faster() {
 
 #[test]
 fn a_page_is_paid_for_by_what_it_had() {
-    let mut throttle = Throttle::default();
+    let mut throttle = Throttle::new(BYTES_PER_SECOND_MIN);
     let first = throttle.turn(PAGE, false, 0);
     assert!(matches!(first, Turn::Wait(_)), "a pause comes first");
     let at_us = WINDOW_US + SETTLING_US;
