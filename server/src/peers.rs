@@ -27,7 +27,7 @@ use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, SKEW_MS_MAX};
 use annulet_protocol::message::Hello;
-use annulet_protocol::view::{Member, View};
+use annulet_protocol::view::View;
 use futures_util::{StreamExt, stream};
 use link::Link;
 use offset::Sample;
@@ -43,6 +43,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const SAMPLE_MAX: usize = 16;
 /// How many of these are the same in every round.
 const WITNESSES: usize = 8;
+/// Most peers that are asked at a time how they are.
+const ASKED_MAX: usize = 64;
+/// Where greetings are posted.
+const HELLO_PATH: &str = "/v1/peer/hello";
 /// Longest that one greeting may take.
 const GREETING: Duration = Duration::from_secs(2);
 /// How many rounds an answer counts.
@@ -112,15 +116,6 @@ impl Judged {
 struct Peer {
     node: NodeId,
     address: String,
-}
-
-impl Peer {
-    fn of(member: &Member) -> Self {
-        Self {
-            node: member.id,
-            address: member.address.clone(),
-        }
-    }
 }
 
 /// What a peer said last.
@@ -235,7 +230,11 @@ fn sample(view: &View, own: NodeId) -> Vec<Peer> {
         others.extend(rest);
     }
     taken.extend(others);
-    taken.into_iter().map(Peer::of).collect()
+    let taken = taken.into_iter().map(|member| Peer {
+        node: member.id,
+        address: member.address.clone(),
+    });
+    taken.collect()
 }
 
 /// Greets samples of the peers for ever.
@@ -356,17 +355,23 @@ async fn greet(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Heard, Stri
     })
 }
 
-/// What these members say of themselves now, of those that answer.
-pub(crate) async fn hellos(state: &Arc<State>, nodes: &[NodeId]) -> Vec<Hello> {
-    let view = state.view();
-    let members = nodes.iter().filter_map(|node| view.member(*node));
-    let peers: Vec<_> = members.map(Peer::of).collect();
-    let ask = |peer: Peer| async move {
-        let greeted = timeout(GREETING, say_hello(state, &state.links.tls, &peer)).await;
-        let theirs = greeted.ok()?.ok()?.theirs;
-        (theirs.node == peer.node).then_some(theirs)
+/// What these members say of themselves now, of those that answer. Nothing is said of anybody's
+/// data, so nobody has anything to note.
+pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
+    let view = &state.view();
+    let ask = |node| async move {
+        let ours = Hello {
+            store: None,
+            known: None,
+            ..state.hello(clock::now_ms(), node)
+        };
+        let message = (HELLO_PATH, codec::encode(&ours));
+        let limits = (GREETING, REQUEST_OVERHEAD_BYTES);
+        let body = state.links.post(view, node, message, limits).await.ok()?;
+        let theirs = codec::decode_hello(&body).ok()?;
+        (theirs.node == node).then_some(theirs)
     };
-    let asked = stream::iter(peers).map(ask).buffer_unordered(SAMPLE_MAX);
+    let asked = stream::iter(nodes).map(ask).buffer_unordered(ASKED_MAX);
     asked.filter_map(std::future::ready).collect().await
 }
 
@@ -384,9 +389,7 @@ async fn say_hello(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Greeted
     let sent = clock::now();
     let ours = state.hello(clock::now_ms(), peer.node);
     let hello = codec::encode(&ours);
-    let body = link
-        .post("/v1/peer/hello", hello, REQUEST_OVERHEAD_BYTES)
-        .await?;
+    let body = link.post(HELLO_PATH, hello, REQUEST_OVERHEAD_BYTES).await?;
     let round_trip = clock::since(sent);
     let theirs = codec::decode_hello(&body).map_err(|error| error.to_string())?;
     if theirs.cluster != ours.cluster {

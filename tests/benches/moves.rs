@@ -68,10 +68,10 @@ fn main() {
         .build();
     let asked = |part: &str| std::env::args().any(|argument| argument == part);
     let copies = Copying::ALL.into_iter();
-    let all = !asked("servers") && !copies.clone().any(|one| asked(one.name()));
-    let copies: Vec<_> = copies.filter(|one| all || asked(one.name())).collect();
+    let all = !(asked("servers") || asked("copies") || copies.clone().any(|one| asked(one.name())));
+    let copies = copies.filter(|one| all || asked("copies") || asked(one.name()));
     runtime.unwrap().block_on(async {
-        if asked("servers") || all && !asked("copies") {
+        if all || asked("servers") {
             grow_and_shrink().await;
         }
         let records = std::env::var("MOVES_RECORDS").map_or(RECORDS, |text| text.parse().unwrap());

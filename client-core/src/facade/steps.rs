@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, Shared, WeakShared};
 use std::sync::{Arc, Mutex as Lock, PoisonError};
 use tokio::sync::Mutex;
 
-/// A scan, see [`crate::Scan`]. Calls that come together take turns.
+/// A scan, see [`crate::Scan`]. Calls that come together wait for the same page.
 #[derive(Clone, Debug)]
 pub struct Scan {
     owned: Arc<Owned<Mutex<Pages>>>,
@@ -87,10 +87,11 @@ impl Scan {
             // No lock of the parent's is touched in a forked process.
             scan.owned.get()?;
             loop {
-                let page = scan.coming(seen).await?;
-                // Else it was what somebody waited for who had seen fewer.
-                if page.number > seen {
-                    return Ok(page);
+                let (page, is_own) = scan.coming(seen);
+                let page = page.await;
+                // Who asked before may have seen fewer, or had less time left.
+                if is_own || page.as_ref().is_ok_and(|page| page.number > seen) {
+                    return page;
                 }
             }
         }
@@ -98,11 +99,12 @@ impl Scan {
 
     /// The page that follows, which any of those who wait for it brings on: the first one may stand
     /// still until a later one is done, as when the handler of a signal has interrupted it.
-    fn coming(&self, seen: u64) -> Shared<Coming> {
+    /// Says whether nobody had asked for it before.
+    fn coming(&self, seen: u64) -> (Shared<Coming>, bool) {
         let mut coming = self.coming.lock().unwrap_or_else(PoisonError::into_inner);
         let known = coming.as_ref().and_then(WeakShared::upgrade);
         if let Some(page) = known.filter(|page| page.peek().is_none()) {
-            return page;
+            return (page, false);
         }
         let owned = Arc::clone(&self.owned);
         let page = async move {
@@ -116,7 +118,7 @@ impl Scan {
         };
         let page = page.boxed().shared();
         *coming = page.downgrade();
-        page
+        (page, true)
     }
 }
 

@@ -202,7 +202,7 @@ impl Throttle {
             return Turn::Wait(self.free_us - now_us - AHEAD_US);
         }
         self.free_us = self.free_us.max(now_us) + (bytes as f64 / self.pace() * 1e6) as u64;
-        self.count(bytes as f64);
+        self.bytes += bytes as f64;
         Turn::Go
     }
 
@@ -212,14 +212,8 @@ impl Throttle {
         let more = bytes.max(most / COMPARED) as f64 - most as f64;
         let free_us = self.free_us as f64 + more / self.pace() * 1e6;
         self.free_us = free_us.clamp(0.0, now_us as f64 + DEBT_MOST_US) as u64;
-        self.count(more);
-    }
-
-    /// Notes that so many bytes more have moved, or fewer.
-    fn count(&mut self, bytes: f64) {
-        self.bytes += bytes;
-        // What was ahead may still turn out to be shorter, and is no credit beyond that.
-        self.behind = (self.behind - bytes).max(-self.least * WINDOW_US as f64 / 1e6);
+        self.bytes += more;
+        self.behind = (self.behind - most as f64 - more).max(0.0);
     }
 
     /// Whether pages have moved at less than the least rate, by more than a window's worth.

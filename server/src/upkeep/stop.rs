@@ -52,8 +52,12 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let stops = || StoreError::Failed("the server stops".into());
     let asked = in_store(state, |state| stopping::to_ask(&state.view(), state.node));
     let asked = asked.await.ok_or_else(stops)?;
-    let peers = course::held_by(state, asked.into_iter().collect()).await;
-    let hindered = hindered(state, &peers).await;
+    let asked: Vec<_> = asked.into_iter().collect();
+    let held = course::held_by(state, asked.clone());
+    let (mut peers, hellos) = tokio::join!(held, peers::hellos(state, asked));
+    // Of who does not say how it is, it is not known that it takes writes.
+    peers.retain(|node, _| hellos.iter().any(|hello| hello.node == *node));
+    let hindered = hindered(state, &hellos);
     let undecided = state.epochs.is_undecided().await;
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
@@ -85,16 +89,11 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     looked.await.unwrap_or_else(|| Err(stops()))
 }
 
-/// Who takes no new writes, of these peers and this server.
-async fn hindered(
-    state: &Arc<State>,
-    peers: &BTreeMap<NodeId, u64>,
-) -> BTreeMap<NodeId, Hindrance> {
-    let nodes: Vec<_> = peers.keys().copied().collect();
-    let mut hellos = peers::hellos(state, &nodes).await;
-    hellos.push(state.hello(clock::now_ms(), state.node));
+/// Who takes no new writes, of those that greet so and this server.
+fn hindered(state: &State, hellos: &[Hello]) -> BTreeMap<NodeId, Hindrance> {
+    let own = state.hello(clock::now_ms(), state.node);
     let hindered = |hello: &Hello| Some((hello.node, Hindrance::of(hello)?));
-    hellos.iter().filter_map(hindered).collect()
+    hellos.iter().chain([&own]).filter_map(hindered).collect()
 }
 
 fn kind(reason: &Reason) -> StopReasonKind {
@@ -121,10 +120,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
         let server = Server::bind(config).await.unwrap();
-        let (state, nobody) = (&server.state, BTreeMap::new());
-        assert_eq!(hindered(state, &nobody).await, [].into());
+        let state = &server.state;
+        assert_eq!(hindered(state, &[]), [].into());
         state.pipeline.trust_clock(false);
         let off = [(NODE, Hindrance::Clock)].into();
-        assert_eq!(hindered(state, &nobody).await, off);
+        assert_eq!(hindered(state, &[]), off);
     }
 }
