@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Keeps the libraries that a checkout has compiled for tests and lints, for the next clone on this
+# machine: they are a quarter of what `.ci/run` takes, and the same until Cargo.lock changes.
+#
+#   scripts/libraries.sh restore   put them into target/, if they are kept and nothing is built yet
+#   scripts/libraries.sh keep      keep those of target/ in the cache folder, in place of older ones
+#
+# Nothing of this project's own crates is kept, so every clone compiles all of these. Cargo decides
+# as ever whether a library that it finds will do.
+set -euo pipefail
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+built=${CARGO_TARGET_DIR:-$root/target}/checked
+cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
+hash=$(rustc -vV | cat - "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | cksum)
+archive=$cache/libraries-${hash%% *}.tar
+
+restore() {
+    [[ -f $archive && ! -e $built ]] || return 0
+    mkdir -p "$built"
+    tar -C "$built" -xf "$archive" && return
+    echo "libraries.sh: $archive cannot be read, and is removed: all is compiled anew" >&2
+    rm -rf "$built" "$archive"
+}
+
+keep() {
+    [[ ! -f $archive ]] || return 0
+    mkdir -p "$cache"
+    part=$(mktemp "$cache/libraries.XXXXXX")
+    trap 'rm -f "$part"' EXIT
+    cd "$built"
+    # Cargo compares the times of files, which only this format has to the nanosecond.
+    {
+        find .fingerprint build -mindepth 1 -maxdepth 1 ! -name '*annulet*'
+        find deps -type f \( -name 'lib*' -o -name '*.d' \) ! -name '*annulet*'
+    } | tar --format=posix -cf "$part" -T -
+    rm -f "$cache"/libraries-*.tar
+    mv "$part" "$archive"
+}
+
+case "${1:-}" in
+restore | keep)
+    "$1"
+    ;;
+*)
+    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
+    exit 2
+    ;;
+esac
