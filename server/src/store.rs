@@ -3,7 +3,6 @@
 mod cache;
 pub mod identity;
 pub mod rocks;
-mod together;
 pub(crate) mod wrap;
 
 use annulet_replica::layout::INLINE_VALUE_BYTES_MAX;

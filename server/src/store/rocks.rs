@@ -2,7 +2,6 @@
 
 use crate::clock;
 use crate::store::cache::RecordCache;
-use crate::store::together::Together;
 use crate::store::{Engine, Entry, SHORT_BYTES_MAX, Usage};
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_replica::layout::INLINE_VALUE_BYTES_MAX;
@@ -84,8 +83,6 @@ pub struct Sizes {
 pub struct RocksStore {
     db: DB,
     records: RecordCache,
-    /// For records that are not in there.
-    together: Together,
     cache: Cache,
     anywhere: ReadOptions,
     in_memory: ReadOptions,
@@ -136,7 +133,6 @@ impl RocksStore {
         Ok(Self {
             db,
             records: RecordCache::new(sizes.cache / 2),
-            together: Together::default(),
             cache,
             anywhere: ReadOptions::default(),
             in_memory,
@@ -162,16 +158,13 @@ impl RocksStore {
                     .db
                     .batched_multi_get_cf_opt(family, keys, false, &self.anywhere),
             };
-            found.into_iter().map(|found| self.entry(found)).collect()
+            Some(found.into_iter().map(|found| self.entry(found)).collect())
         };
-        match family {
-            Family::Records => {
-                let missing = |keys: &[Bytes]| Some(self.together.read(keys, find));
-                self.records.read(keys, keeps, missing).unwrap_or_default()
-            }
-            // Those of a copy lie one behind the other, and the system reads ahead of them.
+        let found = match family {
+            Family::Records => self.records.read(keys, keeps, find),
             Family::Values | Family::Hints | Family::Notes => find(keys),
-        }
+        };
+        found.unwrap_or_default()
     }
 
     fn entry(&self, found: Result<Option<DBPinnableSlice<'_>>, Error>) -> Entry {
