@@ -4,7 +4,7 @@
 use crate::clock::Stamp;
 use crate::ids::{Incarnation, OpId};
 use crate::names::named;
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use xxhash_rust::xxh3::xxh3_64;
@@ -229,21 +229,28 @@ impl Record {
         let Head {
             version, op, kind, ..
         } = &self.head;
-        let mut bytes = smallvec::SmallVec::<[u8; 256]>::new();
-        bytes.extend_from_slice(&bucket.to_be_bytes());
-        bytes.extend_from_slice(&version.stamp.0.to_be_bytes());
-        bytes.extend_from_slice(&version.writer.0);
-        bytes.extend_from_slice(&op.client.0);
-        bytes.extend_from_slice(&op.sequence.to_be_bytes());
-        bytes.extend_from_slice(&op.first_sent_ms.to_be_bytes());
-        bytes.push(match kind {
+        // Nearly every key fits: no allocation, and parts whose places are known.
+        const BYTES: usize = 256;
+        let mut bytes = [0; BYTES];
+        let mut rest = &mut bytes[..];
+        rest.put_u32(bucket);
+        rest.put_u64(version.stamp.0);
+        rest.put_slice(&version.writer.0);
+        rest.put_slice(&op.client.0);
+        rest.put_u64(op.sequence);
+        rest.put_u64(op.first_sent_ms);
+        rest.put_u8(match kind {
             Kind::Value => 1,
             Kind::Tombstone => 2,
         });
-        bytes.extend_from_slice(&(self.value.len() as u64).to_be_bytes());
-        bytes.extend_from_slice(&xxh3_64(&self.value).to_be_bytes());
-        bytes.extend_from_slice(key);
-        xxh3_64(&bytes)
+        rest.put_u64(self.value.len() as u64);
+        rest.put_u64(xxh3_64(&self.value));
+        let head = BYTES - rest.len();
+        if key.len() > rest.len() {
+            return xxh3_64(&[&bytes[..head], key].concat());
+        }
+        rest.put_slice(key);
+        xxh3_64(&bytes[..head + key.len()])
     }
 }
 
@@ -272,6 +279,18 @@ mod tests {
             let writer = u128::from_be_bytes(writer);
             let told = format!("{stamp:016x}-{writer:032x}-{checksum:016x}");
             prop_assert_eq!(version.to_string(), told);
+        }
+
+        #[test]
+        fn short_and_long_keys_are_summed_by_the_same_rule(length in 170..200usize) {
+            let key = vec![9; length];
+            let record = Record::seal(1, &key, origin(2), Some("v".into()), None);
+            let number = u64::to_be_bytes;
+            let parts: [&[u8]; 9] = [
+                &[0, 0, 0, 1], &number(2), &[7; 32], &number(3), &number(40), &[1], &number(1),
+                &number(xxh3_64(b"v")), &key,
+            ];
+            prop_assert_eq!(record.head.version.checksum, xxh3_64(&parts.concat()));
         }
     }
 

@@ -156,11 +156,13 @@ impl Stored {
 /// # Errors
 /// If the entry is damaged.
 pub(crate) fn unseal(bytes: &mut Bytes) -> Result<(), String> {
-    let sealed = bytes.split_off(bytes.len().saturating_sub(CHECKSUM_BYTES));
-    if *sealed != checksum(bytes).to_be_bytes() {
-        return Err("a stored record does not match its checksum".into());
+    match bytes.split_last_chunk::<CHECKSUM_BYTES>() {
+        Some((rest, sealed)) if *sealed == checksum(rest).to_be_bytes() => {
+            bytes.truncate(rest.len());
+            Ok(())
+        }
+        _ => Err("a stored record does not match its checksum".into()),
     }
-    Ok(())
 }
 
 /// Reads a stored entry.

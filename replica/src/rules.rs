@@ -205,10 +205,11 @@ impl Replica {
         moment: Moment<'a>,
         reads: impl IntoIterator<Item = (u64, &'a Read)>,
     ) -> ReadAnswers {
-        let mut answers = Vec::new();
+        let reads = reads.into_iter();
+        let count = reads.size_hint().0;
         let mut touched = Vec::new();
-        let mut found = Vec::new();
-        let mut keys = Vec::new();
+        let mut asked_for = Vec::with_capacity(count);
+        let mut keys = Vec::with_capacity(count);
         for (epoch, read) in reads {
             let asked = (epoch, MERGED);
             // What is left here of a key that this server does not own, or not yet, is no answer:
@@ -219,27 +220,28 @@ impl Replica {
                 }
                 placed => (placed, true),
             };
-            match placed {
-                Err(refusal) => answers.push(Answer::Refused(refusal)),
-                Ok(Place { bucket, hash }) => {
-                    if bucket.durability == Durability::Group && self.gates_reads() {
-                        touched.push(hash);
-                    }
-                    keys.push(storage_key(hash, read.bucket, &read.key));
-                    found.push((answers.len(), read, bucket.mode, owned));
-                    answers.push(Answer::Absent(Absent::default()));
+            asked_for.push(placed.map(|Place { bucket, hash }| {
+                if bucket.durability == Durability::Group && self.gates_reads() {
+                    touched.push(hash);
                 }
-            }
+                keys.push(storage_key(hash, read.bucket, &read.key));
+                (read, bucket.mode, owned, keys.len() - 1)
+            }));
         }
-        let entries = store.read(Family::Records, &keys);
+        let mut entries = store.read(Family::Records, &keys);
         let mut damaged = Vec::new();
-        for (((at, read, mode, owned), key), entry) in found.into_iter().zip(keys).zip(entries) {
+        let mut answer = |(read, mode, owned, at): (&Read, Mode, bool, usize)| {
+            let entry = std::mem::replace(&mut entries[at], Ok(None));
             let entry = if owned { entry } else { Ok(None) };
-            answers[at] = answer_read(store, (read, mode), key.clone(), entry);
-            if is_damage(&answers[at]) {
-                damaged.push(key);
+            let answer = answer_read(store, (read, mode), &keys[at], entry);
+            if is_damage(&answer) {
+                damaged.push(keys[at].clone());
             }
-        }
+            answer
+        };
+        let asked_for = asked_for.into_iter();
+        let answers = asked_for.map(|asked| asked.map_or_else(Answer::Refused, &mut answer));
+        let answers = answers.collect();
         ReadAnswers {
             answers,
             touched,
@@ -644,12 +646,12 @@ fn decode_stored(
 fn answer_read(
     store: &impl Store,
     (read, mode): (&Read, Mode),
-    storage_key: Bytes,
+    storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
     let kept = match read.hinted {
         true => {
-            let kept = hints::read(store, std::slice::from_ref(&storage_key)).pop();
+            let kept = hints::read(store, std::slice::from_ref(storage_key)).pop();
             match kept.unwrap_or(Ok(None)) {
                 Ok(kept) => kept,
                 Err(error) => return Answer::Refused(refusal(error)),
@@ -658,7 +660,7 @@ fn answer_read(
         false => None,
     };
     if mode == Mode::Siblings {
-        return siblings::answer_read(store, read, &storage_key, (entry, kept));
+        return siblings::answer_read(store, read, storage_key, (entry, kept));
     }
     let kept = kept.and_then(|kept| match kept.record {
         KeptRecord::Lww(record) => Some(record),
@@ -724,12 +726,12 @@ const BUSY_RETRY_MS: u32 = 50;
 fn fetch_value(
     store: &impl Store,
     (bucket, key): (u32, &[u8]),
-    storage_key: Bytes,
+    storage_key: &Bytes,
     mut stored: Stored,
 ) -> Result<(Head, Option<Bytes>), StoreError> {
     /// One replacement after each read would need a writer faster than this loop, each time.
     const ATTEMPTS: usize = 8;
-    let keys = [storage_key];
+    let keys = std::slice::from_ref(storage_key);
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
         let length = match stored.value {
@@ -737,16 +739,13 @@ fn fetch_value(
             StoredValue::Gone => return Ok((stored.head, None)),
             StoredValue::Apart(length) => length,
         };
-        let value = store
-            .read(Family::Values, &keys)
-            .pop()
-            .unwrap_or(Ok(None))?;
+        let value = store.read(Family::Values, keys).pop().unwrap_or(Ok(None))?;
         why = match value.map(|v| layout::decode_value(v, &stored.head.version, length)) {
             Some(Ok(value)) => return Ok((stored.head, Some(value))),
             Some(Err(why)) => why,
             None => "the value of a stored record is missing".into(),
         };
-        let entry = store.read(Family::Records, &keys).pop().unwrap_or(Ok(None));
+        let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
         match decode_stored(entry, bucket, key)? {
             Some(again) => stored = again,
             None => break,

@@ -158,7 +158,7 @@ impl<'a> Reading<'a> {
             && stored.value_bytes() <= u64::from(self.scan.value_bytes_max)
             && self.scan.value_bytes_max > 0;
         let (head, value) = match wanted {
-            true => fetch_value(store, (bucket, &name), key, stored)?,
+            true => fetch_value(store, (bucket, &name), &key, stored)?,
             false => {
                 let Stored { head, .. } = stored;
                 (head, None)

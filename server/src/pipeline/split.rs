@@ -12,6 +12,7 @@ use bytes::Bytes;
 /// A request's operations by lane, and where their answers go.
 #[derive(Default)]
 pub(super) struct Split {
+    /// A place for each answer; none where there are only reads.
     answers: Vec<Answer>,
     pub(super) reads: Vec<Read>,
     read_at: Vec<usize>,
@@ -28,6 +29,10 @@ pub(super) struct Split {
 
 impl Split {
     pub(super) fn of(operations: Vec<Operation>) -> Self {
+        let is_read = |operation: &Operation| matches!(operation, Operation::Read(_));
+        if operations.iter().all(is_read) {
+            return Self::of_reads(operations);
+        }
         let mut split = Self {
             answers: Vec::with_capacity(operations.len()),
             ..Self::default()
@@ -70,6 +75,20 @@ impl Split {
         split
     }
 
+    /// Most requests only read: their answers are in their places as they come.
+    fn of_reads(operations: Vec<Operation>) -> Self {
+        let mut reads = Vec::with_capacity(operations.len());
+        for operation in operations {
+            if let Operation::Read(read) = operation {
+                reads.push(read);
+            }
+        }
+        Self {
+            reads,
+            ..Self::default()
+        }
+    }
+
     /// Refuses the values that are brought again: those that another server or a reader has.
     pub(super) fn refuse_repairs(&mut self) {
         let mutations = std::mem::take(&mut self.mutations);
@@ -87,6 +106,10 @@ impl Split {
 
     /// Puts the answers of each lane in their places: reads, registers, scans, copies, writes.
     pub(super) fn join(mut self, answers: [Vec<Answer>; 5]) -> Vec<Answer> {
+        if self.answers.is_empty() {
+            let [reads, ..] = answers;
+            return reads;
+        }
         let places = [
             self.read_at,
             self.register_at,
