@@ -51,7 +51,7 @@ function keys(given) {
   if (typeof given === 'string' || isUint8Array(given) || given?.[Symbol.iterator] === undefined) {
     throw wrong('keys are several: give an array of them', given)
   }
-  return packed(Array.from(given, key))
+  return packed([...given].map(key))
 }
 
 /** Several texts and bytes as one, each behind its length: crossing over one by one costs. */
@@ -63,7 +63,7 @@ function packed(pieces) {
   for (const piece of pieces) {
     const at = end + 4
     if (typeof piece === 'string') {
-      end = at + all.write(piece, at)
+      end = at + write(all, at, piece)
     } else {
       all.set(piece, at)
       end = at + piece.length
@@ -71,6 +71,17 @@ function packed(pieces) {
     all.writeUInt32LE(end - at, at - 4)
   }
   return all.subarray(0, end)
+}
+
+/** Writes a text as UTF-8, and says how long that is. A short one is not worth a call of Node's. */
+function write(bytes, at, text) {
+  if (text.length > 32) return bytes.write(text, at)
+  for (let unit = 0; unit < text.length; unit++) {
+    const code = text.charCodeAt(unit)
+    if (code > 0x7f) return bytes.write(text, at)
+    bytes[at + unit] = code
+  }
+  return text.length
 }
 
 /** A value: bytes. */
@@ -90,7 +101,7 @@ function elements(given) {
   if (typeof given === 'string' || isUint8Array(given) || given?.[Symbol.iterator] === undefined) {
     throw wrong('elements are several: give an array of them', given)
   }
-  return packed(Array.from(given, key))
+  return packed([...given].map(key))
 }
 
 /** What is added to a counter. */

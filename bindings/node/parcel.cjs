@@ -6,6 +6,8 @@ const { markAsUntransferable } = require('node:worker_threads')
 
 const NOTHING = Buffer.alloc(0)
 markAsUntransferable(NOTHING.buffer)
+/** Makes a `Buffer` of a part of some memory, in a third of the time of `subarray`. */
+const View = Buffer[Symbol.species]
 
 class Parcel {
   #parts
@@ -13,6 +15,9 @@ class Parcel {
   /** The part that is being read, and where: no item lies in two. */
   #part = NOTHING
   #at = 0
+  /** Its memory, and where it begins there: asking the part for them each time costs. */
+  #memory = NOTHING.buffer
+  #offset = 0
 
   constructor(parts) {
     this.#parts = parts
@@ -27,8 +32,10 @@ class Parcel {
     if (this.#at === this.#part.length) {
       this.#part = this.#parts[this.#next++]
       this.#at = 0
+      this.#memory = this.#part.buffer
+      this.#offset = this.#part.byteOffset
       // Whoever transferred memory that is shared would take it from all other values in it.
-      if (length < this.#part.length) markAsUntransferable(this.#part.buffer)
+      if (length < this.#part.length) markAsUntransferable(this.#memory)
     }
     const begins = this.#at
     this.#at += length
@@ -42,7 +49,8 @@ class Parcel {
 
   count() {
     const at = this.#pass(4)
-    return this.#part.readUInt32LE(at)
+    const part = this.#part
+    return (part[at] | (part[at + 1] << 8) | (part[at + 2] << 16) | (part[at + 3] << 24)) >>> 0
   }
 
   number() {
@@ -57,7 +65,7 @@ class Parcel {
     // At its end a part of their own follows.
     if (this.#at < this.#part.length) this.#at = (this.#at + 7) & ~7
     const at = this.#pass(length)
-    return this.#part.subarray(at, at + length)
+    return new View(this.#memory, this.#offset + at, length)
   }
 
   text() {
@@ -65,6 +73,14 @@ class Parcel {
     if (length === 0) return ''
     const at = this.#pass(length)
     return this.#part.utf8Slice(at, at + length)
+  }
+
+  /** A text that is known to be ASCII, which need not be decoded. */
+  ascii() {
+    const length = this.count()
+    if (length === 0) return ''
+    const at = this.#pass(length)
+    return this.#part.latin1Slice(at, at + length)
   }
 
   maybe(read) {

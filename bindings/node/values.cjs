@@ -23,7 +23,7 @@ class AnnuletError extends Error {
 class Entry {
   constructor(parcel) {
     this.value = parcel.bytes()
-    this.version = parcel.text()
+    this.version = parcel.ascii()
     this.expiresAtMs = parcel.maybe(number)
     this.isMerged = parcel.flag()
     const siblings = parcel.list(bytes)
@@ -35,7 +35,7 @@ class Entry {
 /** A write that was done. */
 class Written {
   constructor(parcel) {
-    this.version = parcel.text()
+    this.version = parcel.ascii()
     this.superseded = parcel.flag()
     this.context = parcel.maybe(bytes)
     this.siblings = parcel.count()
@@ -48,7 +48,7 @@ class ScanEntry {
     this.key = parcel.bytes()
     this.value = parcel.maybe(bytes)
     this.siblings = parcel.list(bytes)
-    this.version = parcel.text()
+    this.version = parcel.ascii()
     this.expiresAtMs = parcel.maybe(number)
     this.isMerged = parcel.flag()
   }

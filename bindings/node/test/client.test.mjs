@@ -507,3 +507,11 @@ test('a change or a merge that does not end is left when aborted', { timeout: 10
     await assert.rejects(call(hang, { signal: controller.signal }), { name: 'AbortError' })
   }
 })
+
+test('a key is the same one alone and among others, whatever its characters', async () => {
+  const bucket = client.bucket('plain')
+  const keys = ['\x7f', '\x80', 'ÿ', 'a€', '😀z', 'k'.repeat(26), 'k'.repeat(27)].map((end) => `units/${end}`)
+  for (const key of keys) await bucket.put(Buffer.from(key), Buffer.from(key))
+  const found = await bucket.multiGet(new Set(keys))
+  assert.deepEqual(found.map((entry) => entry?.value.toString()), keys)
+})
