@@ -8,7 +8,7 @@ use crate::limits::{
     REQUEST_OVERHEAD_BYTES, SIBLINGS_LONGEST_MAX, VIEW_BYTES_MAX,
 };
 use crate::members::{MemberReply, MemberRequest};
-use crate::message::{Failure, Hello, Reply, Request};
+use crate::message::{Failure, Hello, Operation, Reply, Request};
 use crate::recovery::{RecoverOutcome, RecoverReply, RecoverRequest};
 use crate::status::{DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
 use crate::view::View;
@@ -59,7 +59,8 @@ pub(crate) fn encode_behind<M: Serialize>(bytes: &mut Vec<u8>, message: &M) {
 pub fn decode_request(bytes: &[u8], value_bytes_max: usize) -> Result<Request, DecodeError> {
     limit("bytes", bytes.len(), request_bytes_max(value_bytes_max))?;
     let request: Request = decode(bytes)?;
-    no_more("operations", request.operations.len(), OPERATIONS_MAX)?;
+    let operations = request.operations.iter().map(Operation::count).sum();
+    no_more("operations", operations, OPERATIONS_MAX)?;
     Ok(request)
 }
 

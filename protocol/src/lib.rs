@@ -16,8 +16,9 @@
 //! - [`bucket`]: namespaces and their policy; [`level`]: how many replicas must agree
 //! - [`view`]: the members, the partition table and the buckets of one epoch; [`epoch`]: what leads
 //!   from one view to the next, and how it is agreed on
-//! - [`message`]: requests and replies; [`scan`]: those about whole arcs; [`hints`]: what is kept
-//!   for others; [`status`]: how a server is; [`codec`]: their bytes
+//! - [`message`]: requests and replies; [`many`]: those about many keys; [`scan`]: those about
+//!   whole arcs; [`hints`]: what is kept for others; [`status`]: how a server is; [`codec`]: their
+//!   bytes
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -33,6 +34,7 @@ pub mod hints;
 pub mod ids;
 pub mod level;
 pub mod limits;
+pub mod many;
 pub mod members;
 pub mod message;
 mod names;

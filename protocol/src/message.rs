@@ -8,6 +8,7 @@ use crate::copy::{Copied, CopyArc};
 use crate::epoch::{Point, generation_of};
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
+use crate::many::{FoundMany, ReadMany};
 use crate::names::{named, tagged};
 use crate::record::{Expiry, Head, Record, Version};
 use crate::register::message::{Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister};
@@ -26,7 +27,7 @@ pub struct Request {
     pub epoch: u64,
     /// How long the sender still waits, in milliseconds from arrival. What is older is dropped.
     pub budget_ms: u32,
-    /// At most [`OPERATIONS_MAX`].
+    /// At most [`OPERATIONS_MAX`], as [`Operation::count`] counts them.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub operations: Vec<Operation>,
 }
@@ -57,10 +58,12 @@ impl Request {
 }
 
 tagged! {
-    /// One question about one key.
+    /// One question, mostly about one key.
     pub enum Operation {
         /// What is stored.
         Read(Read) = "read",
+        /// The same of many keys.
+        ReadMany(ReadMany) = "read_many",
         /// Merge this record into what is stored.
         Write(Write) = "write",
         /// Keep this record for owners that could not be reached.
@@ -91,10 +94,19 @@ tagged! {
 }
 
 impl Operation {
+    /// For how many operations it stands: one, or one for each of its keys.
+    pub fn count(&self) -> usize {
+        match self {
+            Self::ReadMany(many) => many.keys.count(),
+            _ => 1,
+        }
+    }
+
     /// The number of the bucket that it is about, if it is about one.
     pub fn bucket(&self) -> Option<u32> {
         match self {
             Self::Read(Read { bucket, .. })
+            | Self::ReadMany(ReadMany { bucket, .. })
             | Self::Write(Write { bucket, .. })
             | Self::Hint(Hint { bucket, .. })
             | Self::Touch(Touch { bucket, .. })
@@ -238,6 +250,8 @@ tagged! {
         FoundHead(Head) = "found_head",
         /// Nothing is stored.
         Absent(Absent) = "absent",
+        /// One of these three, or a refusal, for each of many keys.
+        FoundMany(FoundMany) = "found_many",
         /// Concurrent values are stored.
         Siblings(SiblingsFound) = "siblings",
         /// The record is stored, or something newer is.
@@ -476,7 +490,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-fn is_false(flag: &bool) -> bool {
+pub(crate) fn is_false(flag: &bool) -> bool {
     !*flag
 }
 

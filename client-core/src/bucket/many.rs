@@ -3,8 +3,9 @@
 use super::{Bucket, entry, found, written};
 use crate::core::Coordinator;
 use crate::core::client::Start;
+use crate::core::gather::{Gather, KEYS_MAX};
 use crate::core::many::Many;
-use crate::core::read::{ReadDone, ReadOperation};
+use crate::core::read::ReadDone;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
 use crate::run::run;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use std::collections::HashMap;
 use std::time::Duration;
+use tracing::Span;
 
 impl Bucket {
     /// Gets many keys, each with a result of its own, in order: that of [`Bucket::get`]. There is
@@ -306,14 +308,21 @@ impl Bucket {
             let each = each.map(|key| self.get_one(key, options, end_ms));
             return stream::iter(each).buffered(TOGETHER).collect().await;
         }
+        let count = keys.len();
         let timeout = self.left(options.timeout, end_ms);
-        let starts = self.begin_together(Side::Read, keys, (options.level, timeout));
-        let deadline_ms = last_deadline_ms(&starts);
-        let read = |start: Result<Start>| ReadOperation::new(start?, false).map(Box::new);
-        let begun = starts.into_iter().map(read);
-        let done = self.run_together(begun, deadline_ms).await.into_iter();
-        done.map(|done| self.counted_read(done.map(|done| entry(found(done)))))
-            .collect()
+        let done = match timeout.and_then(|timeout| self.begin_reads(count, options.level, timeout))
+        {
+            Ok(_) if keys.is_empty() => Ok(Vec::new()),
+            Ok(start) => {
+                let (span, deadline_ms) = (self.span(count), start.deadline_ms);
+                let gather = Gather::new(start, keys);
+                run(span, self.client.shared(), gather, deadline_ms).await
+            }
+            Err(error) => Err(error),
+        };
+        let done = done.unwrap_or_else(|error| vec![Err(error); count]);
+        let got = |done: Result<ReadDone>| self.counted_read(done.map(|done| entry(found(done))));
+        done.into_iter().map(got).collect()
     }
 
     /// Gets keys that were asked for one by one, and tells each result once it is there, with the
@@ -324,7 +333,8 @@ impl Bucket {
         options: &ReadOptions,
         mut tell: impl FnMut(usize, Result<Option<Entry>>) + Send + 'static,
     ) {
-        if options.stale || !self.goes_together() {
+        let fits = (1..=TOGETHER).contains(&keys.len());
+        if options.stale || !fits || !self.goes_together() {
             let end_ms = self.end_ms(options.timeout);
             let get = |(place, key): (usize, Bytes)| async move {
                 (place, self.get_one(key, options, end_ms).await)
@@ -336,30 +346,39 @@ impl Bucket {
             }
             return;
         }
-        let bucket = self.clone();
-        let mut tell = move |place, got| tell(place, bucket.counted_read(got));
-        let starts = self.begin_together(Side::Read, keys, (options.level, Ok(options.timeout)));
-        let deadline_ms = last_deadline_ms(&starts);
-        let (mut machines, mut places) = (Vec::new(), Vec::new());
-        for (place, start) in starts.into_iter().enumerate() {
-            match start.and_then(|start| ReadOperation::new(start, false)) {
-                Ok(machine) => {
-                    machines.push(Box::new(machine));
-                    places.push(place);
-                }
-                Err(error) => tell(place, Err(error)),
-            }
-        }
-        if machines.is_empty() {
-            return;
-        }
-        let span = tracing::debug_span!("annulet.many", bucket = %self.name, keys = places.len());
-        let tell = move |number: usize, done: Result<ReadDone>| {
-            tell(places[number], done.map(|done| entry(found(done))));
+        let (bucket, count) = (self.clone(), keys.len());
+        let mut tell = move |place, done: Result<ReadDone>| {
+            let got = done.map(|done| entry(found(done)));
+            tell(place, bucket.counted_read(got));
         };
-        let many = Many::new(machines).telling(Box::new(tell));
-        // Everybody was told by then.
-        let _ = run(span, self.client.shared(), many, deadline_ms).await;
+        match self.begin_reads(count, options.level, options.timeout) {
+            Ok(start) => {
+                let (span, deadline_ms) = (self.span(count), start.deadline_ms);
+                let gather = Gather::new(start, keys).telling(Box::new(tell));
+                // Everybody was told by then.
+                let _ = run(span, self.client.shared(), gather, deadline_ms).await;
+            }
+            Err(error) => (0..count).for_each(|place| tell(place, Err(error.clone()))),
+        }
+    }
+
+    /// Begins reads of so many keys, all at one moment.
+    fn begin_reads(
+        &self,
+        keys: usize,
+        level: Option<Level>,
+        timeout: Option<Duration>,
+    ) -> Result<Start> {
+        let shared = self.client.shared();
+        shared.check_open()?;
+        let (level, timeout_ms) = (level.or(shared.config.level), self.timeout_ms(timeout));
+        let now = shared.clock.now();
+        let mut core = shared.core();
+        core.begin_reads(now, (&self.name, keys), level, timeout_ms)
+    }
+
+    fn span(&self, keys: usize) -> Span {
+        tracing::debug_span!("annulet.many", bucket = %self.name, keys)
     }
 
     /// Puts and deletes as one operation.
@@ -371,7 +390,7 @@ impl Bucket {
     ) -> Vec<Result<Written>> {
         let (keys, values): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
         let timeout = self.left(options.timeout, end_ms);
-        let starts = self.begin_together(Side::Write, keys, (options.level, timeout));
+        let starts = self.begin_writes(keys, (options.level, timeout));
         let deadline_ms = last_deadline_ms(&starts);
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let begun = starts.into_iter().zip(values).map(|(start, value)| {
@@ -393,10 +412,9 @@ impl Bucket {
         bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
     }
 
-    /// Begins an operation on each of these keys, all at one moment.
-    fn begin_together(
+    /// Begins a write of each of these keys, all at one moment.
+    fn begin_writes(
         &self,
-        side: Side,
         keys: Vec<Bytes>,
         (level, timeout): (Option<Level>, Result<Option<Duration>>),
     ) -> Vec<Result<Start>> {
@@ -405,7 +423,7 @@ impl Bucket {
         let mut core = shared.core();
         let begin = |key| {
             shared.check_open()?;
-            core.begin(now, side, self.call(key, level, timeout.clone()?))
+            core.begin(now, Side::Write, self.call(key, level, timeout.clone()?))
         };
         keys.into_iter().map(begin).collect()
     }
@@ -426,9 +444,8 @@ impl Bucket {
         let done = match machines.len() {
             0 => Ok(Vec::new()),
             keys => {
-                let span = tracing::debug_span!("annulet.many", bucket = %self.name, keys);
                 let many = Many::new(machines);
-                run(span, self.client.shared(), many, deadline_ms).await
+                run(self.span(keys), self.client.shared(), many, deadline_ms).await
             }
         };
         let mut done = done.map(Vec::into_iter);
@@ -449,6 +466,6 @@ fn last_deadline_ms(starts: &[Result<Start>]) -> u64 {
 }
 
 /// Keys of a multi-call that make one operation.
-const TOGETHER: usize = 256;
+const TOGETHER: usize = KEYS_MAX;
 /// Such operations of one call at a time.
 const PARTS_AT_ONCE: usize = 4;

@@ -342,10 +342,9 @@ impl Owners {
     }
 
     /// Gives those that are asked to read as much time as the farthest of them needs, and says how
-    /// much that is. There must be time left to ask others.
+    /// much that is.
     pub fn learn_patience(&mut self, core: &Core, start: &Start) -> u64 {
-        let patience_ms = core.hedging.patience_ms(self.farthest(core), SLOW_MS);
-        self.patience_ms = patience_ms.min(SLOW_MS.max(start.timeout_ms / 2));
+        self.patience_ms = patience_ms(core, start, self.farthest(core));
         self.patience_ms
     }
 
@@ -444,6 +443,13 @@ impl Owners {
             .map(|owner| owner.node)
             .collect()
     }
+}
+
+/// How long an owner that is so far, as [`Core::distance`] says it, has for a read before it may
+/// have stopped. There must be time left to ask others.
+pub(super) fn patience_ms(core: &Core, start: &Start, distance: u8) -> u64 {
+    let patience_ms = core.hedging.patience_ms(distance, SLOW_MS);
+    patience_ms.min(SLOW_MS.max(start.timeout_ms / 2))
 }
 
 /// How long so many bytes may be on their way to or from an owner: that is no silence.

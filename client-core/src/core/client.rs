@@ -1,6 +1,7 @@
 //! What all operations of one client share.
 
 use super::clock::ClientClock;
+use super::policy::apart::Apart;
 use super::policy::hedge::Hedging;
 use super::policy::replicas::Peers;
 use super::policy::retry::{RetryBudget, mix};
@@ -24,20 +25,6 @@ use annulet_ring::quorum::{LevelError, Quorum, Side};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::Arc;
-
-/// Whether a rule is broken on purpose.
-macro_rules! breaks {
-    ($core:expr, $fault:ident) => {{
-        #[cfg(feature = "faults")]
-        let broken = $core.breaks(Fault::$fault);
-        #[cfg(not(feature = "faults"))]
-        let broken = {
-            let _ = $core;
-            false
-        };
-        broken
-    }};
-}
 
 /// A moment, by both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,8 +107,15 @@ impl Start {
     /// What this level asks of these owners.
     ///
     /// # Errors
-    /// `InvalidInput` if there are not so many, `Unavailable` if the client's region has none yet.
+    /// `InvalidInput` if that is none or there are not so many, `Unavailable` if the client's
+    /// region has none yet.
     pub fn quorum_at(&self, level: Level, side: Side, owners: &Owners) -> Result<Quorum> {
+        if let (Level::Explicit { read: 0, .. }, Side::Read)
+        | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
+        {
+            let why = format!("level `{level}` asks no owner; it must ask at least one");
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
         let owners = self.counted(level, side, owners);
         Quorum::of(level, side, &owners, self.home).map_err(|error| {
             let kind = match error {
@@ -199,9 +193,29 @@ impl Start {
 
     /// The epoch that set the lists of the key's partition.
     pub fn lists_epoch(&self) -> u64 {
+        self.lists_epoch_at(self.hash)
+    }
+
+    /// The same of a key that lies here.
+    pub fn lists_epoch_at(&self, hash: KeyHash) -> u64 {
         let table = &self.view.table;
-        let number = table.lists_epoch(self.hash.partition(table.partitions));
+        let number = table.lists_epoch(hash.partition(table.partitions));
         ordinal(self.view.tip.generation, number)
+    }
+
+    /// Of what [`Core::begin_reads`] began, the read of the key at this place.
+    #[must_use]
+    pub fn of_key(&self, place: usize, key: Bytes, hash: KeyHash) -> Self {
+        let op = OpId {
+            sequence: self.op.sequence + place as u64,
+            ..self.op
+        };
+        Self {
+            key,
+            hash,
+            op,
+            ..self.clone()
+        }
     }
 
     /// Moves to a newer view in which the key has the very same owners, set by the same epoch, if
@@ -286,6 +300,8 @@ pub struct Core {
     pub retries: RetryBudget,
     /// When reads ask another replica.
     pub hedging: Hedging,
+    /// When keys that are read at one moment do not share their messages.
+    pub apart: Apart,
     /// Ballots of rounds in strong buckets.
     pub proposer: Proposer,
     /// How often some things were done.
@@ -300,6 +316,21 @@ pub struct Core {
     /// A rule that is broken on purpose, so that tests can show that they would notice.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
+}
+
+/// Checks that there can be such a key.
+///
+/// # Errors
+/// `InvalidInput`.
+pub fn check_key(key: &[u8]) -> Result<()> {
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Ok(());
+    }
+    let why = format!(
+        "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
+        key.len()
+    );
+    Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
 /// One read at level `one` in this many is checked against the other owners in the background.
@@ -321,6 +352,7 @@ impl Core {
             peers: Peers::default(),
             retries: RetryBudget::default(),
             hedging: Hedging::default(),
+            apart: Apart::default(),
             proposer: Proposer::new(incarnation),
             counts: Counts::default(),
             check_one_in: CHECK_ONE_IN,
@@ -370,6 +402,7 @@ impl Core {
         let distances = &self.distances;
         self.peers.retain(|node| distances.contains_key(&node));
         self.clock.retain(|node| distances.contains_key(&node));
+        self.apart.retain(|bucket| view.bucket(bucket).is_some());
         self.view = view;
     }
 
@@ -405,13 +438,7 @@ impl Core {
             level,
             timeout_ms,
         } = call;
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let why = format!(
-                "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
-                key.len()
-            );
-            return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
+        check_key(&key)?;
         let start = self.begin_in(now, side, bucket, (level, timeout_ms))?;
         Ok(Start {
             hash: start.view.hash(start.bucket().number, &key),
@@ -432,6 +459,32 @@ impl Core {
         timeout_ms: u64,
     ) -> Result<Start> {
         self.begin_in(now, Side::Read, bucket, (level, timeout_ms))
+    }
+
+    /// Begins reads of so many keys: see [`Start::of_key`].
+    ///
+    /// # Errors
+    /// `InvalidInput`: the bucket or the timeout cannot be.
+    pub fn begin_reads(
+        &mut self,
+        now: Now,
+        (bucket, keys): (&str, usize),
+        level: Option<Level>,
+        timeout_ms: u64,
+    ) -> Result<Start> {
+        let start = self.begin_in(now, Side::Read, bucket, (level, timeout_ms))?;
+        for _ in 1..keys {
+            self.count_operation(Side::Read);
+        }
+        Ok(start)
+    }
+
+    fn count_operation(&mut self, side: Side) {
+        self.sequence += 1;
+        self.retries.earn();
+        if side == Side::Read {
+            self.hedging.earn();
+        }
     }
 
     fn begin_in(
@@ -455,11 +508,7 @@ impl Core {
             Side::Read => bucket.read_level,
             Side::Write => bucket.write_level,
         };
-        self.sequence += 1;
-        self.retries.earn();
-        if side == Side::Read {
-            self.hedging.earn();
-        }
+        self.count_operation(side);
         let op = OpId {
             client: self.incarnation,
             sequence: self.sequence,
@@ -574,6 +623,24 @@ impl Core {
         }
     }
 
+    /// An owner that a read does not ask and is to try, if it is time for that; not one that is
+    /// farther than those that are asked: how quick that is changes nothing.
+    pub fn take_try(
+        &mut self,
+        owners: impl Iterator<Item = NodeId>,
+        is_asked: impl Fn(NodeId) -> bool,
+        now: Now,
+    ) -> Option<NodeId> {
+        let (asked, mut others): (Nodes, Nodes) = owners.partition(|node| is_asked(*node));
+        let farthest = asked.iter().map(|node| self.distance(*node)).max();
+        others.retain(|node| self.distance(*node) <= farthest.unwrap_or(0));
+        let mut others = others.into_iter();
+        let found = others.find(|node| self.peers.take_try(*node, now.mono_ms));
+        let found = found.filter(|_| self.tries_others);
+        self.counts.trials += u64::from(found.is_some());
+        found
+    }
+
     /// Whether this read at level `one` looks at the other owners afterwards.
     pub fn samples(&self, op: &OpId) -> bool {
         self.check_one_in > 0 && mix(op, 1).is_multiple_of(u64::from(self.check_one_in))
@@ -583,200 +650,4 @@ impl Core {
 #[cfg(feature = "faults")]
 pub use faults::Fault;
 
-mod faults {
-    //! Rules to break, so that tests can show that they would notice. Without the feature each is
-    //! a constant that the compiler removes.
-
-    use super::{Core, Level, OpId, Start};
-    use annulet_protocol::siblings::Siblings;
-    #[cfg(feature = "faults")]
-    use annulet_ring::owners::Lists;
-    use annulet_ring::owners::Owners;
-    use annulet_ring::quorum::Side;
-    use std::borrow::Cow;
-
-    /// A rule to break. Only test builds have these.
-    #[cfg(feature = "faults")]
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum Fault {
-        /// Reads do not write back what they saw.
-        RepairOff,
-        /// Reads return before what they saw is written back.
-        RepairNotAwaited,
-        /// What reads saw is written back to as many owners as a write at their level needs.
-        RepairOfWrites,
-        /// Expired values are shown.
-        ExpiryIgnored,
-        /// Acknowledgements are counted, not the owners that gave them.
-        DuplicateCounted,
-        /// Acknowledgements of two epochs make one quorum.
-        EpochsMixed,
-        /// Reads of joint partitions count the lists as they are alone.
-        CurrentListsRead,
-        /// Reads of joint partitions count the lists to be alone.
-        NextListsRead,
-        /// Where one owner's word is enough for a read, it is that of one of the lists to be, which
-        /// may have copied nothing yet.
-        NewcomerAlone,
-        /// Writes and rounds of joint partitions count the lists as they are alone.
-        CurrentListsWritten,
-        /// A write whose messages were not answered is said not to be applied.
-        OutcomeGuessed,
-        /// What owners send is not checked.
-        ChecksumIgnored,
-        /// Who keeps a record for an owner counts like an owner, at every level.
-        HintsCounted,
-        /// A value is shown with whatever head is the newest.
-        DigestTrusted,
-        /// A page of a scan is taken to be whole beyond where an answer was cut off.
-        CutIgnored,
-        /// Reads of a session show what its level's owners have, be it older than what was seen.
-        SessionIgnored,
-        /// A put that another owner is asked to mint has another op id there.
-        OpIdForgotten,
-        /// Owners are sent the value of a put alone, not the record that was minted with it.
-        DotAlone,
-        /// The minter is told that all owners have its record once a quorum has it.
-        SpreadEarly,
-        /// A put gives a context although other values stand beside its own.
-        SiblingsHidden,
-        /// A read of a strong bucket is answered whatever its owners promised since.
-        PromisesIgnored,
-        /// A promise below a ballot that was reserved is taken for the reservation.
-        ReservationStretched,
-        /// A reserved ballot is used before its quorum has reserved it.
-        ReservedEarly,
-        /// A condition is judged although the operation may have been applied.
-        ConditionFirst,
-        /// An expired value is answered as absent and left as it is.
-        ExpiryUnsettled,
-        /// A read of a strong bucket shows what it found without settling it.
-        ReadUnsettled,
-        /// One acceptance makes a round.
-        OneAccepts,
-        /// A proposal that an owner did not answer counts as refused.
-        ProposalForgotten,
-    }
-
-    impl Start {
-        /// The lists that a quorum is counted of.
-        pub(in crate::core) fn counted<'a>(
-            &self,
-            level: Level,
-            side: Side,
-            owners: &'a Owners,
-        ) -> Cow<'a, Owners> {
-            #[cfg(feature = "faults")]
-            {
-                let stable = |lists: &Lists| Owners::stable(lists.clone(), owners.epoch);
-                match (self.fault, side, &owners.next) {
-                    (Some(Fault::CurrentListsRead), Side::Read, _)
-                    | (Some(Fault::CurrentListsWritten), Side::Write, _) => {
-                        return Cow::Owned(stable(&owners.regions));
-                    }
-                    (Some(Fault::NextListsRead), Side::Read, Some(next)) => {
-                        return Cow::Owned(stable(next));
-                    }
-                    (Some(Fault::NewcomerAlone), Side::Read, Some(next))
-                        if matches!(level, Level::One | Level::Available) =>
-                    {
-                        return Cow::Owned(stable(next));
-                    }
-                    _ => {}
-                }
-            }
-            let _ = (level, side);
-            Cow::Borrowed(owners)
-        }
-    }
-
-    impl Core {
-        #[cfg(feature = "faults")]
-        fn breaks(&self, fault: Fault) -> bool {
-            self.fault == Some(fault)
-        }
-
-        pub(in crate::core) fn repairs(&self) -> bool {
-            !breaks!(self, RepairOff)
-        }
-        pub(in crate::core) fn awaits_repair(&self) -> bool {
-            !breaks!(self, RepairNotAwaited)
-        }
-        pub(in crate::core) fn repairs_like_writes(&self) -> bool {
-            breaks!(self, RepairOfWrites)
-        }
-        pub(in crate::core) fn heeds_expiry(&self) -> bool {
-            !breaks!(self, ExpiryIgnored)
-        }
-        pub(in crate::core) fn counts_duplicates(&self) -> bool {
-            breaks!(self, DuplicateCounted)
-        }
-        pub(in crate::core) fn mixes_epochs(&self) -> bool {
-            breaks!(self, EpochsMixed)
-        }
-        pub(in crate::core) fn guesses_outcomes(&self) -> bool {
-            breaks!(self, OutcomeGuessed)
-        }
-        pub(in crate::core) fn counts_hints(&self) -> bool {
-            breaks!(self, HintsCounted)
-        }
-        pub(in crate::core) fn trusts_digests(&self) -> bool {
-            breaks!(self, DigestTrusted)
-        }
-        pub(in crate::core) fn ignores_cuts(&self) -> bool {
-            breaks!(self, CutIgnored)
-        }
-        pub(in crate::core) fn heeds_sessions(&self) -> bool {
-            !breaks!(self, SessionIgnored)
-        }
-        pub(in crate::core) fn forgets_op_ids(&self) -> bool {
-            breaks!(self, OpIdForgotten)
-        }
-        /// What is sent on of a record that was minted.
-        pub(in crate::core) fn sent_on<'a>(
-            &self,
-            record: &'a Siblings,
-            op: &OpId,
-        ) -> Cow<'a, Siblings> {
-            #[cfg(feature = "faults")]
-            if breaks!(self, DotAlone) {
-                return Cow::Owned(record.only(op));
-            }
-            let _ = op;
-            Cow::Borrowed(record)
-        }
-        pub(in crate::core) fn confirms_early(&self) -> bool {
-            breaks!(self, SpreadEarly)
-        }
-        pub(in crate::core) fn hides_siblings(&self) -> bool {
-            breaks!(self, SiblingsHidden)
-        }
-        pub(in crate::core) fn ignores_promises(&self) -> bool {
-            breaks!(self, PromisesIgnored)
-        }
-        pub(in crate::core) fn takes_promises_below_next(&self) -> bool {
-            breaks!(self, ReservationStretched)
-        }
-        pub(in crate::core) fn reserves_early(&self) -> bool {
-            breaks!(self, ReservedEarly)
-        }
-        pub(in crate::core) fn judges_conditions_first(&self) -> bool {
-            breaks!(self, ConditionFirst)
-        }
-        pub(in crate::core) fn settles_expiry(&self) -> bool {
-            !breaks!(self, ExpiryUnsettled)
-        }
-        pub(in crate::core) fn settles_reads(&self) -> bool {
-            !breaks!(self, ReadUnsettled)
-        }
-        pub(in crate::core) fn counts_one_acceptance(&self) -> bool {
-            breaks!(self, OneAccepts)
-        }
-        pub(in crate::core) fn forgets_proposals(&self) -> bool {
-            breaks!(self, ProposalForgotten)
-        }
-        pub(in crate::core) fn checks_records(&self) -> bool {
-            !breaks!(self, ChecksumIgnored)
-        }
-    }
-}
+mod faults;

@@ -50,6 +50,10 @@ impl<C: Coordinator> Part<C> {
         let machine = self.machine.as_ref().filter(|_| !self.is_finished);
         machine.and_then(|machine| machine.next_wake_ms())
     }
+
+    fn is_due(&self, now: Now) -> bool {
+        self.next_wake_ms().is_some_and(|ms| ms <= now.mono_ms)
+    }
 }
 
 /// Is told the result of a part, by the part's number.
@@ -118,6 +122,26 @@ impl<C: Coordinator> Many<C> {
         }
     }
 
+    /// So many parts that have no operation yet. Each is either [put](Self::put) one, or
+    /// [given](Self::give) its result.
+    pub(super) fn vacant(count: usize) -> Self {
+        let part = |_| Part {
+            machine: None,
+            is_busy: false,
+            is_finished: true,
+            wanted_epoch: 0,
+        };
+        Self {
+            parts: (0..count).map(part).collect(),
+            results: Results::Kept((0..count).map(|_| None).collect()),
+            open: count,
+            busy: 0,
+            unfinished: 0,
+            wake_ms: None,
+            is_told: false,
+        }
+    }
+
     /// The same, whose results do not wait for each other: each is told once it is there, and none
     /// is left for the end.
     #[must_use]
@@ -126,8 +150,51 @@ impl<C: Coordinator> Many<C> {
         self
     }
 
+    /// Gives a part that has none its operation, which counts once it is [called](Self::call).
+    pub(super) fn put(&mut self, number: usize, machine: C) {
+        debug_assert!(self.parts[number].machine.is_none());
+        self.parts[number].machine = Some(Box::new(machine));
+    }
+
+    /// Gives a part that has no operation its result.
+    pub(super) fn give(
+        &mut self,
+        number: usize,
+        result: Result<C::Done>,
+        effects: &mut Effects<Vec<Result<C::Done>>>,
+    ) {
+        self.results.note(number, result);
+        self.open -= 1;
+        self.complete(effects);
+    }
+
+    /// Whether every part has its result.
+    pub(super) fn has_all(&self) -> bool {
+        self.open == 0
+    }
+
+    /// Wakes a part, if it is time for that.
+    pub(super) fn wake(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        number: usize,
+        effects: &mut Effects<Vec<Result<C::Done>>>,
+    ) {
+        if self.parts[number].is_due(now) {
+            self.call(number, effects, |part| part.handle_timer(core, now));
+        }
+    }
+
+    /// Hands the results over, once all are there.
+    fn complete(&mut self, effects: &mut Effects<Vec<Result<C::Done>>>) {
+        if self.has_all() && !std::mem::replace(&mut self.is_told, true) {
+            effects.push(Effect::Complete(Ok(self.results.take())));
+        }
+    }
+
     /// Calls a part, and notes where it stands then.
-    fn call(
+    pub(super) fn call(
         &mut self,
         number: usize,
         effects: &mut Effects<Vec<Result<C::Done>>>,
@@ -172,9 +239,7 @@ impl<C: Coordinator> Many<C> {
         if self.unfinished == 0 {
             self.wake_ms = None;
         }
-        if self.open == 0 && !std::mem::replace(&mut self.is_told, true) {
-            effects.push(Effect::Complete(Ok(self.results.take())));
-        }
+        self.complete(effects);
     }
 
     /// Calls each part of which this holds.
@@ -257,7 +322,7 @@ impl<C: Coordinator> Coordinator for Many<C> {
     }
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
-        let due = |part: &Part<C>| part.next_wake_ms().is_some_and(|ms| ms <= now.mono_ms);
+        let due = |part: &Part<C>| part.is_due(now);
         let effects = self.call_each(due, |part| part.handle_timer(core, now));
         // What was noted before may be too early.
         self.wake_ms = self.parts.iter().filter_map(Part::next_wake_ms).min();

@@ -11,13 +11,15 @@
 //! - [`siblings`]: the same where concurrent values are kept; [`strong`]: all of it in a strong
 //!   bucket
 //! - [`session`]: what was seen, so that nothing older is shown
-//! - [`then`]: two of them, one after the other
+//! - [`then`]: two of them, one after the other; [`many`]: many at once; [`gather`]: gets that
+//!   share their messages
 //! - [`attempts`]: which owner was asked, and how that went
 //! - [`policy`]: the choice of replicas, and when to try again
 
 pub mod attempts;
 pub mod client;
 pub mod clock;
+pub mod gather;
 pub mod many;
 pub mod policy;
 pub mod read;

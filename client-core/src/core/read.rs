@@ -15,6 +15,7 @@
 //! | repair | the newest record, at owners that have not shown it; goes on after the result |
 
 mod ask;
+mod gathered;
 mod seen;
 pub mod shown;
 
@@ -31,6 +32,7 @@ use annulet_protocol::session::Known;
 use annulet_protocol::view::View;
 use annulet_ring::owners::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
+pub(super) use ask::DIGEST_BYTES;
 use bytes::Bytes;
 pub use seen::Seen;
 use shown::{Asked, Shown};
@@ -403,17 +405,10 @@ impl<S: Shown> Reading<S> {
         effects.push(Effect::Send(send));
     }
 
-    /// Tries an owner that nobody asks otherwise, but not one that is farther than those that are
-    /// asked: how quick that is changes nothing. This read does not wait for it.
+    /// Tries an owner that nobody asks otherwise. This read does not wait for it.
     fn try_another(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
-        let idle = |node: &NodeId| self.owners.is(*node, |state| state == OwnerState::Idle);
-        let owned = || self.owned.iter().copied();
-        let asked = owned().filter(|node| !idle(node));
-        let farthest = asked.map(|node| core.distance(node)).max().unwrap_or(0);
-        let others = owned().filter(|node| idle(node) && core.distance(*node) <= farthest);
-        let mut others = others.collect::<Nodes>().into_iter();
-        let found = others.find(|node| core.peers.take_try(*node, now.mono_ms));
-        let Some(node) = found.filter(|_| core.tries_others) else {
+        let is_asked = |node| !self.owners.is(node, |state| state == OwnerState::Idle);
+        let Some(node) = core.take_try(self.owned.iter().copied(), is_asked, now) else {
             return;
         };
         let attempt = self.owners.name();
@@ -423,7 +418,6 @@ impl<S: Shown> Reading<S> {
             head_only: true,
             ..read
         });
-        core.counts.trials += 1;
         self.push(node, attempt, operation, now, effects);
     }
 

@@ -10,6 +10,7 @@
 //! ```
 
 use super::client::{Call, Core, Home, Now, Start};
+use super::read::DIGEST_BYTES;
 use super::{Attempt, Coordinator, Effect, Effects, Response, Send, SendFailure};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -315,6 +316,9 @@ impl<C: Coordinator> Rig<C> {
             Operation::Read(read) if read.hinted => "hinted",
             Operation::Read(read) if read.value_bytes_max.is_some() => "digest",
             Operation::Read(_) => "read",
+            Operation::ReadMany(many) if many.head_only => "heads",
+            Operation::ReadMany(many) if many.value_bytes_max == Some(DIGEST_BYTES) => "digests",
+            Operation::ReadMany(_) => "values",
             Operation::Write(write) if write.gone => "gone",
             Operation::Write(write) if write.source == Source::Repair => "repair",
             Operation::Write(_) => "write",

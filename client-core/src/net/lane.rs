@@ -64,6 +64,8 @@ pub(crate) struct Sent {
     pub(crate) node: NodeId,
     pub(crate) attempt: Attempt,
     bucket: u32,
+    /// For how many it counts: one for each of its keys.
+    count: usize,
     pub(crate) target: Arc<dyn Target>,
 }
 
@@ -73,6 +75,7 @@ impl From<Pending> for Sent {
             node: send.node,
             attempt: send.attempt,
             bucket: send.bucket,
+            count: send.operation.count(),
             target,
         }
     }
@@ -253,7 +256,7 @@ impl Lane {
         // Keys and values are of no use any more.
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
         let reads = match self.class {
-            Class::Read => sent.len() as u64,
+            Class::Read => count_of(&sent) as u64,
             Class::Write | Class::Large => 0,
         };
         if reads > 0 {
@@ -261,8 +264,8 @@ impl Lane {
         }
         let sent_us = shared.clock.mono_us();
         let exchanged = self.exchange_or_give_up(shared, &sent, body, limit).await;
-        let count = sent.len();
-        match exchanged.map(|e| e.and_then(|body| self.check(shared, body, count))) {
+        let count = count_of(&sent);
+        match exchanged.map(|e| e.and_then(|body| self.check(shared, body, &sent))) {
             Some(Ok((reply, bytes))) => {
                 let worked = has_worked(told, &reply.results);
                 let heard = Heard {
@@ -276,7 +279,7 @@ impl Lane {
                 let epoch = reply.epoch;
                 // What finds no room in a long reply is refused by a server that has time enough.
                 let is_long = bytes > LONG_REPLY_BYTES;
-                let refused = throttle::refused(&reply.results) * u64::from(!is_long);
+                let refused = refused_of(&sent, &reply.results) * u64::from(!is_long);
                 let bucket = known_bucket(&sent, &reply.results);
                 let each = |(sent, answer): (Sent, Answer)| (sent, Some(epoch), Ok(answer));
                 let answers = sent.into_iter().zip(reply.results).map(each).collect();
@@ -289,6 +292,7 @@ impl Lane {
                 shared.deliver(answers, |core, now| {
                     core.peers.note_over(self.node, reads);
                     core.note_reply(self.node, now, heard);
+                    core.peers.note_epoch(self.node, epoch);
                     let (lane, now_ms) = ((self.node, self.class), now.mono_ms);
                     let taken = count as u64 - refused;
                     core.peers.note_taken(lane, (taken, refused), now_ms);
@@ -331,7 +335,7 @@ impl Lane {
             SendFailure::Rejected(..) => false,
         };
         if silent {
-            add(&shared.counters.unanswered, sent.len());
+            add(&shared.counters.unanswered, count_of(&sent));
         }
         let is_stranger = matches!(
             failure,
@@ -347,7 +351,7 @@ impl Lane {
         }
         let refused = match failure {
             SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Overloaded => {
-                sent.len() as u64
+                count_of(&sent) as u64
             }
             SendFailure::NotSent(_) | SendFailure::Unanswered(_) | SendFailure::Rejected(..) => 0,
         };
@@ -474,8 +478,9 @@ impl Lane {
         &self,
         shared: &Shared,
         body: Bytes,
-        count: usize,
+        sent: &[Sent],
     ) -> Result<(Reply, usize), SendFailure> {
+        let count = sent.len();
         let reply = codec::decode_reply(&body)
             .map_err(|e| SendFailure::Unanswered(format!("an unreadable reply: {e}")))?;
         if reply.cluster != shared.cluster || reply.node != self.node {
@@ -491,7 +496,7 @@ impl Lane {
             return Err(SendFailure::Unanswered(why));
         }
         let mean = self.reply_bytes.load(Ordering::Relaxed);
-        let each = (body.len() / count.max(1)) as u64;
+        let each = (body.len() / count_of(sent).max(1)) as u64;
         // Quick to grow, slow to shrink: a reply too big costs more than one too small.
         let mean = if each > mean {
             each
@@ -501,6 +506,18 @@ impl Lane {
         self.reply_bytes.store(mean, Ordering::Relaxed);
         Ok((reply, body.len()))
     }
+}
+
+/// For how many messages these count.
+fn count_of(sent: &[Sent]) -> usize {
+    sent.iter().map(|sent| sent.count).sum()
+}
+
+/// How many of that many a server refuses since it has too much to do.
+fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
+    let each = sent.iter().zip(results);
+    each.map(|(sent, answer)| throttle::refused(answer, sent.count))
+        .sum()
 }
 
 /// The bytes of a request of these messages, and how long the last of them is waited for, in
@@ -515,7 +532,8 @@ fn request(shared: &Shared, batch: &[Pending]) -> (Bytes, u32) {
         _ => false,
     });
     let repairs = repairs.count();
-    add(&shared.counters.messages, batch.len());
+    let messages = operations.iter().map(|operation| operation.count());
+    add(&shared.counters.messages, messages.sum());
     add(&shared.counters.repairs, repairs);
     add(&shared.counters.requests, 1);
     let epochs = batch.iter().map(|pending| pending.send.epoch);
@@ -581,7 +599,7 @@ mod tests {
                 load: Load::default(),
                 results: Vec::new(),
             };
-            let checked = lane.check(shared, codec::encode(&reply).into(), 0);
+            let checked = lane.check(shared, codec::encode(&reply).into(), &[]);
             assert_eq!(checked.is_ok(), node == lane.node);
             lane.used_ms() < u64::MAX
         };

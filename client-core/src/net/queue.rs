@@ -7,6 +7,7 @@
 
 use super::lane::Pending;
 use crate::core::Send;
+use crate::core::gather::KEYS_MAX;
 use annulet_protocol::message::Operation;
 use std::collections::VecDeque;
 
@@ -152,11 +153,12 @@ impl Queue {
     }
 }
 
-/// Takes what may share a request from the front, and drops what nobody waits for any more.
+/// Takes what may share a request from the front, and drops what nobody waits for any more. A
+/// message about many keys counts for each, and may be the one that makes more than `most`.
 fn gather(waiting: &mut VecDeque<Waiting>, now_ms: u64, most: usize) -> Vec<Pending> {
     let mut batch = Vec::with_capacity(waiting.len().min(most));
-    let mut bytes = 0;
-    while batch.len() < most {
+    let (mut bytes, mut count) = (0, 0);
+    while count < most {
         let Some((_, next)) = waiting.front() else {
             break;
         };
@@ -166,9 +168,11 @@ fn gather(waiting: &mut VecDeque<Waiting>, now_ms: u64, most: usize) -> Vec<Pend
             continue;
         }
         bytes += size(&send.operation);
+        count += send.operation.count();
+        let is_full = bytes > BATCH_BYTES_MAX || count > KEYS_MAX;
         let other = batch
             .first()
-            .is_some_and(|first: &Pending| first.send.view != send.view || bytes > BATCH_BYTES_MAX);
+            .is_some_and(|first: &Pending| first.send.view != send.view || is_full);
         if other {
             break;
         }
@@ -192,6 +196,7 @@ pub(super) fn is_told(operation: &Operation) -> bool {
 pub(super) fn size(operation: &Operation) -> usize {
     match operation {
         Operation::Read(read) => read.key.len(),
+        Operation::ReadMany(many) => many.keys.size(),
         Operation::Write(write) => write.key.len() + write.record.value.len(),
         Operation::Hint(hint) => hint.key.len() + hint.record.value.len(),
         Operation::Touch(touch) => touch.key.len(),

@@ -4,6 +4,7 @@
 mod copy;
 mod data;
 mod epochs;
+mod many;
 mod members;
 mod recovery;
 mod session;

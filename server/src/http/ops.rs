@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
 use annulet_protocol::codec;
 use annulet_protocol::limits::{BUDGET_MS_MAX, REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
+use annulet_protocol::many;
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
 };
@@ -149,9 +150,10 @@ pub(super) async fn answer(
     let most = codec::request_bytes_max(value_bytes_max);
     let memory = Arc::clone(&request.body().memory);
     let (body, _share) = body::message(state, request, most).await?;
-    let request = codec::decode_request(&body, value_bytes_max)?;
+    let mut request = codec::decode_request(&body, value_bytes_max)?;
     // Its content was copied out; only what is needed stays in memory while the lanes work.
     drop(body);
+    let folds = many::unfold(&mut request.operations);
     if !is_peer {
         refuse_pages(&request.operations)?;
     }
@@ -191,7 +193,7 @@ pub(super) async fn answer(
         epoch: state.view().ordinal(),
         time_ms: clock::now_ms(),
         load: state.pipeline.load(),
-        results: answered.answers,
+        results: folds.fold(answered.answers),
     };
     let bytes = codec::encode_about(&reply, about);
     drop((reply, answered.shares));

@@ -296,6 +296,7 @@ fn accept(key: &'static str, sequence: u64) -> Operation {
 fn kinds(answers: &[Answer]) -> Vec<&'static str> {
     let kind = |answer: &Answer| match answer {
         Answer::Found(_) | Answer::FoundHead(_) | Answer::Siblings(_) => "found",
+        Answer::FoundMany(_) => "found_many",
         Answer::Absent(_) => "absent",
         Answer::Written(_) => "written",
         Answer::Minted(_) => "minted",

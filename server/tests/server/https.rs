@@ -7,6 +7,7 @@ use crate::support::{
 };
 use annulet_protocol::codec;
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::many::{Keys, ReadMany};
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind};
 use annulet_server::Config;
 use bytes::Bytes;
@@ -248,6 +249,28 @@ async fn malformed_bodies_are_refused() {
         1,
         "the connection is as good as new"
     );
+}
+
+#[tokio::test]
+async fn many_keys_in_one_operation_are_answered_as_each_by_itself() {
+    let cluster = Cluster::start().await;
+    let mut caller = cluster.caller("client").await;
+    let long = vec![1; 70_000];
+    caller.operations(vec![put("a", "1"), put("b", long)]).await;
+    let keys = ["a", "", "nothing", "b"];
+    let each = caller.operations(keys.map(get).into()).await;
+    let many = Operation::ReadMany(ReadMany {
+        bucket: get("a").bucket().expect("it is about one"),
+        keys: Keys::new(keys.iter().map(|key| key.as_bytes())).expect("there are keys"),
+        head_only: false,
+        value_bytes_max: None,
+    });
+    let answers = caller.operations(vec![put("c", "1"), many, get("a")]).await;
+    let [Answer::Written(_), Answer::FoundMany(found), last] = &answers[..] else {
+        panic!("{answers:?}");
+    };
+    assert_eq!(*last, each[0]);
+    assert_eq!(found.clone().read(keys.len()), Some(each));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use annulet_protocol::codec::{
 };
 use annulet_protocol::copy::CopiedEntry;
 use annulet_protocol::limits::{OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
+use annulet_protocol::many::FoundMany;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::register::{self, Change, LOG_MAX, Log, Register, Turn};
@@ -30,7 +31,8 @@ pub(super) fn request(bytes: &[u8]) -> bool {
         return false;
     };
     assert!(bytes.len() <= request_bytes_max(VALUE_BYTES_MAX));
-    assert!(request.operations.len() <= OPERATIONS_MAX);
+    let operations = request.operations.iter().map(Operation::count);
+    assert!(operations.sum::<usize>() <= OPERATIONS_MAX);
     let content: usize = request.operations.iter().map(operation_bytes).sum();
     assert!(content <= bytes.len(), "{content} bytes out of nothing");
     true
@@ -40,6 +42,10 @@ pub(super) fn request(bytes: &[u8]) -> bool {
 fn operation_bytes(operation: &Operation) -> usize {
     match operation {
         Operation::Read(read) => read.key.len(),
+        Operation::ReadMany(many) => {
+            assert_eq!(many.keys.iter().count(), many.keys.count());
+            many.keys.iter().map(|key| 2 + key.len()).sum()
+        }
         Operation::Write(write) => {
             check_record(write.bucket, &write.key, &write.record);
             write.key.len() + write.record.value.len()
@@ -101,6 +107,12 @@ fn answer_bytes(answer: &Answer) -> usize {
         Answer::FoundHead(head) => {
             check_head(1, b"key", head);
             0
+        }
+        Answer::FoundMany(found) => {
+            for answers in (0..8).filter_map(|count| found.clone().read(count)) {
+                assert_eq!(FoundMany::new(&answers), *found);
+            }
+            found.answers.len() + found.refusals.len()
         }
         Answer::Copied(page) => {
             let entry_bytes = |entry: &CopiedEntry| {

@@ -77,7 +77,10 @@ impl World {
         let is_read = request.operations.iter().all(|operation| {
             matches!(
                 operation,
-                Operation::Read(_) | Operation::ReadRegister(_) | Operation::Scan(_)
+                Operation::Read(_)
+                    | Operation::ReadMany(_)
+                    | Operation::ReadRegister(_)
+                    | Operation::Scan(_)
             )
         });
         let call = self.next_number();
@@ -215,11 +218,13 @@ impl World {
             };
             let core = &mut self.clients[client].core;
             core.note_reply(reply.node, now, heard);
+            core.peers.note_epoch(reply.node, reply.epoch);
             let class = match known_read {
                 true => Class::Read,
                 false => Class::Write,
             };
-            let refused = throttle::refused(&reply.results);
+            let refused = reply.results.iter().map(|one| throttle::refused(one, 1));
+            let refused: u64 = refused.sum();
             let taken = reply.results.len() as u64 - refused;
             core.peers
                 .note_taken((reply.node, class), (taken, refused), now.mono_ms);
@@ -246,6 +251,8 @@ impl World {
         let name = match answer {
             Answer::Found(_) => "found",
             Answer::FoundHead(_) => "found_head",
+            Answer::FoundMany(found) if found.refusals.is_empty() => "found_many",
+            Answer::FoundMany(_) => "found_some",
             Answer::Absent(_) => "absent",
             Answer::Written(written) if written.superseded.is_some() => "superseded",
             Answer::Written(_) => "written",

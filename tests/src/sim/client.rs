@@ -2,6 +2,7 @@
 
 use super::Fault;
 use super::deaths::Sent;
+use super::gathered::Gathered;
 use super::scenario::Micros;
 use super::sessions::Floor;
 use super::workload::Errand;
@@ -97,6 +98,7 @@ pub(crate) struct Running {
 #[derive(Debug)]
 pub(crate) enum Machine {
     Get(ReadOperation),
+    Gathered(Gathered),
     Exists(ReadOperation),
     Write(WriteOperation),
     Touch(TouchOperation),
@@ -151,6 +153,7 @@ macro_rules! with {
     ($machine:expr, $it:ident => $call:expr) => {
         match $machine {
             Machine::Get($it) | Machine::Exists($it) => steps($call, Step::Read),
+            Machine::Gathered($it) => steps($call, Step::Read),
             Machine::Write($it) => steps($call, Step::Written),
             Machine::Touch($it) => steps($call, Step::Touched),
             Machine::Scan($it) => steps($call, Step::Scanned),
@@ -169,6 +172,7 @@ impl Machine {
     pub(crate) fn next_wake_ms(&self) -> Option<u64> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.next_wake_ms(),
+            Self::Gathered(it) => it.next_wake_ms(),
             Self::Write(it) => it.next_wake_ms(),
             Self::Touch(it) => it.next_wake_ms(),
             Self::Scan(it) => it.next_wake_ms(),
@@ -183,6 +187,7 @@ impl Machine {
     pub(crate) fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         match self {
             Self::Get(it) | Self::Exists(it) => it.awaits(node, attempt),
+            Self::Gathered(it) => it.awaits(node, attempt),
             Self::Write(it) => it.awaits(node, attempt),
             Self::Touch(it) => it.awaits(node, attempt),
             Self::Scan(it) => it.awaits(node, attempt),
@@ -197,6 +202,7 @@ impl Machine {
     pub(crate) fn is_finished(&self) -> bool {
         match self {
             Self::Get(it) | Self::Exists(it) => it.is_finished(),
+            Self::Gathered(it) => it.is_finished(),
             Self::Write(it) => it.is_finished(),
             Self::Touch(it) => it.is_finished(),
             Self::Scan(it) => it.is_finished(),
@@ -212,6 +218,7 @@ impl Machine {
     pub(crate) fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.cancel(),
+            Self::Gathered(it) => it.cancel(),
             Self::Write(it) => it.cancel(),
             Self::Touch(it) => it.cancel(),
             Self::Scan(it) => it.cancel(),
@@ -259,7 +266,7 @@ impl Running {
             Ok(
                 Answer::Found(_) | Answer::FoundHead(_) | Answer::Siblings(_) | Answer::Absent(_),
             ) => !matches!(self.machine, Machine::Touch(_) | Machine::DeleteSiblings(_)),
-            Ok(Answer::Page(_) | Answer::Promise(_)) => true,
+            Ok(Answer::FoundMany(_) | Answer::Page(_) | Answer::Promise(_)) => true,
             Ok(_) | Err(_) => false,
         }
     }
@@ -455,13 +462,17 @@ impl World {
         }
         let restarted = cause == Cause::View && steps.iter().any(|s| matches!(s, Step::Send(_)));
         if let Some(running) = running.filter(|_| restarted) {
-            running.asked.clear();
-            running.sent.clear();
-            running.answered.clear();
+            // Of those that go together, others may start again than the one that is judged.
+            if !matches!(running.machine, Machine::Gathered(_)) {
+                running.asked.clear();
+                running.sent.clear();
+                running.answered.clear();
+            }
             running.widened = false;
             let name = match running.machine {
                 Machine::Write(_) => "write_restarted",
                 Machine::Get(_) | Machine::Exists(_) => "read_restarted",
+                Machine::Gathered(_) => "gathered_restarted",
                 Machine::Touch(_) => "touch_restarted",
                 Machine::Scan(_) => "scan_restarted",
                 Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
@@ -608,6 +619,9 @@ fn path_of(running: &mut Running, send: &Send, cause: Cause) -> Option<&'static 
         Operation::Write(write) if write.gone => Some("gone_brought"),
         Operation::Write(_) if completed => Some("background_repair"),
         Operation::Write(_) => Some("blocking_repair"),
+        Operation::ReadMany(_) if completed => Some("gathered_check"),
+        Operation::ReadMany(_) => Some("gathered"),
+        Operation::Read(_) if matches!(running.machine, Machine::Gathered(_)) => Some("left_alone"),
         Operation::Read(_) if completed => Some("background_check"),
         Operation::Read(read) if read.hinted => Some("asked_fallback"),
         Operation::Read(read) if exists && !read.head_only => Some("fetch_for_exists"),

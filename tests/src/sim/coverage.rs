@@ -22,6 +22,20 @@ const RUNS: &[(&str, u64)] = &[
     ("many_operations", 6),
 ];
 
+/// What must happen where gets go together.
+const REQUIRED_OF_GATHERED: &[(&str, &[&str])] = &[
+    ("answer", &["found_many", "found_some"]),
+    (
+        "path",
+        &[
+            "gathered",
+            "gathered_check",
+            "gathered_restarted",
+            "left_alone",
+        ],
+    ),
+];
+
 /// What must happen in a run over all seeds.
 const REQUIRED: &[(&str, &[&str])] = &[
     (
@@ -487,6 +501,11 @@ impl Coverage {
     /// The same where members come and go.
     pub fn missing_of_members(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_MEMBERS))
+    }
+
+    /// The same where gets go together.
+    pub fn missing_of_gathered(&self) -> Vec<String> {
+        self.missing_of(pairs(REQUIRED_OF_GATHERED))
     }
 
     fn missing_of(

@@ -63,7 +63,7 @@ impl Sent {
 impl Purpose {
     fn of(machine: &Machine, operation: &Operation) -> Self {
         match operation {
-            Operation::Read(_) => Self::Read,
+            Operation::Read(_) | Operation::ReadMany(_) => Self::Read,
             Operation::Scan(_) => Self::Page,
             Operation::Touch(_) => Self::Touch,
             Operation::Mint(_) => Self::Mint,

@@ -85,6 +85,7 @@ mod deaths;
 mod disk;
 mod finale;
 mod following;
+mod gathered;
 mod histories;
 mod joint;
 mod keepers;
@@ -127,6 +128,8 @@ pub struct Options {
     pub elastic: bool,
     /// Every other server and client is of a later version: it says more than the others know.
     pub two_versions: bool,
+    /// Gets outside of sessions go together with gets of other keys.
+    pub gathers: bool,
 }
 
 /// A rule broken on purpose.

@@ -53,6 +53,19 @@ pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
+/// The same as [`noticed`] in runs in which gets go together.
+///
+/// # Panics
+/// If none does.
+pub fn noticed_among_gathered(fault: Fault, oracles: &[&str]) {
+    let options = Options {
+        fault,
+        gathers: true,
+        ..Options::default()
+    };
+    search(options, (0, SEEDS), oracles);
+}
+
 /// Goes round so many seeds, beginning with a hint.
 fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
     let fault = options.fault;

@@ -14,6 +14,7 @@ use annulet_protocol::codec;
 use annulet_protocol::copy::CopyArc;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::many::{self, Folds};
 use annulet_protocol::message::{
     Answer, Failure, FailureKind, Load, Operation, Read, Refusal, RefusalKind, Reply, Request,
     Source,
@@ -271,7 +272,13 @@ impl World {
     }
 
     /// Decides requests by the rules, and parks the answers until they may be given.
-    fn decide(&mut self, server: usize, batch: Vec<Queued>) {
+    fn decide(&mut self, server: usize, mut batch: Vec<Queued>) {
+        let unfold = |queued: &mut Queued| many::unfold(&mut queued.request.operations);
+        // Now and then it is of the version before, which knows no reads of many keys.
+        let folds: Vec<_> = match self.options.gathers && self.rng.random_bool(0.05) {
+            true => vec![Folds::default(); batch.len()],
+            false => batch.iter_mut().map(unfold).collect(),
+        };
         let (reads, writes) = split(&batch);
         self.note_operations(&batch);
         let reads_first = self.rng.random_bool(0.5);
@@ -287,7 +294,7 @@ impl World {
         let epoch = self.servers[server].view.ordinal();
         self.check_deleted(server, &reads, &found);
         let (mut written, mut found) = (written.into_iter(), found.into_iter());
-        for Queued { from, request, .. } in &batch {
+        for (Queued { from, request, .. }, folds) in batch.iter().zip(folds) {
             let mut point = SyncPoint::NONE;
             let results = request.operations.iter().map(|operation| match operation {
                 Operation::Read(_)
@@ -301,7 +308,7 @@ impl World {
                     self.servers[server].confirm(request.epoch, spread);
                     Answer::Written(Default::default())
                 }
-                Operation::Unknown => {
+                Operation::ReadMany(_) | Operation::Unknown => {
                     let why = "this server does not know such an operation";
                     Answer::Refused(Refusal::new(RefusalKind::Unsupported, why))
                 }
@@ -310,7 +317,7 @@ impl World {
                     written.next().expect("one answer for each write")
                 }
             });
-            let results = results.collect();
+            let results = folds.fold(results.collect());
             let epoch = match self.options.fault.claims_epochs() {
                 true => epoch.max(request.epoch),
                 false => epoch,
@@ -528,7 +535,7 @@ impl World {
                 Operation::Prepare(_) => "prepare",
                 Operation::Accept(_) => "accept",
                 Operation::Learn(_) => "learn",
-                Operation::Unknown => "unknown",
+                Operation::ReadMany(_) | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);
         }

@@ -276,6 +276,11 @@ impl World {
         if errand.bucket.mode == Mode::Siblings {
             return self.make_of_siblings((client, floor), errand, start, op);
         }
+        if self.options.gathers && matches!(errand.action, Action::Get) && floor.known.is_none() {
+            // What it would refuse alone is refused here.
+            ReadOperation::new(start.clone(), false)?;
+            return self.make_gathered(client, errand, &start);
+        }
         let read = |start, head_only| {
             let read = ReadOperation::new(start, head_only)?;
             Ok(match &floor.known {

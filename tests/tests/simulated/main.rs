@@ -5,6 +5,7 @@ mod chain_model;
 mod elastic;
 #[cfg(feature = "faults")]
 mod faults;
+mod gathered;
 mod recoveries;
 mod ring_model;
 mod siblings_model;

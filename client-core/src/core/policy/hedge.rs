@@ -73,18 +73,16 @@ impl Hedging {
         Some(us / 1_000 + 1)
     }
 
-    /// Takes one hedge out of the budget, if there is one and it would not make an overload worse.
+    /// Whether there is a hedge in the budget, and it would not make an overload worse.
+    pub fn may_spend(&self, now_ms: u64) -> bool {
+        now_ms >= self.quiet_until_ms && self.saved >= COST
+    }
+
+    /// Takes one hedge out of the budget, if it [may](Self::may_spend).
     pub fn spend(&mut self, now_ms: u64) -> bool {
-        if now_ms < self.quiet_until_ms {
-            return false;
-        }
-        match self.saved.checked_sub(COST) {
-            Some(rest) => {
-                self.saved = rest;
-                true
-            }
-            None => false,
-        }
+        let may = self.may_spend(now_ms);
+        self.saved -= COST * u32::from(may);
+        may
     }
 }
 

@@ -1,5 +1,6 @@
 //! Decisions that stand alone: each is a small piece of data and a function over it.
 
+pub mod apart;
 pub mod hedge;
 pub mod missed;
 pub mod replicas;

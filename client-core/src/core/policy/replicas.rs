@@ -49,6 +49,8 @@ struct Peer {
     writes: Times,
     load: Load,
     reported_ms: u64,
+    /// The newest epoch that it has answered with; 0: none.
+    epoch: u64,
     /// Reads of this client under way.
     under_way: u64,
     /// What waits to be sent to it.
@@ -117,6 +119,18 @@ impl Peers {
         peer.reported_ms = now_ms;
         peer.failed = false;
         peer.given_up_us = 0;
+    }
+
+    /// Notes the epoch that a peer has answered with.
+    pub fn note_epoch(&mut self, node: NodeId, epoch: u64) {
+        let peer = self.peers.entry(node).or_default();
+        peer.epoch = peer.epoch.max(epoch);
+    }
+
+    /// Whether a peer has answered with older epochs than this only.
+    pub fn is_behind(&self, node: NodeId, epoch: u64) -> bool {
+        let known = self.peers.get(&node).map(|peer| peer.epoch);
+        known.is_some_and(|known| (1..epoch).contains(&known))
     }
 
     /// Notes how long the oldest message of this class has been waiting for a peer.

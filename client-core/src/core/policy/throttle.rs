@@ -8,7 +8,7 @@
 //! operation is held back is drawn once for all its owners: those that are as busy as each other
 //! are all sent it, or none is.
 
-use annulet_protocol::message::{Answer, RefusalKind};
+use annulet_protocol::message::{Answer, Refusal, RefusalKind};
 
 /// How often it is judged what passes.
 const STEP_MS: u64 = 100;
@@ -39,15 +39,17 @@ pub struct Throttle {
     well: u32,
 }
 
-/// How many of these say that the server has too much to do.
-pub fn refused(answers: &[Answer]) -> u64 {
-    let too_much = |answer: &&Answer| {
-        let Answer::Refused(refusal) = answer else {
-            return false;
-        };
-        matches!(refusal.kind, RefusalKind::Overloaded | RefusalKind::TooLate)
+/// Of so many operations that a message stands for, how many this answer refuses since the server
+/// has too much to do.
+pub fn refused(answer: &Answer, operations: usize) -> u64 {
+    let too_much =
+        |refusal: &&Refusal| matches!(refusal.kind, RefusalKind::Overloaded | RefusalKind::TooLate);
+    let refused = match answer {
+        Answer::Refused(refusal) if too_much(&refusal) => operations,
+        Answer::FoundMany(found) => found.refusals.iter().filter(too_much).count(),
+        _ => 0,
     };
-    answers.iter().filter(too_much).count() as u64
+    refused.min(operations) as u64
 }
 
 impl Default for Throttle {
@@ -167,5 +169,18 @@ mod tests {
         assert!(!throttle.holds(WHOLE - 1, 100 * STEP_MS));
         throttle.note(97, 3, 101 * STEP_MS);
         assert!(!throttle.holds(WHOLE - 1, 102 * STEP_MS));
+    }
+
+    #[test]
+    fn each_key_counts_that_is_refused_as_too_much_and_no_more_than_were_asked_for() {
+        let refusal = |kind| Answer::Refused(Refusal::new(kind, ""));
+        let (busy, other) = (
+            refusal(RefusalKind::Overloaded),
+            refusal(RefusalKind::Damaged),
+        );
+        assert_eq!((refused(&busy, 200), refused(&other, 200)), (200, 0));
+        let some = annulet_protocol::many::FoundMany::new(&[busy.clone(), other, busy]);
+        let some = Answer::FoundMany(some);
+        assert_eq!((refused(&some, 3), refused(&some, 1)), (2, 1));
     }
 }

@@ -44,6 +44,7 @@ impl Class {
             | Operation::Prepare(_)
             | Operation::Spread(_) => Self::Write,
             Operation::Read(_)
+            | Operation::ReadMany(_)
             | Operation::ReadRegister(_)
             | Operation::Scan(_)
             | Operation::CopyArc(_)

@@ -14,7 +14,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::Read;
 
 /// Longest value that every owner sends; of a longer one a single owner does.
-const DIGEST_BYTES: u32 = 4_096;
+pub(in crate::core) const DIGEST_BYTES: u32 = 4_096;
 /// Fallbacks that are read off the view at first; four times as many when they are used up.
 const FALLBACKS: usize = 8;
 

@@ -6,6 +6,7 @@ use crate::core::{Attempt, Response};
 use crate::run::{Out, Target};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::many::{Keys, ReadMany};
 use annulet_protocol::message::Read;
 use annulet_protocol::siblings::message::Spread;
 use annulet_protocol::view::View;
@@ -275,4 +276,23 @@ proptest! {
         work.sent.sort_unstable();
         prop_assert_eq!(work.sent, (0..count).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn a_message_about_many_keys_counts_for_each_of_them() {
+    let mut queue = Queue::default();
+    for keys in [100, 100, 100, 200, 1, 1] {
+        let mut many = message(0, 0, 1);
+        many.send.operation = Operation::ReadMany(ReadMany {
+            bucket: 1,
+            keys: Keys::new(std::iter::repeat_n(&b"k"[..], keys)).expect("there are keys"),
+            head_only: false,
+            value_bytes_max: None,
+        });
+        queue.push(0, many);
+    }
+    queue.workers = 1;
+    let batches = std::iter::from_fn(|| queue.take(0, 128));
+    let messages: Vec<_> = batches.map(|batch| batch.messages.len()).collect();
+    assert_eq!(messages, [2, 1, 1, 2]);
 }

@@ -11,6 +11,7 @@ use annulet_protocol::codec::encode;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::DEPTH_MAX;
+use annulet_protocol::many::{FoundMany, Keys, ReadMany};
 use annulet_protocol::message::{
     Absent, Answer, Lacking, Operation, Read, Refusal, RefusalKind, Source, Touch, Written,
 };
@@ -80,6 +81,14 @@ fn add_requests(seeds: &mut Seeds) {
     seeds.add("request", "all_cut_short", &bytes[..bytes.len() / 2]);
     seeds.add("request", "all_and_a_byte", [&bytes[..], &[0]].concat());
     seeds.add("request", "empty", encode(&request(Vec::new())));
+    let many = ReadMany {
+        bucket: BUCKET,
+        keys: Keys::new([&KEY[..], b"other"].into_iter()).expect("there are keys"),
+        head_only: true,
+        value_bytes_max: Some(4_096),
+    };
+    let many = request(vec![Operation::ReadMany(many)]);
+    seeds.add("request", "read_many", encode(&many));
     add_malformed_requests(seeds);
 }
 
@@ -149,6 +158,9 @@ fn add_replies(seeds: &mut Seeds) {
     for (name, answer) in answers.clone() {
         seeds.add("reply", name, encode(&reply(vec![answer])));
     }
+    let many = FoundMany::new(&[0, 1, 2, 10].map(|at| answers[at].1.clone()));
+    let many = reply(vec![Answer::FoundMany(many)]);
+    seeds.add("reply", "found_many", encode(&many));
     let all = reply(answers.map(|(_, answer)| answer).into());
     let bytes = encode(&all);
     seeds.add("reply", "all", &bytes[..]);

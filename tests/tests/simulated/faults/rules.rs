@@ -4,7 +4,7 @@ use annulet::core::client::Fault as Client;
 use annulet_replica::chain::Fault as Chain;
 use annulet_replica::rules::Fault as Replica;
 use annulet_tests::sim::Fault;
-use annulet_tests::sim::noticed::{noticed, noticed_near};
+use annulet_tests::sim::noticed::{noticed, noticed_among_gathered, noticed_near};
 
 #[test]
 fn answers_that_do_not_wait_for_their_sync_are_noticed() {
@@ -278,3 +278,9 @@ fn a_proposal_that_is_wrongly_said_not_to_be_applied_is_noticed() {
 
 /// What sees that a rule of strong buckets is broken.
 const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twin"];
+
+#[test]
+fn gets_that_go_together_and_take_the_word_of_the_first_owner_are_noticed() {
+    let oracles = ["lost", "monotonic", "resurrected"];
+    noticed_among_gathered(Fault::Client(Client::HeadsNotCompared), &oracles);
+}

@@ -1,0 +1,422 @@
+//! Reads of many keys as one operation.
+//!
+//! It says nothing new: a server [unfolds](unfold) it into one [`Read`] for each key, answers these
+//! by its usual rules, and folds the answers. What it saves is the names and the memory of each,
+//! which for short values cost more than finding them.
+//!
+//! Keys follow one another, each behind its length (2 bytes). Answers do, too, each behind one byte
+//! that says what it is. All numbers are big-endian.
+//!
+//! | the byte's lowest two bits | what follows |
+//! |---|---|
+//! | 0: nothing is stored | the floor (8) |
+//! | 1: a head | the head |
+//! | 2: a record | its head, the value's length (4), the value |
+//! | 3: refused | nothing: it is the next of the refusals |
+//!
+//! A head is stamp (8), writer (16) and checksum (8); the operation's client (16), sequence (8) and
+//! first-sent time (8); and, if bit 3 is set, the expiry's time (8), stamp (8) and checksum (4).
+//! Bit 2 makes it a tombstone's. All other bits are 0.
+
+use crate::bounded;
+use crate::clock::Stamp;
+use crate::ids::{Incarnation, OpId};
+use crate::limits::OPERATIONS_MAX;
+use crate::message::{Absent, Answer, Operation, Read, Refusal, RefusalKind, is_false};
+use crate::record::{Expiry, Head, Kind, Record, Version};
+use bytes::{BufMut, Bytes};
+use serde::{Deserialize, Serialize};
+
+const ABSENT: u8 = 0;
+const HEAD: u8 = 1;
+const RECORD: u8 = 2;
+const REFUSED: u8 = 3;
+const TOMBSTONE: u8 = 1 << 2;
+const HAS_EXPIRY: u8 = 1 << 3;
+/// Most bytes of an answer besides its value.
+const ANSWER_BYTES_MAX: usize = 1 + 64 + 20 + 4;
+
+/// Asks what is stored under keys of a last-write-wins bucket. Each key counts as an operation
+/// towards [`OPERATIONS_MAX`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReadMany {
+    /// Number of the bucket.
+    pub bucket: u32,
+    /// The keys.
+    pub keys: Keys,
+    /// As [`Read::head_only`].
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub head_only: bool,
+    /// As [`Read::value_bytes_max`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_bytes_max: Option<u32>,
+}
+
+/// Keys as they travel: at least one.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "Bytes", into = "Bytes")]
+pub struct Keys {
+    bytes: Bytes,
+    count: usize,
+}
+
+impl Keys {
+    /// These keys. `None` if there are none, or one has more than 65,535 bytes.
+    pub fn new<'a>(keys: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Self> {
+        let mut bytes = Vec::with_capacity(keys.clone().map(|key| 2 + key.len()).sum());
+        let mut count = 0;
+        for key in keys {
+            bytes.put_u16(key.len().try_into().ok()?);
+            bytes.put_slice(key);
+            count += 1;
+        }
+        let bytes = bytes.into();
+        (count > 0).then_some(Self { bytes, count })
+    }
+
+    /// How many there are.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// How many bytes they take.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Each, in order. They share their memory.
+    pub fn iter(&self) -> impl Iterator<Item = Bytes> + '_ {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || take_key(&mut rest).map(|key| self.bytes.slice_ref(key)))
+    }
+}
+
+impl TryFrom<Bytes> for Keys {
+    type Error = &'static str;
+
+    fn try_from(bytes: Bytes) -> Result<Self, Self::Error> {
+        let (mut rest, mut count) = (&bytes[..], 0);
+        while count == 0 || !rest.is_empty() {
+            take_key(&mut rest).ok_or("keys that are cut off, or none")?;
+            count += 1;
+        }
+        Ok(Self { bytes, count })
+    }
+}
+
+impl From<Keys> for Bytes {
+    fn from(keys: Keys) -> Self {
+        keys.bytes
+    }
+}
+
+fn take_key<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = u16::from_be_bytes(take(rest)?);
+    rest.split_off(..usize::from(length))
+}
+
+/// The answers to a [`ReadMany`], one for each key.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct FoundMany {
+    /// See the module.
+    pub answers: Bytes,
+    /// Why, for each that is refused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
+    pub refusals: Vec<Refusal>,
+}
+
+impl FoundMany {
+    /// These answers to reads.
+    pub fn new(answers: &[Answer]) -> Self {
+        let size = |answer: &Answer| match answer {
+            Answer::Found(record) => ANSWER_BYTES_MAX + record.value.len(),
+            _ => ANSWER_BYTES_MAX,
+        };
+        let mut bytes = Vec::with_capacity(answers.iter().map(size).sum());
+        let mut refusals = Vec::new();
+        for answer in answers {
+            match answer {
+                Answer::Found(Record { head, value }) => {
+                    put_head(&mut bytes, RECORD, head);
+                    // No value is longer than `VALUE_BYTES_MAX`.
+                    bytes.put_u32(value.len() as u32);
+                    bytes.put_slice(value);
+                }
+                Answer::FoundHead(head) => put_head(&mut bytes, HEAD, head),
+                Answer::Absent(Absent { floor }) => {
+                    bytes.put_u8(ABSENT);
+                    bytes.put_u64(floor.0);
+                }
+                other => {
+                    bytes.put_u8(REFUSED);
+                    refusals.push(refusal(other));
+                }
+            }
+        }
+        let answers = bytes.into();
+        Self { answers, refusals }
+    }
+
+    /// The answers, if it is exactly so many. Each value has memory of its own: whoever keeps one
+    /// does not keep the others.
+    pub fn read(self, count: usize) -> Option<Vec<Answer>> {
+        let (mut rest, mut refusals) = (&self.answers[..], self.refusals.into_iter());
+        let mut answers = Vec::with_capacity(count);
+        for _ in 0..count {
+            let [flags] = take(&mut rest)?;
+            answers.push(match (flags, flags & !(TOMBSTONE | HAS_EXPIRY)) {
+                (ABSENT, _) => Answer::Absent(Absent {
+                    floor: Stamp(take_number(&mut rest)?),
+                }),
+                (REFUSED, _) => Answer::Refused(refusals.next()?),
+                (_, HEAD) => Answer::FoundHead(take_head(&mut rest, flags)?),
+                (_, RECORD) => {
+                    let head = take_head(&mut rest, flags)?;
+                    let length = u32::from_be_bytes(take(&mut rest)?);
+                    let value = Bytes::copy_from_slice(rest.split_off(..length as usize)?);
+                    Answer::Found(Record { head, value })
+                }
+                _ => return None,
+            });
+        }
+        (rest.is_empty() && refusals.next().is_none()).then_some(answers)
+    }
+}
+
+/// What is said in place of an answer that is about no record.
+fn refusal(answer: &Answer) -> Refusal {
+    match answer {
+        Answer::Refused(refusal) => refusal.clone(),
+        _ => {
+            let why = "many keys are read at once in buckets of mode lww only";
+            Refusal::new(RefusalKind::WrongMode, why)
+        }
+    }
+}
+
+fn put_head(bytes: &mut Vec<u8>, what: u8, head: &Head) {
+    let flag = |on: bool, flag: u8| if on { flag } else { 0 };
+    let flags = flag(head.kind == Kind::Tombstone, TOMBSTONE);
+    bytes.put_u8(what | flags | flag(head.expiry.is_some(), HAS_EXPIRY));
+    bytes.put_u64(head.version.stamp.0);
+    bytes.put_slice(&head.version.writer.0);
+    bytes.put_u64(head.version.checksum);
+    bytes.put_slice(&head.op.client.0);
+    bytes.put_u64(head.op.sequence);
+    bytes.put_u64(head.op.first_sent_ms);
+    if let Some(expiry) = head.expiry {
+        bytes.put_u64(expiry.at_ms);
+        bytes.put_u64(expiry.stamp.0);
+        bytes.put_u32(expiry.checksum);
+    }
+}
+
+fn take_head(rest: &mut &[u8], flags: u8) -> Option<Head> {
+    Some(Head {
+        version: Version {
+            stamp: Stamp(take_number(rest)?),
+            writer: Incarnation(take(rest)?),
+            checksum: take_number(rest)?,
+        },
+        op: OpId {
+            client: Incarnation(take(rest)?),
+            sequence: take_number(rest)?,
+            first_sent_ms: take_number(rest)?,
+        },
+        kind: match flags & TOMBSTONE {
+            0 => Kind::Value,
+            _ => Kind::Tombstone,
+        },
+        expiry: match flags & HAS_EXPIRY {
+            0 => None,
+            _ => Some(Expiry {
+                at_ms: take_number(rest)?,
+                stamp: Stamp(take_number(rest)?),
+                checksum: u32::from_be_bytes(take(rest)?),
+            }),
+        },
+    })
+}
+
+fn take_number(rest: &mut &[u8]) -> Option<u64> {
+    take(rest).map(u64::from_be_bytes)
+}
+
+fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
+    let (taken, left) = rest.split_first_chunk()?;
+    *rest = left;
+    Some(*taken)
+}
+
+/// How the operations of a request were before they were unfolded.
+#[derive(Clone, Debug, Default)]
+pub struct Folds {
+    /// How many keys each asked about; `None`: it stayed as it was. Empty where all did.
+    keys: Vec<Option<usize>>,
+}
+
+/// Puts a [`Read`] for each of its keys in the place of each [`ReadMany`].
+pub fn unfold(operations: &mut Vec<Operation>) -> Folds {
+    let keys = |operation: &Operation| match operation {
+        Operation::ReadMany(many) => Some(many.keys.count()),
+        _ => None,
+    };
+    if operations.iter().all(|operation| keys(operation).is_none()) {
+        return Folds::default();
+    }
+    let keys = operations.iter().map(keys).collect();
+    let unfolded = Vec::with_capacity(operations.iter().map(Operation::count).sum());
+    for operation in std::mem::replace(operations, unfolded) {
+        let Operation::ReadMany(many) = operation else {
+            operations.push(operation);
+            continue;
+        };
+        operations.extend(many.keys.iter().map(|key| {
+            Operation::Read(Read {
+                head_only: many.head_only,
+                value_bytes_max: many.value_bytes_max,
+                ..Read::new(many.bucket, key)
+            })
+        }));
+    }
+    Folds { keys }
+}
+
+impl Folds {
+    /// Makes the answers to the unfolded operations, one for each, those to the request as it came.
+    pub fn fold(&self, answers: Vec<Answer>) -> Vec<Answer> {
+        if self.keys.is_empty() {
+            return answers;
+        }
+        let mut rest = &answers[..];
+        let folded = self.keys.iter().map_while(|keys| match keys {
+            None => rest.split_off_first().cloned(),
+            Some(count) => rest.split_off(..*count).map(fold),
+        });
+        folded.collect()
+    }
+}
+
+/// Keys that are all refused for one reason are refused as one: that says how the server is.
+fn fold(answers: &[Answer]) -> Answer {
+    let kind = |answer: &Answer| match answer {
+        Answer::Refused(refusal) => Some(refusal.kind),
+        _ => None,
+    };
+    let is_like_all = |first: &&Answer| answers.iter().all(|other| kind(other) == kind(first));
+    let refused = answers.first().filter(|first| kind(first).is_some());
+    let refused = refused.filter(is_like_all).cloned();
+    refused.unwrap_or_else(|| Answer::FoundMany(FoundMany::new(answers)))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)] // In a test, a panic is the report.
+mod tests {
+    use super::*;
+    use crate::message::Written;
+    use crate::record::Origin;
+    use proptest::prelude::*;
+
+    fn refused(kind: RefusalKind) -> Answer {
+        Answer::Refused(Refusal::new(kind, kind.as_str()))
+    }
+
+    fn answers() -> impl Strategy<Value = Vec<Answer>> {
+        let value = prop::option::of(prop::collection::vec(any::<u8>(), 0..40));
+        let record = (any::<(u64, [u8; 16], u64, u64, Option<u64>)>(), value);
+        let record = record.prop_map(|((stamp, client, sequence, first_sent_ms, end), value)| {
+            let op = OpId {
+                client: Incarnation(client),
+                sequence,
+                first_sent_ms,
+            };
+            let stamp = Stamp(stamp);
+            Record::seal(1, b"k", Origin { stamp, op }, value.map(Bytes::from), end)
+        });
+        let absent = |floor| Answer::Absent(Absent { floor });
+        let answer = prop_oneof![
+            record.clone().prop_map(Answer::Found),
+            record.prop_map(|record| Answer::FoundHead(record.head)),
+            any::<u64>().prop_map(Stamp).prop_map(absent),
+            Just(refused(RefusalKind::NotOwner)),
+            Just(refused(RefusalKind::Damaged)),
+        ];
+        prop::collection::vec(answer, 1..8)
+    }
+
+    proptest! {
+        #[test]
+        fn answers_are_read_as_they_were_and_as_no_other_number(answers in answers()) {
+            let (found, count) = (FoundMany::new(&answers), answers.len());
+            prop_assert_eq!(found.clone().read(count - 1), None);
+            prop_assert_eq!(found.clone().read(count + 1), None);
+            for end in 0..found.answers.len() {
+                let answers = found.answers.slice(..end);
+                let cut_off = FoundMany { answers, ..found.clone() };
+                prop_assert_eq!(cut_off.read(count), None);
+            }
+            prop_assert_eq!(found.read(count), Some(answers));
+        }
+
+        #[test]
+        fn whatever_is_read_has_these_very_bytes(
+            bytes in prop::collection::vec(prop_oneof![0..20u8, Just(0)], 0..100),
+        ) {
+            let found = FoundMany { answers: bytes.clone().into(), refusals: Vec::new() };
+            for answers in (0..12).filter_map(|count| found.clone().read(count)) {
+                prop_assert_eq!(&FoundMany::new(&answers), &found);
+            }
+            if let Ok(keys) = Keys::try_from(Bytes::from(bytes)) {
+                let each: Vec<_> = keys.iter().collect();
+                prop_assert_eq!(Keys::new(each.iter().map(|key| &key[..])), Some(keys));
+            }
+        }
+    }
+
+    #[test]
+    fn keys_are_whole_and_at_least_one() {
+        for bytes in [&b""[..], b"\0", b"\0\x02k", b"\0\x01k\0"] {
+            assert!(Keys::try_from(Bytes::from(bytes)).is_err(), "{bytes:?}");
+        }
+        assert_eq!(Keys::new([].into_iter()), None);
+        assert_eq!(Keys::new([&[0; 1 << 16][..]].into_iter()), None);
+    }
+
+    #[test]
+    fn each_key_is_read_by_itself_and_answered_in_its_place() {
+        let many = |keys: &[&'static str]| {
+            Operation::ReadMany(ReadMany {
+                bucket: 3,
+                keys: Keys::new(keys.iter().map(|key| key.as_bytes())).unwrap(),
+                head_only: true,
+                value_bytes_max: Some(9),
+            })
+        };
+        let read = |key: &'static str| {
+            Operation::Read(Read {
+                head_only: true,
+                value_bytes_max: Some(9),
+                ..Read::new(3, key.into())
+            })
+        };
+        let mut operations = vec![many(&["a", "", "c"]), read("d"), many(&["e", "f"])];
+        let folds = unfold(&mut operations);
+        assert_eq!(operations, ["a", "", "c", "d", "e", "f"].map(read));
+
+        let (absent, busy) = (Answer::Absent(Absent::default()), RefusalKind::Overloaded);
+        let no_record = Answer::Written(Written::default());
+        let answers = [
+            [refused(busy), no_record, absent.clone()],
+            [absent.clone(), refused(busy), refused(busy)],
+        ];
+        let folded = folds.fold(answers.concat());
+        let [Answer::FoundMany(first), second, third] = &folded[..] else {
+            panic!("{folded:?}");
+        };
+        assert_eq!((second, third), (&absent, &refused(busy)));
+        let kinds: Vec<_> = first.refusals.iter().map(|why| why.kind).collect();
+        assert_eq!(kinds, [busy, RefusalKind::WrongMode]);
+        assert_eq!(first.clone().read(3).unwrap()[2], absent);
+    }
+}
