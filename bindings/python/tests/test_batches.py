@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
@@ -12,6 +11,7 @@ from typing import Any
 import annulet
 import pytest
 import uvloop
+from loops import keep_until_read
 
 CALLS = 50
 NUMBER: ContextVar[int] = ContextVar("number")
@@ -42,10 +42,7 @@ async def together(
     # They are begun in one turn, and let run in the next.
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    ends = time.monotonic() + 60
-    while client.statistics()["reads"] < before + CALLS:
-        assert time.monotonic() < ends
-        time.sleep(0.001)
+    keep_until_read(client, before + CALLS)
     return tasks
 
 
