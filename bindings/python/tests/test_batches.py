@@ -108,14 +108,17 @@ def test_one_that_raises_through_the_loop_leaves_the_others_for_its_next_run(
         if len(there) in (3, 7):
             raise SystemExit
 
+    async def main() -> None:
+        async with annulet.connect(profile=profile, timeout=30) as client:
+            tasks = await together(client, leave)
+            await asyncio.wait(tasks, timeout=30)
+            assert sum(task.exception() is None for task in tasks) == CALLS - 2
+
     try:
-        client = loop.run_until_complete(annulet.connect(profile=profile, timeout=30))
-        tasks = loop.run_until_complete(together(client, leave))
-        ended = loop.create_task(asyncio.wait(tasks, timeout=30))
+        ended = loop.create_task(main())
         while not ended.done():
             with suppress(SystemExit):
                 loop.run_until_complete(ended)
-        assert sum(task.exception() is None for task in tasks) == CALLS - 2
-        loop.run_until_complete(client.close())
+        ended.result()
     finally:
         loop.close()
