@@ -6,8 +6,7 @@
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`operation`]: a call that was made, and two ways to let it run: for a caller that blocks, and
 //!   for an event loop
-//! - [`port`]: how results reach an event loop, many with one wake-up; [`due`]: and their tasks go
-//!   on, many in one callback
+//! - [`port`]: how results reach an event loop, many with one wake-up
 //! - [`forks`]: how a forked process notices that it is one
 //! - [`convert`]: what Python gives; [`values`]: what it gets; [`errors`]: and what is raised
 
@@ -18,7 +17,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 mod bucket;
 mod client;
 mod convert;
-mod due;
 mod errors;
 mod forks;
 mod merges;

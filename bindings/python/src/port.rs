@@ -2,7 +2,6 @@
 //! through a socket that it watches, which needs no lock of the interpreter; the loop takes all
 //! that are there at once.
 
-use crate::due::Due;
 use crate::errors::raised;
 use crate::operation::{Answer, Work};
 use annulet::facade::{self, Call, Completions};
@@ -30,9 +29,6 @@ static GET_RUNNING_LOOP: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 /// `contextvars.Context`.
 static CONTEXT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 
-/// Fewer results cost the loop no more one by one.
-const TOGETHER_MIN: usize = 3;
-
 /// Where the results for one event loop arrive.
 #[pyclass(frozen, weakref, module = "annulet._annulet")]
 pub(crate) struct Port {
@@ -43,8 +39,6 @@ pub(crate) struct Port {
     /// Futures of operations that run, so that no thread of the core holds anything of Python's.
     waiting: Mutex<Slab<Py<PyAny>>>,
     completions: Arc<Completions<Vec<Completed>>>,
-    /// Tasks whose futures have their results.
-    due: Due,
     /// The end that the loop watches.
     woken: UnixStream,
     /// The loop was asked to call `go`.
@@ -130,7 +124,6 @@ impl Port {
             event_loop: PyWeakrefReference::new(event_loop)?.unbind(),
             waiting: Mutex::default(),
             completions: Arc::new(Completions::new(wake)),
-            due: Due::default(),
             woken,
             is_going: AtomicBool::new(false),
         };
@@ -184,9 +177,8 @@ impl Port {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives a future its result, unless nobody wants it any more. `together`: its task goes on
-    /// with the others that are due.
-    fn settle(&self, py: Python<'_>, completed: Completed, together: bool) -> PyResult<()> {
+    /// Gives a future its result, unless nobody wants it any more.
+    fn settle(&self, py: Python<'_>, completed: Completed) -> PyResult<()> {
         let waiting = self.waiting().try_remove(completed.place);
         let Some(future) = waiting else {
             return Ok(());
@@ -202,9 +194,6 @@ impl Port {
         }));
         let no_memory = |_| Err(PyMemoryError::new_err("no memory for a result"));
         let shown = shown.unwrap_or_else(no_memory);
-        if together {
-            self.due.take_over(future);
-        }
         match shown {
             Ok(value) => future.call_method1(intern!(py, "set_result"), (value,))?,
             Err(error) => {
@@ -213,32 +202,6 @@ impl Port {
             }
         };
         Ok(())
-    }
-
-    /// Has the event loop call [`Self::resume`] in its next turn.
-    fn resume_soon(this: &Bound<'_, Self>) -> PyResult<()> {
-        let py = this.py();
-        let Some(event_loop) = this.get().event_loop.bind(py).upgrade() else {
-            return Ok(());
-        };
-        let resume = this.getattr(intern!(py, "resume"))?;
-        event_loop.call_method1(intern!(py, "call_soon"), (resume,))?;
-        Ok(())
-    }
-
-    /// Whether the tasks of so many results go on together, which the event loop is then told. Not
-    /// where it is debugged: it is to say which of them takes long.
-    fn gathers(this: &Bound<'_, Self>, results: usize) -> PyResult<bool> {
-        let py = this.py();
-        let event_loop = this.get().event_loop.bind(py).upgrade();
-        let Some(event_loop) = event_loop.filter(|_| results >= TOGETHER_MIN) else {
-            return Ok(false);
-        };
-        let debug = event_loop.call_method0(intern!(py, "get_debug"))?;
-        if debug.is_truthy()? {
-            return Ok(false);
-        }
-        Self::resume_soon(this).map(|()| true)
     }
 
     /// Ends what waits in a forked process, whose parent alone gets the results.
@@ -281,7 +244,6 @@ pub(crate) fn forked(py: Python<'_>) -> PyResult<()> {
 impl Port {
     /// For the garbage collector: futures know their loop, which knows this.
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
-        self.due.traverse(&visit)?;
         // Nobody holds it while the collector runs.
         let Ok(waiting) = self.waiting.try_lock() else {
             return Ok(());
@@ -294,7 +256,6 @@ impl Port {
     fn __clear__(&self) {
         let waiting = std::mem::take(&mut *self.waiting());
         drop(waiting);
-        self.due.clear();
     }
 
     /// Lets everything run that was begun.
@@ -304,40 +265,24 @@ impl Port {
     }
 
     /// Called by the event loop when there are results.
-    fn deliver(this: &Bound<'_, Self>) -> PyResult<()> {
-        let (py, port) = (this.py(), this.get());
+    fn deliver(&self, py: Python<'_>) -> PyResult<()> {
         // What a forked process would read here is its parent's.
-        if port.process != facade::process() {
+        if self.process != facade::process() {
             return Ok(());
         }
         // What is pushed from here on wakes the loop again.
         let mut woken = [0; 16];
-        match (&port.woken).read(&mut woken) {
+        match (&self.woken).read(&mut woken) {
             Ok(_) => {}
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(error.into()),
         }
-        let completed = port.completions.take(Vec::new());
-        // Before any task is taken over: a signal may interrupt what is written in Python.
-        let gathers = Self::gathers(this, completed.len());
-        let together = matches!(gathers, Ok(true));
-        let mut result = gathers.map(drop);
+        let completed = self.completions.take(Vec::new());
+        let mut result = Ok(());
         for one in completed {
             // One future that takes no result must not keep the others from theirs.
-            result = result.and(port.settle(py, one, together));
+            result = result.and(self.settle(py, one));
         }
         result
-    }
-
-    /// Called by the event loop: lets the tasks go on that are due.
-    fn resume(this: &Bound<'_, Self>) -> PyResult<()> {
-        let due = &this.get().due;
-        // For those that are left if one of them raises through the loop, or runs it itself.
-        let again = match due.count() {
-            0 | 1 => Ok(()),
-            _ => Self::resume_soon(this),
-        };
-        let resumed = due.resume(this.py());
-        again.and(resumed)
     }
 }

@@ -21,7 +21,6 @@ import annulet
 import pytest
 import uvloop
 from annulet import _async
-from loops import keep_until_read
 from servers import send
 
 # Far below the timeout of the calls, far above what a busy machine delays.
@@ -305,6 +304,14 @@ class Counting(asyncio.SelectorEventLoop):
             callback(*args)
 
         super().add_reader(fd, deliver)
+
+
+def keep_until_read(client: annulet.Client, count: int) -> None:
+    """Keeps the event loop from looking at results until so many reads are over."""
+    ends = time.monotonic() + 60
+    while client.statistics()["reads"] < count:
+        assert time.monotonic() < ends
+        time.sleep(0.001)
 
 
 def test_many_results_wake_their_loop_once(profile: str) -> None:
