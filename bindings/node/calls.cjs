@@ -22,22 +22,8 @@ let isGoing = false
 /** What follows it runs when this turn is over. Test frameworks replace `queueMicrotask`, not this. */
 const soon = Promise.resolve()
 
-/** What hands over what it has gathered in this turn. */
-const gathered = []
-
-/** Has this called once, before what was begun in this turn is let run. */
-function atEndOfTurn(handOver) {
-  gathered.push(handOver)
-}
-
-/** Has all of it called now, for what must come after what was gathered. */
-function handOverAll() {
-  for (const handOver of gathered.splice(0)) handOver()
-}
-
 function go() {
   isGoing = false
-  handOverAll()
   port.go()
 }
 
@@ -172,4 +158,4 @@ function given(parts, show) {
   })
 }
 
-module.exports = { atEndOfTurn, awaited, given, handOverAll, port, run, shown }
+module.exports = { awaited, given, port, run, shown }

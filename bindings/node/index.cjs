@@ -2,8 +2,7 @@
 // The client. What each call does is said in index.d.ts.
 
 const native = require('./native.cjs')
-const { awaited, given, handOverAll, port, run, shown } = require('./calls.cjs')
-const { Gets } = require('./gets.cjs')
+const { awaited, given, port, run, shown } = require('./calls.cjs')
 const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
 const { called, entries, key, keys, options, value, words } = require('./given.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
@@ -117,16 +116,13 @@ class Scan {
 class Bucket {
   #native
   #name
-  #gets
 
   constructor(bucket, name) {
-    // Found out by the end of the turn it would end the program, and all gets begun in it.
-    if (typeof bucket?.getEach !== 'function') {
+    if (typeof bucket?.multiGet !== 'function') {
       throw new TypeError('a bucket is made by `client.bucket(name)`')
     }
     this.#native = bucket
     this.#name = name
-    this.#gets = new Gets(bucket)
   }
 
   get name() {
@@ -134,7 +130,9 @@ class Bucket {
   }
 
   get(of, given) {
-    return run(reading, given, read.entry, (id, options) => this.#gets.begin(id, key(of), options))
+    return run(reading, given, read.entry, (id, { level, timeoutMs, stale }) =>
+      this.#native.get(id, key(of), level, timeoutMs, stale),
+    )
   }
 
   async getMerged(of, resolve, given_) {
@@ -338,11 +336,7 @@ class Client {
   }
 
   close() {
-    return run(aborting, undefined, read.nothing, (id) => {
-      // Gets that were begun before are under way, and go on to their end.
-      handOverAll()
-      this.#native.close(port, id)
-    })
+    return run(aborting, undefined, read.nothing, (id) => this.#native.close(port, id))
   }
 }
 

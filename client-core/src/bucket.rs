@@ -5,9 +5,11 @@
 //! - `basic`: one key; `many`: many keys at once; `scanning`: all of them
 //! - `siblings`, `strong`, `update`: what only buckets of these modes have; `touch`: new times to
 //!   live
+//! - `each`: calls of other languages that go together
 //! - this file: what all of them are made of
 
 mod basic;
+mod each;
 mod many;
 mod scanning;
 mod siblings;
@@ -300,7 +302,7 @@ impl Bucket {
         }
     }
 
-    async fn write(
+    pub(crate) async fn write(
         &self,
         key: Bytes,
         value: Option<Bytes>,

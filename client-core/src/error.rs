@@ -217,6 +217,11 @@ impl Error {
         Self::new(ErrorKind::InvalidInput, format!("{error}: {advice}"))
     }
 
+    /// What is told of an operation whose caller has given it up.
+    pub(crate) fn given_up() -> Self {
+        Self::new(ErrorKind::Closed, "the operation was given up")
+    }
+
     /// The same error, of the write of this name.
     #[must_use]
     pub(crate) fn with_op_id(mut self, op_id: OpId) -> Self {

@@ -2,12 +2,15 @@
 //! says what it wants done.
 
 use crate::core::client::{Core, Now};
+use crate::core::many::Parts;
 use crate::core::{Attempt, Coordinator, Effect, Effects, Response};
 use crate::error::{Error, ErrorKind, Result};
 use crate::net::lane::Pending;
 use crate::shared::Shared;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
+use futures_util::{FutureExt, Stream, StreamExt};
+use std::future::{pending, ready};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
@@ -231,6 +234,53 @@ where
     C: Coordinator + std::marker::Send + 'static,
     C::Done: std::marker::Send,
 {
+    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    wait(attended, result).instrument(span)
+}
+
+/// The same of an operation whose parts tell their own callers, and are cancelled as their numbers
+/// come from `given_up`.
+pub(crate) fn run_parts<C>(
+    span: Span,
+    shared: &Arc<Shared>,
+    machine: C,
+    deadline_ms: u64,
+    given_up: impl Stream<Item = usize>,
+) -> impl Future<Output = ()>
+where
+    C: Parts + std::marker::Send + 'static,
+    C::Done: std::marker::Send,
+{
+    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    let cell = Arc::clone(&attended.cell);
+    let cancel = given_up.for_each(move |number| {
+        let (mut state, mut out) = (cell.lock(), Vec::new());
+        let effects = state.machine.cancel_part(number);
+        cell.settle(&mut state, effects, &mut out);
+        drop(state);
+        shared.carry_out(out);
+        ready(())
+    });
+    let told = async move {
+        tokio::select! {
+            biased;
+            () = cancel.then(|()| pending()) => {}
+            _ = wait(attended, result) => {}
+        }
+    };
+    told.instrument(span)
+}
+
+/// Starts an operation: who attends to it, and where its result comes.
+fn begin<C>(
+    shared: &Arc<Shared>,
+    machine: C,
+    deadline_ms: u64,
+) -> (Attended<C>, oneshot::Receiver<Told<C::Done>>)
+where
+    C: Coordinator + std::marker::Send + 'static,
+    C::Done: std::marker::Send,
+{
     let (done, result) = oneshot::channel();
     let state = State {
         machine,
@@ -246,8 +296,8 @@ where
         shared: Arc::clone(shared),
         over: false,
     };
-    span.in_scope(|| attended.start());
-    wait(attended, result).instrument(span)
+    attended.start();
+    (attended, result)
 }
 
 async fn wait<C>(

@@ -3,7 +3,7 @@
 use crate::parcel::Parcel;
 use crate::port::Port;
 use crate::values::{Show, shown};
-use annulet::facade::{self, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{self, Get, Put, ReadOptions, ScanOptions, WriteOptions};
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -102,22 +102,9 @@ impl Bucket {
         stale: bool,
     ) {
         let options = reading(level.as_ref(), timeout_ms, stale);
-        self.port.begin(id, self.bucket.get(bytes_of(key), options));
-    }
-
-    /// Gets that were begun in one turn of the event loop.
-    #[napi]
-    pub fn get_each(
-        &self,
-        ids: &[u32],
-        keys: &[u8],
-        level: Option<String>,
-        timeout_ms: Option<f64>,
-        stale: bool,
-    ) {
-        let options = reading(level.as_ref(), timeout_ms, stale);
+        let get = Get::new(&self.bucket, bytes_of(key), options);
         self.port
-            .begin_gets(ids, &self.bucket, unpacked(keys), options);
+            .begin_by(id, |caller| get.begin(|got| caller.tell(got)));
     }
 
     #[napi]
@@ -163,8 +150,9 @@ impl Bucket {
             context: context.map(copied),
             ..writing(level.as_ref(), timeout_ms, (ttl_ms, expires_at_ms))
         };
+        let put = Put::new(&self.bucket, bytes_of(key), copied(value), options);
         self.port
-            .begin(id, self.bucket.put(bytes_of(key), copied(value), options));
+            .begin_by(id, |caller| put.begin(|done| caller.tell(done)));
     }
 
     #[napi]

@@ -3,9 +3,7 @@
 
 use crate::parcel::Parcel;
 use crate::values::Show;
-use annulet::Entry;
-use annulet::facade::{self, Call, Completions, ReadOptions};
-use bytes::Bytes;
+use annulet::facade::{self, Call, Completions};
 use napi::bindgen_prelude::*;
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi_derive::napi;
@@ -101,42 +99,33 @@ impl Port {
         id: u32,
         work: impl Future<Output = annulet::Result<T>> + Send + 'static,
     ) {
-        let completions = Arc::clone(&self.completions);
-        let begun = facade::begin(work, move |result| tell(&completions, id, result));
-        let call = match begun {
-            Ok(call) => Some(call),
-            Err(error) => {
-                tell::<()>(&self.completions, id, Err(error));
-                None
-            }
-        };
-        self.running.note(id, call);
+        self.begin_by(id, |caller| {
+            facade::begin(work, |result| caller.tell(result))
+        });
     }
 
-    /// Begins gets of these keys, each under its own number. They are given up together: who may
-    /// want to give up one of them begins it by itself.
-    pub(crate) fn begin_gets(
-        &self,
-        ids: &[u32],
-        bucket: &facade::Bucket,
-        keys: Vec<Bytes>,
-        options: ReadOptions<'_>,
-    ) {
-        let gets = ids.iter().zip(keys).map(|(id, key)| {
-            let (completions, id) = (Arc::clone(&self.completions), *id);
-            let tell = move |got: annulet::Result<Option<Entry>>| tell(&completions, id, got);
-            (key, tell)
-        });
-        let call = facade::begin_gets(bucket, gets, options).ok();
-        for id in ids {
-            self.running.note(*id, call.clone());
-        }
+    /// The same of one that `begin` begins, and whose result it tells.
+    pub(crate) fn begin_by(&self, id: u32, begin: impl FnOnce(Caller) -> annulet::Result<Call>) {
+        let caller = || Caller {
+            completions: Arc::clone(&self.completions),
+            id,
+        };
+        let call = begin(caller()).map_err(|error| caller().tell::<()>(Err(error)));
+        self.running.note(id, call.ok());
     }
 }
 
-fn tell<T: Show>(completions: &Completions<Parcel>, id: u32, result: annulet::Result<T>) {
-    completions.add(|parcel| {
-        parcel.count(id as usize);
-        result.show(parcel);
-    });
+/// Who waits for the result of an operation.
+pub(crate) struct Caller {
+    completions: Arc<Completions<Parcel>>,
+    id: u32,
+}
+
+impl Caller {
+    pub(crate) fn tell<T: Show>(self, result: annulet::Result<T>) {
+        self.completions.add(|parcel| {
+            parcel.count(self.id as usize);
+            result.show(parcel);
+        });
+    }
 }

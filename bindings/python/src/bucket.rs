@@ -2,9 +2,9 @@
 
 use crate::convert::{Key, Milliseconds, Moment, Value, Whole};
 use crate::errors::raised;
-use crate::operation::Operation;
+use crate::operation::{Operation, Work};
 use crate::values::{Show, all_bytes};
-use annulet::facade::{self, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{self, Get, Put, ReadOptions, ScanOptions, WriteOptions};
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -84,7 +84,7 @@ impl Bucket {
             stale,
             ..reading(level, timeout)
         };
-        Operation::new(self.bucket.get(key.0, options))
+        Operation::of(Work::Get(Get::new(&self.bucket, key.0, options)))
     }
 
     fn begin_merge(
@@ -124,7 +124,7 @@ impl Bucket {
             context: context.map(|context| context.0),
             ..writing(level, timeout, ttl, expires_at)
         };
-        Operation::new(self.bucket.put(key.0, value.0, options))
+        Operation::of(Work::Put(Put::new(&self.bucket, key.0, value.0, options)))
     }
 
     fn delete(

@@ -3,7 +3,7 @@
 use crate::errors::raised;
 use crate::port::Port;
 use crate::values::Show;
-use annulet::facade::{self, Call};
+use annulet::facade::{self, Call, Get, Put};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::pin::Pin;
@@ -12,8 +12,39 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// What came of an operation, still to be made a value of Python.
 pub(crate) type Answer =
     Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Bound<'py, PyAny>> + Send>;
+
 /// The work of an operation.
-pub(crate) type Work = Pin<Box<dyn Future<Output = annulet::Result<Answer>> + Send>>;
+pub(crate) enum Work {
+    Get(Get),
+    Put(Put),
+    Other(Pin<Box<dyn Future<Output = annulet::Result<Answer>> + Send>>),
+}
+
+impl Work {
+    /// See [`facade::begin`].
+    pub(crate) fn begin(
+        self,
+        tell: impl FnOnce(annulet::Result<Answer>) + Send + 'static,
+    ) -> annulet::Result<Call> {
+        match self {
+            Self::Get(get) => get.begin(|got| tell(got.map(answer))),
+            Self::Put(put) => put.begin(|done| tell(done.map(answer))),
+            Self::Other(work) => facade::begin(work, tell),
+        }
+    }
+
+    async fn alone(self) -> annulet::Result<Answer> {
+        match self {
+            Self::Get(get) => get.alone().await.map(answer),
+            Self::Put(put) => put.alone().await.map(answer),
+            Self::Other(work) => work.await,
+        }
+    }
+}
+
+fn answer<T: Show>(done: T) -> Answer {
+    Box::new(move |py| done.show(py))
+}
 
 /// A call that was made. Nothing of it is done before it is let run.
 #[pyclass(frozen, module = "annulet._annulet")]
@@ -31,13 +62,12 @@ impl Operation {
     pub(crate) fn new<T: Show>(
         work: impl Future<Output = annulet::Result<T>> + Send + 'static,
     ) -> Self {
-        let work = async move {
-            let done = work.await?;
-            let answer: Answer = Box::new(move |py| done.show(py));
-            Ok(answer)
-        };
+        Self::of(Work::Other(Box::pin(async move { work.await.map(answer) })))
+    }
+
+    pub(crate) fn of(work: Work) -> Self {
         Self {
-            state: Mutex::new(State::Ready(Box::pin(work))),
+            state: Mutex::new(State::Ready(work)),
         }
     }
 
@@ -91,7 +121,7 @@ impl Operation {
             // An interpreter that has ended heeds nothing, and the process may go on for a while.
             heeded.unwrap_or(true)
         };
-        let result = py.detach(|| facade::wait(work, heed));
+        let result = py.detach(|| facade::wait(work.alone(), heed));
         match (result, interrupted) {
             (Some(Ok(answer)), _) => answer(py),
             (Some(Err(error)), _) => Err(raised(py, &error)),

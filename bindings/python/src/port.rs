@@ -153,7 +153,7 @@ impl Port {
         };
         let completions = Arc::clone(&port.completions);
         let tell = move |result| completions.add(|ready| ready.push(Completed { place, result }));
-        let call = match facade::begin(work, tell) {
+        let call = match work.begin(tell) {
             Ok(call) => call,
             Err(error) => {
                 // Not in one expression: the future goes when the lock is free again.

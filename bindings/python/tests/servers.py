@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 
 def send(process: int, name: str) -> None:
@@ -21,3 +24,14 @@ def has_stopped(thread: Path) -> bool:
     # Behind the name, which may have anything in it.
     state = (thread / "stat").read_text().rpartition(")")[2].split()[0]
     return state == "T"
+
+
+@contextmanager
+def stopped(scene: dict[str, Any]) -> Iterator[None]:
+    """The server that is by itself, while it does not answer."""
+    process = scene["servers"]["lonely"]
+    send(process, "STOP")
+    try:
+        yield
+    finally:
+        send(process, "CONT")

@@ -12,8 +12,6 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -21,21 +19,10 @@ import annulet
 import pytest
 import uvloop
 from annulet import _async
-from servers import send
+from servers import send, stopped
 
 # Far below the timeout of the calls, far above what a busy machine delays.
 SOON = 5.0
-
-
-@contextmanager
-def stopped(scene: dict[str, Any]) -> Iterator[None]:
-    """The server that is by itself, while it does not answer."""
-    process = scene["servers"]["lonely"]
-    send(process, "STOP")
-    try:
-        yield
-    finally:
-        send(process, "CONT")
 
 
 def test_a_cancelled_task_stops_its_call_and_leaves_the_client_usable(

@@ -1,11 +1,11 @@
 //! Many keys at once.
 
 use super::{Bucket, entry, found, written};
-use crate::core::Coordinator;
 use crate::core::client::Start;
 use crate::core::gather::{Gather, KEYS_MAX};
 use crate::core::many::Many;
 use crate::core::read::ReadDone;
+use crate::core::write::{WriteDone, WriteOperation};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
 use crate::run::run;
@@ -325,45 +325,8 @@ impl Bucket {
         done.into_iter().map(got).collect()
     }
 
-    /// Gets keys that were asked for one by one, and tells each result once it is there, with the
-    /// place of its key. Whoever is told must not use the client then: a part of it is locked.
-    pub(crate) async fn get_each(
-        &self,
-        keys: Vec<Bytes>,
-        options: &ReadOptions,
-        mut tell: impl FnMut(usize, Result<Option<Entry>>) + Send + 'static,
-    ) {
-        let fits = (1..=TOGETHER).contains(&keys.len());
-        if options.stale || !fits || !self.goes_together() {
-            let end_ms = self.end_ms(options.timeout);
-            let get = |(place, key): (usize, Bytes)| async move {
-                (place, self.get_one(key, options, end_ms).await)
-            };
-            let each = keys.into_iter().enumerate().map(get);
-            let mut results = stream::iter(each).buffer_unordered(TOGETHER);
-            while let Some((place, got)) = results.next().await {
-                tell(place, got);
-            }
-            return;
-        }
-        let (bucket, count) = (self.clone(), keys.len());
-        let mut tell = move |place, done: Result<ReadDone>| {
-            let got = done.map(|done| entry(found(done)));
-            tell(place, bucket.counted_read(got));
-        };
-        match self.begin_reads(count, options.level, options.timeout) {
-            Ok(start) => {
-                let (span, deadline_ms) = (self.span(count), start.deadline_ms);
-                let gather = Gather::new(start, keys).telling(Box::new(tell));
-                // Everybody was told by then.
-                let _ = run(span, self.client.shared(), gather, deadline_ms).await;
-            }
-            Err(error) => (0..count).for_each(|place| tell(place, Err(error.clone()))),
-        }
-    }
-
     /// Begins reads of so many keys, all at one moment.
-    fn begin_reads(
+    pub(super) fn begin_reads(
         &self,
         keys: usize,
         level: Option<Level>,
@@ -377,7 +340,7 @@ impl Bucket {
         core.begin_reads(now, (&self.name, keys), level, timeout_ms)
     }
 
-    fn span(&self, keys: usize) -> Span {
+    pub(super) fn span(&self, keys: usize) -> Span {
         tracing::debug_span!("annulet.many", bucket = %self.name, keys)
     }
 
@@ -388,22 +351,21 @@ impl Bucket {
         options: &WriteOptions,
         end_ms: Option<u64>,
     ) -> Vec<Result<Written>> {
-        let (keys, values): (Vec<_>, Vec<_>) = entries.into_iter().unzip();
+        let count = entries.len();
+        if count == 0 {
+            return Vec::new();
+        }
         let timeout = self.left(options.timeout, end_ms);
-        let starts = self.begin_writes(keys, (options.level, timeout));
-        let deadline_ms = last_deadline_ms(&starts);
-        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let begun = starts.into_iter().zip(values).map(|(start, value)| {
-            let start = start.map_err(refused)?;
-            self.write_operation(&start, value, options).map(Box::new)
-        });
-        let done = self.run_together(begun, deadline_ms).await.into_iter();
-        done.map(|done| self.counted_write(done.map(|done| written(&done))))
-            .collect()
+        let (writes, deadline_ms) = self.begin_writes(entries.into_iter(), options, &timeout);
+        let done = run(self.span(count), self.client.shared(), writes, deadline_ms).await;
+        let done = done.unwrap_or_else(|error| vec![Err(error); count]);
+        let each = |done: Result<WriteDone>| self.counted_write(done.map(|done| written(&done)));
+        done.into_iter().map(each).collect()
     }
 
-    /// A session has seen something else of each key, and may have to make room for it first.
-    fn goes_together(&self) -> bool {
+    /// Whether its keys may go as one operation. A session has seen something else of each, and may
+    /// have to make room for it first.
+    pub(crate) fn goes_together(&self) -> bool {
         if self.session.is_some() {
             return false;
         }
@@ -412,57 +374,31 @@ impl Bucket {
         bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
     }
 
-    /// Begins a write of each of these keys, all at one moment.
-    fn begin_writes(
+    /// These puts and deletes, all begun at one moment, and when they must be over.
+    pub(super) fn begin_writes(
         &self,
-        keys: Vec<Bytes>,
-        (level, timeout): (Option<Level>, Result<Option<Duration>>),
-    ) -> Vec<Result<Start>> {
+        entries: impl Iterator<Item = (Bytes, Option<Bytes>)>,
+        options: &WriteOptions,
+        timeout: &Result<Option<Duration>>,
+    ) -> (Many<WriteOperation>, u64) {
         let shared = self.client.shared();
         let now = shared.clock.now();
         let mut core = shared.core();
-        let begin = |key| {
+        let mut begin = |key| {
             shared.check_open()?;
-            core.begin(now, Side::Write, self.call(key, level, timeout.clone()?))
+            let call = self.call(key, options.level, timeout.clone()?);
+            core.begin(now, Side::Write, call)
         };
-        keys.into_iter().map(begin).collect()
-    }
-
-    /// Runs what could be begun as one operation.
-    async fn run_together<C>(
-        &self,
-        begun: impl Iterator<Item = Result<Box<C>>>,
-        deadline_ms: u64,
-    ) -> Vec<Result<C::Done>>
-    where
-        C: Coordinator + Send + 'static,
-        C::Done: Send,
-    {
-        let mut machines = Vec::with_capacity(begun.size_hint().0);
-        let begun = begun.map(|begun| begun.map(|machine| machines.push(machine)));
-        let begun: Vec<Result<()>> = begun.collect();
-        let done = match machines.len() {
-            0 => Ok(Vec::new()),
-            keys => {
-                let many = Many::new(machines);
-                run(self.span(keys), self.client.shared(), many, deadline_ms).await
-            }
-        };
-        let mut done = done.map(Vec::into_iter);
-        let each = begun.into_iter().map(|begun| {
-            begun?;
-            let lost = || Error::new(ErrorKind::Internal, "a part of an operation was lost");
-            let done = done.as_mut().map_err(|error| error.clone())?;
-            done.next().ok_or_else(lost)?
+        let starts: Vec<_> = entries.map(|(key, value)| (begin(key), value)).collect();
+        drop(core);
+        let begun = starts.iter().filter_map(|(start, _)| start.as_ref().ok());
+        let deadline_ms = begun.map(|start| start.deadline_ms).max().unwrap_or(0);
+        let writes = starts.into_iter().map(|(start, value)| {
+            let start = start.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+            self.write_operation(&start, value, options).map(Box::new)
         });
-        each.collect()
+        (Many::new(writes), deadline_ms)
     }
-}
-
-/// When the last of those that could be begun must be over.
-fn last_deadline_ms(starts: &[Result<Start>]) -> u64 {
-    let deadlines = starts.iter().flatten().map(|start| start.deadline_ms);
-    deadlines.max().unwrap_or(0)
 }
 
 /// Keys of a multi-call that make one operation.

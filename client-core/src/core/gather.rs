@@ -14,7 +14,7 @@ mod ask;
 
 use super::attempts::travel_ms;
 use super::client::{Core, Now, Start};
-use super::many::{Many, PARTS_MAX, Tell};
+use super::many::{Many, PARTS_MAX, Parts, Tell};
 use super::read::{ReadDone, ReadOperation};
 use super::{Attempt, Coordinator, Effect, Effects, Response};
 use crate::error::Result;
@@ -493,6 +493,17 @@ impl Coordinator for Gather {
         let mut questions = self.give_up(|_| true);
         questions.extend(self.parts.cancel());
         questions
+    }
+}
+
+impl Parts for Gather {
+    /// What was asked about the key is awaited for as long as any other key has no result.
+    fn cancel_part(&mut self, place: usize) -> Effects<Done> {
+        if self.parts.is_open(place) {
+            self.keys[place].state = State::Over;
+        }
+        let effects = self.parts.cancel_part(place);
+        self.settle(effects)
     }
 }
 

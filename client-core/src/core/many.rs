@@ -8,7 +8,7 @@
 
 use super::client::{Core, Now};
 use super::{Attempt, Coordinator, Effect, Effects, Response};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::fmt;
@@ -17,10 +17,19 @@ use std::sync::Arc;
 /// Most operations that go together: a message names its own by a number of this many values.
 pub const PARTS_MAX: usize = 1 << 16;
 
+/// An operation whose parts have callers of their own.
+pub trait Parts: Coordinator {
+    /// The caller of this part has gone: it is [cancelled](Coordinator::cancel), and its result says
+    /// so. The others go on, and so does a part that has its result already.
+    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Many<C: Coordinator> {
     parts: Vec<Part<C>>,
+    /// Why parts could not be begun, until they are given that as their result.
+    refused: Vec<(usize, Error)>,
     results: Results<C::Done>,
     /// Parts whose results are not there yet; each gives one, once.
     open: usize,
@@ -41,6 +50,7 @@ struct Part<C> {
     /// It waits for an answer. One that has nothing left to do waits for none.
     is_busy: bool,
     is_finished: bool,
+    has_result: bool,
     /// The epoch of the view that it asked for and has not been shown yet; 0: none.
     wanted_epoch: u64,
 }
@@ -100,26 +110,22 @@ impl<T> fmt::Debug for Results<T> {
 }
 
 impl<C: Coordinator> Many<C> {
-    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order. They are
-    /// boxed by whoever makes them, since they are large and handed on a few times.
-    pub fn new(machines: impl IntoIterator<Item = Box<C>>) -> Self {
-        let part = |machine| Part {
-            machine: Some(machine),
-            is_busy: false,
-            is_finished: false,
-            wanted_epoch: 0,
-        };
-        let parts: Vec<_> = machines.into_iter().map(part).collect();
-        debug_assert!((1..=PARTS_MAX).contains(&parts.len()));
-        Self {
-            results: Results::Kept(parts.iter().map(|_| None).collect()),
-            open: parts.len(),
-            busy: 0,
-            unfinished: parts.len(),
-            wake_ms: None,
-            is_told: false,
-            parts,
+    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order, and an error
+    /// is one. They are boxed by whoever makes them, since they are large and handed on a few times.
+    pub fn new(machines: impl ExactSizeIterator<Item = Result<Box<C>>>) -> Self {
+        debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
+        let mut many = Self::vacant(machines.len());
+        for (number, machine) in machines.enumerate() {
+            match machine {
+                Ok(machine) => {
+                    let part = &mut many.parts[number];
+                    (part.machine, part.is_finished) = (Some(machine), false);
+                    many.unfinished += 1;
+                }
+                Err(error) => many.refused.push((number, error)),
+            }
         }
+        many
     }
 
     /// So many parts that have no operation yet. Each is either [put](Self::put) one, or
@@ -129,10 +135,12 @@ impl<C: Coordinator> Many<C> {
             machine: None,
             is_busy: false,
             is_finished: true,
+            has_result: false,
             wanted_epoch: 0,
         };
         Self {
             parts: (0..count).map(part).collect(),
+            refused: Vec::new(),
             results: Results::Kept((0..count).map(|_| None).collect()),
             open: count,
             busy: 0,
@@ -163,9 +171,15 @@ impl<C: Coordinator> Many<C> {
         result: Result<C::Done>,
         effects: &mut Effects<Vec<Result<C::Done>>>,
     ) {
+        self.parts[number].has_result = true;
         self.results.note(number, result);
         self.open -= 1;
         self.complete(effects);
+    }
+
+    /// Whether there is such a part, and it has no result yet.
+    pub(super) fn is_open(&self, number: usize) -> bool {
+        self.parts.get(number).is_some_and(|part| !part.has_result)
     }
 
     /// Whether every part has its result.
@@ -220,6 +234,7 @@ impl<C: Coordinator> Many<C> {
                     effects.push(Effect::NeedView(epoch));
                 }
                 Effect::Complete(result) => {
+                    part.has_result = true;
                     self.results.note(number, result);
                     self.open -= 1;
                 }
@@ -276,7 +291,11 @@ impl<C: Coordinator> Coordinator for Many<C> {
     type Done = Vec<Result<C::Done>>;
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
-        self.call_each(|_| true, |part| part.start(core, now))
+        let mut effects = self.call_each(|_| true, |part| part.start(core, now));
+        for (number, error) in std::mem::take(&mut self.refused) {
+            self.give(number, Err(error), &mut effects);
+        }
+        effects
     }
 
     fn handle_response(
@@ -365,6 +384,20 @@ impl<C: Coordinator> Coordinator for Many<C> {
         // Messages under way keep this until they are answered, which may take long.
         self.results.let_go();
         questions
+    }
+}
+
+impl<C: Coordinator> Parts for Many<C> {
+    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done> {
+        let mut effects = Effects::new();
+        if self.is_open(number) {
+            let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
+            self.call(number, &mut effects, |part| {
+                part.cancel().into_iter().map(cancel).collect()
+            });
+            self.give(number, Err(Error::given_up()), &mut effects);
+        }
+        effects
     }
 }
 

@@ -233,7 +233,8 @@ impl<C: Coordinator> Rig<C> {
         rig
     }
 
-    fn take(&mut self, effects: Effects<C::Done>) {
+    /// Notes what the coordinator wants done.
+    pub(crate) fn take(&mut self, effects: Effects<C::Done>) {
         for effect in effects {
             match effect {
                 Effect::Send(send) => self.sent.push(send),

@@ -3,6 +3,7 @@
 use super::client::Owned;
 use super::given::{ReadOptions, ScanOptions, WriteOptions};
 use super::steps::{Merging, Scan, Update};
+use super::turn::{Get, Put};
 use crate::bucket;
 use crate::core::strong::Resolved;
 use crate::error::{Outcome, Result};
@@ -32,6 +33,26 @@ impl Bucket {
         }
     }
 
+    /// The bucket, unless it is another process's.
+    pub(super) fn ours(&self) -> Result<&bucket::Bucket> {
+        self.owned.get()
+    }
+
+    /// The same for a write, which was not applied then.
+    pub(super) fn ours_to_write(&self) -> Result<&bucket::Bucket> {
+        used(&self.owned)
+    }
+
+    /// Whether its calls may go as one operation.
+    pub(super) fn goes_together(&self) -> bool {
+        self.ours().is_ok_and(bucket::Bucket::goes_together)
+    }
+
+    /// Whether both are one handle.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.owned, &other.owned)
+    }
+
     fn reading(&self, options: ReadOptions<'_>) -> Begun<options::ReadOptions> {
         (Arc::clone(&self.owned), options.read())
     }
@@ -49,36 +70,7 @@ impl Bucket {
         key: Bytes,
         options: ReadOptions<'_>,
     ) -> impl Future<Output = Result<Option<Entry>>> + Send + use<> {
-        let (owned, options) = self.reading(options);
-        async move {
-            let (bucket, options) = (owned.get()?, options?);
-            Box::pin(bucket.get_bytes(key, &options)).await
-        }
-    }
-
-    /// Gets of keys that go together, see [`begin_gets`](super::begin_gets): tells each result with
-    /// the place of its key.
-    pub(super) fn get_each<F>(
-        &self,
-        keys: Vec<Bytes>,
-        options: ReadOptions<'_>,
-        mut tell: F,
-    ) -> impl Future<Output = Result<()>> + Send + use<F>
-    where
-        F: FnMut(usize, Result<Option<Entry>>) + Send + 'static,
-    {
-        let (owned, options) = self.reading(options);
-        async move {
-            match (owned.get(), options) {
-                (Ok(bucket), Ok(options)) => {
-                    Box::pin(bucket.get_each(keys, &options, tell)).await;
-                }
-                (Err(error), _) | (_, Err(error)) => {
-                    (0..keys.len()).for_each(|place| tell(place, Err(error.clone())));
-                }
-            }
-            Ok(())
-        }
+        Get::new(self, key, options).alone()
     }
 
     /// See [`crate::Bucket::begin_merge`].
@@ -124,11 +116,7 @@ impl Bucket {
         value: Bytes,
         options: WriteOptions<'_>,
     ) -> impl Future<Output = Result<Written>> + Send + use<> {
-        let (owned, options) = self.writing(options);
-        async move {
-            let (bucket, options) = (used(&owned)?, options?);
-            Box::pin(bucket.put_with(key, value, &options)).await
-        }
+        Put::new(self, key, value, options).alone()
     }
 
     /// See [`crate::Bucket::delete_with`].

@@ -36,8 +36,8 @@ impl<R: Default> Completions<R> {
     }
 
     /// Leaves what `add` adds to be taken whenever the taker is woken next.
-    pub fn put(&self, add: impl FnOnce(&mut R)) {
-        add(&mut self.lock().results);
+    pub fn put<T>(&self, add: impl FnOnce(&mut R) -> T) -> T {
+        add(&mut self.lock().results)
     }
 
     /// Wakes the taker, unless it was woken and has not taken anything since.

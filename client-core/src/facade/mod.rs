@@ -13,7 +13,7 @@
 //! - [`counter_add`], [`set_of`] and their like: values of buckets that merge by themselves
 //! - [`ReadOptions`] and its like: options as languages without types for them give them
 //! - [`begin`], [`spawn`], [`wait`]: three ways to let an operation run, each on the runtime that
-//!   all clients of a process share; [`begin_gets`]: the first of them for many gets that go
+//!   all clients of a process share; [`Get`], [`Put`]: the first of them for calls that go
 //!   together; [`Completions`]: results on their way to another language's thread, many with one
 //!   wake-up
 //! - [`VALUE_BYTES_MAX`]: no longer value needs to be copied, since no cluster takes it
@@ -22,19 +22,18 @@
 mod bucket;
 mod client;
 mod completions;
-mod gets;
 mod given;
 mod merges;
 mod process;
 mod runtime;
 mod steps;
+mod turn;
 
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
 pub use bucket::Bucket;
 pub use client::{Client, Session};
 pub use completions::Completions;
-pub use gets::begin_gets;
 pub use given::{
     BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, ReadOptions, ScanOptions,
     WriteOptions, op_id,
@@ -43,3 +42,4 @@ pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};
+pub use turn::{Get, Put};

@@ -6,6 +6,7 @@
 
 use super::completions::Completions;
 use super::process::{not_ours, process};
+use super::turn::{Place, Tell, Turn};
 use crate::error::{Error, ErrorKind, Result};
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
@@ -43,7 +44,7 @@ struct Owned {
     /// Operations that were begun by threads that do not drive it. To wake the one that does for
     /// each costs more than most of them do: it is woken for the first, and takes all that are
     /// there.
-    begun: Arc<Completions<Vec<Begun>>>,
+    begun: Arc<Completions<Turn>>,
     /// Operations that run and whose callers do not drive it.
     under_way: AtomicUsize,
     /// Its own thread drives it, or would if nobody else did.
@@ -61,7 +62,7 @@ struct Owned {
 }
 
 /// An operation, up to the call of whom it is done for.
-type Begun = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(super) type Begun = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The runtime of this process, made if there is none.
 fn current() -> Result<Arc<Owned>> {
@@ -104,7 +105,7 @@ impl Owned {
 
         let is_waiting = Arc::new(Notify::new());
         let (wake, asks) = (Arc::clone(&is_waiting), ask.clone());
-        let begun = Arc::new(Completions::<Vec<Begun>>::new(move || {
+        let begun = Arc::new(Completions::<Turn>::new(move || {
             wake.notify_one();
             // Perhaps nobody drives it. If that was said already, it was not heard yet.
             let _ = asks.try_send(());
@@ -199,12 +200,12 @@ impl Drop for UnderWay {
 }
 
 /// Lets operations run that other threads began.
-async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<Vec<Begun>>>) {
-    let mut taken = Vec::new();
+async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<Turn>>) {
+    let mut taken = Turn::default();
     loop {
         is_waiting.notified().await;
         taken = begun.take(taken);
-        for operation in taken.drain(..) {
+        for operation in taken.drain() {
             tokio::spawn(operation);
         }
     }
@@ -220,7 +221,14 @@ fn no_threads(error: std::io::Error) -> Error {
 pub struct Call {
     /// The process that it runs in.
     process: u32,
-    abort: AbortHandle,
+    runs: Runs,
+}
+
+#[derive(Clone, Debug)]
+enum Runs {
+    Alone(AbortHandle),
+    /// With others of its [`Turn`].
+    Together(Place),
 }
 
 impl Call {
@@ -229,7 +237,10 @@ impl Call {
     /// from the one that it runs in there is nothing to give up.
     pub fn cancel(&self) {
         if self.process == process() {
-            self.abort.abort();
+            match &self.runs {
+                Runs::Alone(abort) => abort.abort(),
+                Runs::Together(place) => place.give_up(),
+            }
             // It may not have run yet, and never would if its event loop has ended.
             go();
         }
@@ -256,10 +267,27 @@ pub fn begin<T: Send + 'static>(
             done.note(result);
         }
     });
-    owned.begun.put(|begun| begun.push(operation));
+    owned.begun.put(|turn| turn.add(operation));
     Ok(Call {
         process: owned.process,
-        abort,
+        runs: Runs::Alone(abort),
+    })
+}
+
+/// The same of a call that `join` lets go with others.
+pub(super) fn begin_together<T>(
+    join: impl FnOnce(&mut Turn, Tell<T>) -> Place,
+    done: impl FnOnce(Result<T>) + Send + 'static,
+) -> Result<Call> {
+    let owned = current()?;
+    let under_way = UnderWay::new(&owned);
+    let tell = Box::new(move |result| {
+        drop(under_way);
+        done(result);
+    });
+    Ok(Call {
+        process: owned.process,
+        runs: Runs::Together(owned.begun.put(|turn| join(turn, tell))),
     })
 }
 
@@ -283,7 +311,7 @@ pub fn spawn<T: Send + 'static>(
 ) -> Result<Task<T>> {
     let owned = current()?;
     let (operation, abort) = abortable(unbroken(operation));
-    let operation = async move { operation.await.unwrap_or_else(|_| Err(given_up())) };
+    let operation = async move { operation.await.unwrap_or_else(|_| Err(Error::given_up())) };
     Ok(Task {
         process: owned.process,
         abort,
@@ -348,7 +376,7 @@ impl<T> Task<T> {
     pub fn call(&self) -> Call {
         Call {
             process: self.process,
-            abort: self.abort.clone(),
+            runs: Runs::Alone(self.abort.clone()),
         }
     }
 }
@@ -374,10 +402,10 @@ impl<T: Send + 'static> Future for Task<T> {
                 }
                 handle
             }
-            None => return Poll::Ready(Err(given_up())),
+            None => return Poll::Ready(Err(Error::given_up())),
         };
         match Pin::new(&mut handle).poll(context) {
-            Poll::Ready(joined) => Poll::Ready(joined.unwrap_or_else(|_| Err(given_up()))),
+            Poll::Ready(joined) => Poll::Ready(joined.unwrap_or_else(|_| Err(Error::given_up()))),
             Poll::Pending => {
                 self.work = Some(Work::Running(handle));
                 Poll::Pending
@@ -434,7 +462,7 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
         let result = self.result.take();
         let result = result.unwrap_or_else(|| match std::thread::panicking() {
             true => Err(fault()),
-            false => Err(given_up()),
+            false => Err(Error::given_up()),
         });
         if let Some(tell) = self.tell.take() {
             tell(result);
@@ -445,10 +473,6 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
 fn fault() -> Error {
     let why = "a fault in an operation: report it, with what was printed";
     Error::new(ErrorKind::Internal, why)
-}
-
-fn given_up() -> Error {
-    Error::new(ErrorKind::Closed, "the operation was given up")
 }
 
 #[cfg(test)]
@@ -484,12 +508,12 @@ mod tests {
         let failing = error.clone();
         assert_eq!(told(async { Err(failing) }, |_| ()), Err(error));
         let never = std::future::pending();
-        assert_eq!(told(never, Call::cancel), Err(given_up()));
+        assert_eq!(told(never, Call::cancel), Err(Error::given_up()));
         let twice = |call: &Call| {
             call.cancel();
             call.cancel();
         };
-        assert_eq!(told(std::future::pending(), twice), Err(given_up()));
+        assert_eq!(told(std::future::pending(), twice), Err(Error::given_up()));
         let broken = async { panic!("a fault in an operation") };
         let kind = |result: Result<u32>| result.map_err(|error| error.kind());
         assert_eq!(kind(told(broken, |_| ())), Err(ErrorKind::Internal));
@@ -508,7 +532,7 @@ mod tests {
         let given = begin(async { Ok(2) }, tell(sender)).expect("it is begun");
         given.cancel();
         let both = [(); 2].map(|()| receiver.recv_timeout(PATIENCE).expect("it is told"));
-        assert_eq!(both, [Ok(1), Err(given_up())]);
+        assert_eq!(both, [Ok(1), Err(Error::given_up())]);
     }
 
     #[test]
@@ -663,6 +687,6 @@ mod tests {
         assert_eq!(ended, Err(mpsc::RecvTimeoutError::Disconnected));
         let never = spawn(std::future::pending::<Result<()>>()).expect("it is begun");
         never.call().cancel();
-        assert_eq!(wait(never, || true), Some(Err(given_up())));
+        assert_eq!(wait(never, || true), Some(Err(Error::given_up())));
     }
 }

@@ -104,7 +104,11 @@ impl Server {
 
 /// Lets the servers, whose ids begin with 1, answer and time pass until nothing is left to do.
 fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) {
-    let mut next = 0;
+    serve_from(rig, servers, 0);
+}
+
+/// The same from the message of this place on.
+fn serve_from<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server], mut next: usize) {
     while !rig.machine.is_finished() {
         let Some(send) = rig.sent.get(next).cloned() else {
             assert!(rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS, "it never ends");
@@ -374,6 +378,17 @@ fn what_is_given_up_is_neither_awaited_nor_goes_on() {
     assert_eq!(rig.sent.len(), 2);
 }
 
+#[test]
+fn the_question_about_a_key_is_given_up_with_the_last_key_that_needs_it() {
+    let mut rig = gather(ranked(core()), Level::One, keys(2));
+    let question = (rig.sent[0].node, rig.sent[0].attempt);
+    assert!(rig.machine.cancel_part(1).is_empty());
+    assert!(rig.machine.awaits(question.0, question.1));
+    let effects = rig.machine.cancel_part(0);
+    assert!(effects.contains(&Effect::Cancel(question.0, question.1)));
+    assert!(rig.machine.is_finished());
+}
+
 fn servers() -> impl Strategy<Value = Vec<Server>> {
     // No value is damaged: of records that agree, a lone get checks more than the one it shows.
     let has = prop::collection::vec(prop_oneof![3 => Just(1), 2 => 0..7u8], 4);
@@ -410,5 +425,34 @@ proptest! {
             sent.extend(alone.sent);
         }
         prop_assert_eq!(repairs(&together.sent), repairs(&sent));
+    }
+
+    #[test]
+    fn a_key_that_is_given_up_is_asked_for_no_more_and_the_others_notice_nothing(
+        servers in servers(),
+        level in prop::sample::select(vec![Level::One, Level::Quorum, Level::All]),
+        (place, answered) in (0..4usize, 0..3usize),
+    ) {
+        let begin = || gather(ranked(core()), level, keys(4));
+        let (mut whole, mut rig) = (begin(), begin());
+        serve(&mut whole, &servers);
+        let first = rig.sent.iter().take(answered).cloned().collect::<Vec<_>>();
+        for send in &first {
+            if let Some(response) = servers[send.node.0 as usize - 1].respond(send) {
+                rig.respond_to(send.node.0, send.attempt, 1, response);
+            }
+        }
+        let (is_open, sent) = (rig.machine.parts.is_open(place), rig.sent.len());
+        let effects = rig.machine.cancel_part(place);
+        rig.take(effects);
+        serve_from(&mut rig, &servers, first.len());
+        let mut expected: Vec<_> = results(&whole).into_iter().map(Result::ok).collect();
+        if is_open {
+            expected[place] = None;
+            let is_about = |send: &Send| usize::from(send.attempt.part) == place;
+            prop_assert!(!rig.sent[sent..].iter().any(is_about));
+        }
+        let got: Vec<_> = results(&rig).into_iter().map(Result::ok).collect();
+        prop_assert_eq!(got, expected);
     }
 }

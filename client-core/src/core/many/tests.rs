@@ -20,6 +20,8 @@ enum Event {
     Answer(usize, Response),
     Pass(u64),
     View(u64),
+    /// The caller of the part of this place goes.
+    Cancel(usize),
 }
 
 fn answers() -> impl Strategy<Value = Response> {
@@ -50,7 +52,9 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         .prop_map(|(place, response)| Event::Answer(place.index(1_000), response));
     let pass = prop::sample::select(vec![1, 30, 150, 400]).prop_map(Event::Pass);
     let view = (1..=2u64).prop_map(Event::View);
-    prop::collection::vec(prop_oneof![8 => answer, 1 => pass, 1 => view], 0..40)
+    let cancel = (0..12usize).prop_map(Event::Cancel);
+    let event = prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel];
+    prop::collection::vec(event, 0..40)
 }
 
 /// Operations that go together, and the same ones by themselves.
@@ -73,7 +77,7 @@ where
 {
     fn start(machines: impl Fn(&mut Core) -> Vec<C>) -> Self {
         let (mut core, mut other) = (core(), core());
-        let many = Many::new(machines(&mut core).into_iter().map(Box::new));
+        let many = Many::new(machines(&mut core).into_iter().map(Box::new).map(Ok));
         let alone = machines(&mut other);
         let mut both = Self {
             now: NOW,
@@ -196,6 +200,19 @@ where
                 );
                 self.agree(together, each);
             }
+            Event::Cancel(number) => {
+                let (together, mut each) = (self.many.cancel_part(number), Vec::new());
+                if self.results.get(number).is_some_and(Option::is_none) {
+                    each = self.one(number, |part, _, _| {
+                        let questions = part.cancel().into_iter();
+                        let cancelled = questions.map(|(node, sent)| Effect::Cancel(node, sent));
+                        cancelled
+                            .chain([Effect::Complete(Err(Error::given_up()))])
+                            .collect()
+                    });
+                }
+                self.agree(together, each);
+            }
             Event::View(epoch) => {
                 let view = view(epoch);
                 let together = self.many.handle_view(&mut self.core, self.now, &view);
@@ -278,7 +295,7 @@ fn a_result_may_be_told_before_the_others_are_there() {
         let told = (number, result.map(|done| done.live));
         sender.send(told).expect("the test listens");
     };
-    let mut many = Many::new(reads).telling(Box::new(tell));
+    let mut many = Many::new(reads.into_iter().map(Ok)).telling(Box::new(tell));
     let asked = many.start(&mut core, NOW).into_iter();
     let asked = asked.map(|effect| match effect {
         Effect::Send(send) => (send.node, send.attempt),
@@ -303,7 +320,7 @@ fn whoever_is_told_learns_at_once_that_all_was_given_up() {
     let tell = move |number: usize, _: Result<ReadDone>| {
         sender.send(number).expect("the test listens");
     };
-    let mut many = Many::new([read]).telling(Box::new(tell));
+    let mut many = Many::new([Ok(read)].into_iter()).telling(Box::new(tell));
     assert_eq!(many.start(&mut core, NOW).len(), 1);
     assert_eq!(many.cancel().len(), 1, "nobody waits for its answer");
     let nothing = std::sync::mpsc::TryRecvError::Disconnected;
@@ -317,7 +334,7 @@ fn a_part_waits_for_a_long_answer_and_the_others_do_not() {
         let start = begin(&mut core, Side::Read, level);
         Box::new(ReadOperation::new(start, false).expect("a sound read"))
     });
-    let mut rig = Rig::new(core, Many::new(reads));
+    let mut rig = Rig::new(core, Many::new(reads.into_iter().map(Ok)));
     let from = (rig.sent[1].node, rig.sent[1].attempt);
     rig.machine.handle_arrival(rig.now, from, 1_000_000);
     rig.pass(150);
@@ -330,7 +347,7 @@ fn a_message_of_no_part_concerns_nobody() {
     let mut core = core();
     let start = begin(&mut core, Side::Read, Level::One);
     let read = ReadOperation::new(start, false).expect("a sound read");
-    let mut many = Many::new([Box::new(read)]);
+    let mut many = Many::new([Ok(Box::new(read))].into_iter());
     many.start(&mut core, NOW);
     let stray = Attempt {
         part: 7,
