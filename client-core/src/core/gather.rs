@@ -456,6 +456,7 @@ impl Coordinator for Gather {
         let mut effects = Effects::new();
         let is_over = now.mono_ms >= self.start.deadline_ms;
         for number in 0..self.questions.len() {
+            self.allow_for_queue(core, now, number);
             let wake_ms = self.questions[number].next_wake_ms();
             if wake_ms.is_some_and(|wake_ms| is_over || wake_ms <= now.mono_ms) {
                 self.hasten(core, now, number, &mut effects);

@@ -50,7 +50,8 @@ pub(super) struct Question {
     pub(super) keys: Vec<(usize, usize)>,
     /// The newest epoch that set owners of them.
     epoch: u64,
-    /// When it was sent, or when the answer should be here, if that is long and on its way.
+    /// When it was sent, as far as that is known, or when the answer should be here, if that is
+    /// long and on its way.
     pub(super) since_ms: u64,
     /// How long to wait before its keys are hedged; `None`: they are not, or were.
     pub(super) hedge_after_ms: Option<u64>,
@@ -153,6 +154,29 @@ impl Gather {
         if now.mono_ms < self.start.deadline_ms {
             self.send(first, now, effects);
         }
+    }
+
+    /// Time that a question waits in this client behind others, which its server answers, is no
+    /// silence. Else a client with much to do would ask for all keys again, one by one, and have
+    /// several times as much. There must be time left to ask others, and none of them may be much
+    /// quicker.
+    pub(super) fn allow_for_queue(&mut self, core: &Core, now: Now, number: usize) {
+        let question = &mut self.questions[number];
+        let (true, Some((place, _))) = (question.makes_results(), question.keys.first()) else {
+            return;
+        };
+        let is_quicker = |other: &NodeId| {
+            let nodes = (question.node, *other);
+            core.peers.is_much_slower(Side::Read, nodes, now.mono_ms)
+        };
+        let owners = &self.routes[self.keys[*place].route].order;
+        if owners.iter().any(is_quicker) {
+            return;
+        }
+        let asked_ms = self.start.deadline_ms - self.start.timeout_ms;
+        let latest_ms = asked_ms + (self.start.timeout_ms / 2).saturating_sub(question.patience_ms);
+        let sent_ms = core.peers.waited_until_ms(question.node, asked_ms);
+        question.since_ms = question.since_ms.max(sent_ms.min(latest_ms));
     }
 
     /// Finds whom to ask about a key of these owners, and gives the route's place. One of the

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::core::client::Call;
+use crate::core::policy::waiting::Class;
 use crate::core::read::SLOW_MS;
 use crate::core::testing::*;
 use crate::core::{Send, SendFailure};
@@ -202,6 +203,36 @@ fn the_keys_of_a_server_that_has_stopped_are_asked_of_another() {
     assert_eq!(values(&rig), ["first"; 2]);
     assert!(rig.cancelled.contains(&(NodeId(1), rig.sent[0].attempt)));
     assert!(rig.core.peers.is_away(NodeId(1)));
+}
+
+/// After how long another owner is asked, if the first answers what came earlier for so long.
+fn asked_again_after_ms(core: Core, answers_ms: u64) -> u64 {
+    let mut rig = gather(core, Level::One, keys(2));
+    let first = rig.sent[0].node;
+    while rig.sent.len() == 1 {
+        let waits_ms = rig.now.mono_ms - NOW.mono_ms;
+        if waits_ms <= answers_ms {
+            let peers = &mut rig.core.peers;
+            peers.note_waiting(first, Class::Read, waits_ms, rig.now.mono_ms);
+        }
+        rig.pass(1);
+    }
+    rig.now.mono_ms - NOW.mono_ms
+}
+
+#[test]
+fn a_server_that_works_through_a_long_queue_is_not_taken_for_stopped() {
+    assert_eq!(asked_again_after_ms(core(), 0), SLOW_MS);
+    assert_eq!(asked_again_after_ms(core(), 150), 150 + SLOW_MS);
+    assert_eq!(asked_again_after_ms(core(), TIMEOUT_MS), TIMEOUT_MS / 2);
+    // The first is asked since the others failed, although it is much slower.
+    let mut slow = core();
+    for (node, took_us) in [(1, 90_000), (2, 300), (3, 300)] {
+        let peers = &mut slow.peers;
+        peers.note_time(Side::Read, NodeId(node), NOW.mono_ms, took_us);
+    }
+    (2..=3).for_each(|node| slow.peers.note_failure(NodeId(node)));
+    assert_eq!(asked_again_after_ms(slow, 150), SLOW_MS);
 }
 
 #[test]

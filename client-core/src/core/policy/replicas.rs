@@ -139,6 +139,12 @@ impl Peers {
         peer.waiting.note(class, waits_ms, now_ms);
     }
 
+    /// Up to when a read that came at this moment has waited for its turn at a peer that answers.
+    pub fn waited_until_ms(&self, node: NodeId, came_ms: u64) -> u64 {
+        let peer = self.peers.get(&node);
+        peer.map_or(0, |peer| peer.waiting.waited_until_ms(Class::Read, came_ms))
+    }
+
     /// Notes how many messages of a class a peer took, and how many it refused since it has too
     /// much to do.
     pub fn note_taken(

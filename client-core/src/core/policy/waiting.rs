@@ -73,6 +73,13 @@ impl Waiting {
         self.seen[class as usize] = (waits_ms, now_ms);
     }
 
+    /// Up to when a message that came at this moment is known to have waited for its turn, while
+    /// the server answered others.
+    pub fn waited_until_ms(&self, class: Class, came_ms: u64) -> u64 {
+        let (waits_ms, at_ms) = self.seen[class as usize];
+        (came_ms + waits_ms).min(at_ms)
+    }
+
     /// Whether what is sent now would wait for more than half of its time.
     pub fn is_too_long(&self, class: Class, timeout_ms: u64, now_ms: u64) -> bool {
         let (waits_ms, at_ms) = self.seen[class as usize];
