@@ -44,6 +44,7 @@ END {
     faster("node annulet get", "node glide get", 1.3)
     faster("node annulet get", "node ioredis get")
     faster("node annulet multiGet", "node ioredis mget", 0.8)
+    faster("node annulet multiGet, 4 calls", "node ioredis mget, 4 calls")
     dearer("python annulet get", "rust get", 8)
     dearer("python annulet put", "rust put", 8)
     dearer("node annulet get", "rust get", 5)

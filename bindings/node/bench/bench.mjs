@@ -21,6 +21,13 @@ const value = Buffer.alloc(100, 'x')
 const key = (number) => `bench/${number % 10_000}`
 const many = (number) => Array.from({ length: 100 }, (_, at) => key(number * 100 + at))
 
+/** A key that fails, or is not found, is not to count as one that was read. */
+function whole(results) {
+  for (const result of results) {
+    if (result === null || result instanceof Error) throw result ?? new Error('a key is missing')
+  }
+}
+
 async function loop(cell, callers, call, each = 1) {
   let measured
   for (const limit of [seconds / 5, seconds]) {
@@ -49,7 +56,9 @@ const run = {
     await bucket.multiPut(Array.from({ length: 10_000 }, (_, number) => [key(number), value]))
     await loop('annulet get', 256, (n) => bucket.get(key(n), { level: 'one' }))
     await loop('annulet put', 256, (n) => bucket.put(key(n), value))
-    await loop('annulet multiGet', 4, (n) => bucket.multiGet(many(n), { level: 'one' }), 100)
+    const multiGet = async (n) => whole(await bucket.multiGet(many(n), { level: 'one' }))
+    await loop('annulet multiGet', 256, multiGet, 100)
+    await loop('annulet multiGet, 4 calls', 4, multiGet, 100)
     await client.close()
   },
   async memory() {
@@ -89,9 +98,12 @@ const run = {
     const { Redis } = createRequire(import.meta.url)('ioredis')
     const tls = { ca: readFileSync(options.ca), servername: '127.0.0.1', checkServerIdentity: () => undefined }
     const client = new Redis({ host: '127.0.0.1', port: Number(options.redis), tls })
+    await client.mset(Array.from({ length: 10_000 }, (_, number) => [key(number), value]).flat())
     await loop('ioredis get', 256, (n) => client.getBuffer(key(n)))
     await loop('ioredis put', 256, (n) => client.set(key(n), value))
-    await loop('ioredis mget', 4, (n) => client.mgetBuffer(many(n)), 100)
+    const mget = async (n) => whole(await client.mgetBuffer(many(n)))
+    await loop('ioredis mget', 256, mget, 100)
+    await loop('ioredis mget, 4 calls', 4, mget, 100)
     await client.quit()
   },
 }
