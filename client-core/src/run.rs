@@ -253,6 +253,7 @@ where
 {
     let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
     let cell = Arc::clone(&attended.cell);
+    let parted = shared.note_parted(Arc::downgrade(&cell) as Weak<dyn Target>);
     let cancel = given_up.for_each(move |number| {
         let (mut state, mut out) = (cell.lock(), Vec::new());
         let effects = state.machine.cancel_part(number);
@@ -262,6 +263,7 @@ where
         ready(())
     });
     let told = async move {
+        let _parted = parted;
         tokio::select! {
             biased;
             () = cancel.then(|()| pending()) => {}
@@ -400,6 +402,7 @@ mod tests {
     use crate::options::ReadOptions;
     use crate::testing::Silent;
     use annulet_protocol::view::Member;
+    use futures_util::stream;
     use std::time::Duration;
 
     /// Ends a millisecond after an answer, and else never.
@@ -457,10 +460,35 @@ mod tests {
             !self.is_over
         }
 
+        fn hurry(&mut self, _: &mut Core, _: Now) -> Effects<()> {
+            self.is_over = true;
+            vec![Effect::Complete(Ok(()))]
+        }
+
         fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
             self.is_over = true;
             Vec::new()
         }
+    }
+
+    impl Parts for Pause {
+        fn cancel_part(&mut self, _: usize) -> Effects<()> {
+            Effects::new()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_operation_of_parts_is_hurried_while_somebody_still_waits_for_it() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let machine = Pause {
+            until_ms: None,
+            is_over: false,
+        };
+        let (deadline_ms, nobody) = (shared.clock.mono_ms() + 10_000, stream::empty());
+        let told = run_parts(Span::none(), shared, machine, deadline_ms, nobody);
+        silent.client.close().await;
+        assert_eq!(told.now_or_never(), Some(()));
     }
 
     #[tokio::test]

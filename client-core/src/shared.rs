@@ -21,9 +21,10 @@ use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use rustls::ClientConfig;
 use smallvec::SmallVec;
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -81,6 +82,21 @@ pub(crate) struct Shared {
 struct Later {
     entries: Vec<(u64, Sleeper)>,
     is_watched: bool,
+    /// Operations of which some callers may have their results while others wait, by their
+    /// addresses. Those who wait wake them.
+    parted: HashMap<usize, Sleeper>,
+}
+
+/// See [`Shared::note_parted`].
+pub(crate) struct Parted<'a> {
+    shared: &'a Shared,
+    address: usize,
+}
+
+impl Drop for Parted<'_> {
+    fn drop(&mut self) {
+        self.shared.later().parted.remove(&self.address);
+    }
 }
 
 /// Room of an empty list that is kept.
@@ -283,11 +299,8 @@ impl Shared {
     pub(crate) fn hurry(self: &Arc<Self>) {
         let sleepers: Vec<_> = {
             let later = self.later();
-            later
-                .entries
-                .iter()
-                .map(|(_, sleeper)| sleeper.clone())
-                .collect()
+            let sleepers = later.entries.iter().map(|(_, sleeper)| sleeper);
+            sleepers.chain(later.parted.values()).cloned().collect()
         };
         let mut out = Vec::new();
         let now = self.clock.now();
@@ -295,6 +308,17 @@ impl Shared {
             target.hurry(&mut self.core(), now, &mut out);
         }
         self.carry_out(out);
+    }
+
+    /// [Hurries](Self::hurry) this operation as well, until the result is dropped: parts of it go
+    /// on in the background.
+    pub(crate) fn note_parted(&self, target: Weak<dyn Target>) -> Parted<'_> {
+        let address = target.as_ptr().addr();
+        self.later().parted.insert(address, Sleeper::Kept(target));
+        Parted {
+            shared: self,
+            address,
+        }
     }
 
     /// Wakes an operation at this time, or a little after it.

@@ -19,7 +19,7 @@ import annulet
 import pytest
 import uvloop
 from annulet import _async
-from servers import send, stopped
+from servers import stopped
 
 # Far below the timeout of the calls, far above what a busy machine delays.
 SOON = 5.0

@@ -1,5 +1,5 @@
-//! Calls that were made one by one at one moment, and go as one operation. Nobody has asked for them
-//! together: each is told its result once that is there, and may be given up without the others.
+//! Calls that were made one by one at one moment, and go as one operation. Nobody has asked for
+//! them together: each is told its result once that is there, and may be given up by itself.
 
 use super::{Bucket, entry, found, written};
 use crate::core::gather::Gather;

@@ -498,12 +498,21 @@ impl Coordinator for Gather {
 }
 
 impl Parts for Gather {
-    /// What was asked about the key is awaited for as long as any other key has no result.
+    /// A question is given up with the last of its keys.
     fn cancel_part(&mut self, place: usize) -> Effects<Done> {
-        if self.parts.is_open(place) {
-            self.keys[place].state = State::Over;
+        if !self.parts.is_open(place) {
+            return Effects::new();
         }
-        let effects = self.parts.cancel_part(place);
+        self.keys[place].state = State::Over;
+        let mut effects = self.parts.cancel_part(place);
+        for number in &self.keys[place].questions {
+            let question = &mut self.questions[*number as usize];
+            let is_over = |(key, _): &(usize, usize)| matches!(self.keys[*key].state, State::Over);
+            if question.is_open && question.keys.iter().all(is_over) {
+                question.is_open = false;
+                effects.push(Effect::Cancel(question.node, own(*number as usize)));
+            }
+        }
         self.settle(effects)
     }
 }

@@ -19,8 +19,8 @@ pub const PARTS_MAX: usize = 1 << 16;
 
 /// An operation whose parts have callers of their own.
 pub trait Parts: Coordinator {
-    /// The caller of this part has gone: it is [cancelled](Coordinator::cancel), and its result says
-    /// so. The others go on, and so does a part that has its result already.
+    /// The caller of this part has gone: it is [cancelled](Coordinator::cancel), and its result
+    /// says so. The others go on, and so does a part that has its result already.
     fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
 }
 
@@ -110,8 +110,9 @@ impl<T> fmt::Debug for Results<T> {
 }
 
 impl<C: Coordinator> Many<C> {
-    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order, and an error
-    /// is one. They are boxed by whoever makes them, since they are large and handed on a few times.
+    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order, and an
+    /// error is one. They are boxed by whoever makes them, since they are large and handed on a few
+    /// times.
     pub fn new(machines: impl ExactSizeIterator<Item = Result<Box<C>>>) -> Self {
         debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
         let mut many = Self::vacant(machines.len());
@@ -367,8 +368,10 @@ impl<C: Coordinator> Coordinator for Many<C> {
         machine.is_some_and(|machine| machine.awaits(node, attempt))
     }
 
+    /// Those whose callers still wait go on as they are.
     fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
-        self.call_each(|part| !part.is_finished, |part| part.hurry(core, now))
+        let is_behind = |part: &Part<C>| part.has_result && !part.is_finished;
+        self.call_each(is_behind, |part| part.hurry(core, now))
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {

@@ -221,11 +221,11 @@ fn no_threads(error: std::io::Error) -> Error {
 pub struct Call {
     /// The process that it runs in.
     process: u32,
-    runs: Runs,
+    pub(super) runs: Runs,
 }
 
 #[derive(Clone, Debug)]
-enum Runs {
+pub(super) enum Runs {
     Alone(AbortHandle),
     /// With others of its [`Turn`].
     Together(Place),

@@ -410,14 +410,16 @@ fn what_is_given_up_is_neither_awaited_nor_goes_on() {
 }
 
 #[test]
-fn the_question_about_a_key_is_given_up_with_the_last_key_that_needs_it() {
-    let mut rig = gather(ranked(core()), Level::One, keys(2));
-    let question = (rig.sent[0].node, rig.sent[0].attempt);
-    assert!(rig.machine.cancel_part(1).is_empty());
-    assert!(rig.machine.awaits(question.0, question.1));
-    let effects = rig.machine.cancel_part(0);
-    assert!(effects.contains(&Effect::Cancel(question.0, question.1)));
-    assert!(rig.machine.is_finished());
+fn a_question_is_given_up_with_the_last_of_its_keys() {
+    let mut rig = gather(ranked(core_of(wide_view())), Level::One, keys(10));
+    let [first, second] = [0, 1].map(|at| (rig.sent[at].node, rig.sent[at].attempt));
+    for (place, _) in rig.machine.questions[0].keys.clone() {
+        assert!(rig.machine.awaits(first.0, first.1) && rig.cancelled.is_empty());
+        let effects = rig.machine.cancel_part(place);
+        rig.take(effects);
+    }
+    assert_eq!(rig.cancelled, [first]);
+    assert!(!rig.machine.awaits(first.0, first.1) && rig.machine.awaits(second.0, second.1));
 }
 
 fn servers() -> impl Strategy<Value = Vec<Server>> {

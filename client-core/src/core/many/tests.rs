@@ -22,6 +22,8 @@ enum Event {
     View(u64),
     /// The caller of the part of this place goes.
     Cancel(usize),
+    /// The client is about to close.
+    Hurry,
 }
 
 fn answers() -> impl Strategy<Value = Response> {
@@ -53,7 +55,8 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     let pass = prop::sample::select(vec![1, 30, 150, 400]).prop_map(Event::Pass);
     let view = (1..=2u64).prop_map(Event::View);
     let cancel = (0..12usize).prop_map(Event::Cancel);
-    let event = prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel];
+    let event =
+        prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel, 1 => Just(Event::Hurry)];
     prop::collection::vec(event, 0..40)
 }
 
@@ -211,6 +214,14 @@ where
                             .collect()
                     });
                 }
+                self.agree(together, each);
+            }
+            Event::Hurry => {
+                let together = self.many.hurry(&mut self.core, self.now);
+                let is_behind = |both: &Self, number: usize| {
+                    both.results[number].is_some() && !both.alone[number].is_finished()
+                };
+                let each = self.each(is_behind, |part, core, now| part.hurry(core, now));
                 self.agree(together, each);
             }
             Event::View(epoch) => {

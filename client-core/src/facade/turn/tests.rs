@@ -1,6 +1,6 @@
 //! Calls of one turn, to servers that say nothing.
 
-use super::super::runtime::{go, wait};
+use super::super::runtime::{Runs, go, wait};
 use super::*;
 use crate::error::ErrorKind::{self, Closed, InvalidInput, Timeout};
 use crate::error::Outcome;
@@ -59,9 +59,9 @@ impl Calls {
     /// Lets them run; how many operations they are.
     fn go(&mut self) -> usize {
         let run = |operation: Begun| begin(operation.map(Ok), drop).expect("it is begun");
-        let operations = self.turn.drain().map(run).count();
+        let calls: Vec<_> = self.turn.drain().map(run).collect();
         go();
-        operations
+        calls.len()
     }
 
     /// What the call of this place is told, once.
@@ -156,6 +156,25 @@ fn what_was_begun_before_a_client_is_closed_is_not_refused() {
     some(&mut calls);
     assert_eq!(calls.go(), 5);
     assert_eq!(calls.kinds(), [[Timeout; 4], [Closed; 4]].concat());
+}
+
+#[test]
+fn gets_and_short_puts_join_a_group_unless_they_are_of_a_session() {
+    let ((silent, bucket), mut calls) = (silent(), Calls::default());
+    let of_session = Bucket::new(silent.client.session().bucket("b"));
+    let mut joins = |bucket: &Bucket, value_bytes: usize| {
+        let get = Get::new(bucket, "a".into(), ReadOptions::default());
+        let value = vec![0; value_bytes].into();
+        let put = Put::new(bucket, "a".into(), value, WriteOptions::default());
+        [get.begin(calls.tell()), put.begin(calls.tell())].map(|call| {
+            let call = call.expect("it is begun");
+            call.cancel();
+            matches!(call.runs, Runs::Together(_))
+        })
+    };
+    assert_eq!(joins(&bucket, VALUE_BYTES_MAX), [true, true]);
+    assert_eq!(joins(&bucket, VALUE_BYTES_MAX + 1), [true, false]);
+    assert_eq!(joins(&of_session, 1), [false, false]);
 }
 
 #[test]
