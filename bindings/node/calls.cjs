@@ -3,6 +3,7 @@
 
 // Node's own: the global one may be a browser's, as with jsdom and in Electron, or a test's.
 const { setInterval } = require('node:timers')
+const gets = require('./gets.cjs')
 const native = require('./native.cjs')
 const { Parcel } = require('./parcel.cjs')
 const { AnnuletError } = require('./values.cjs')
@@ -24,6 +25,7 @@ const soon = Promise.resolve()
 
 function go() {
   isGoing = false
+  gets.handOver()
   port.go()
 }
 
@@ -84,6 +86,8 @@ function watch(call) {
   if (watch === undefined) {
     const calls = new Set()
     const abort = () => {
+      // Only what is begun can be given up.
+      gets.handOver()
       for (const { id, reject } of calls) {
         port.cancel(id)
         reject(signal.reason)
@@ -111,6 +115,13 @@ function unwatch(call) {
  * up.
  */
 function run(read, given, show, start) {
+  // No get comes behind what was called after it, such as `close`.
+  gets.handOver()
+  return join(read, given, show, start)
+}
+
+/** The same for a get, which may join those that wait. */
+function join(read, given, show, start) {
   return new Promise((resolve, reject) => {
     const options = read(given)
     const { signal } = options
@@ -158,4 +169,4 @@ function given(parts, show) {
   })
 }
 
-module.exports = { awaited, given, port, run, shown }
+module.exports = { awaited, given, join, port, run, shown }

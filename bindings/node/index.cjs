@@ -2,7 +2,8 @@
 // The client. What each call does is said in index.d.ts.
 
 const native = require('./native.cjs')
-const { awaited, given, port, run, shown } = require('./calls.cjs')
+const gets = require('./gets.cjs')
+const { awaited, given, join, port, run, shown } = require('./calls.cjs')
 const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
 const { called, entries, key, keys, options, value, words } = require('./given.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
@@ -130,8 +131,8 @@ class Bucket {
   }
 
   get(of, given) {
-    return run(reading, given, read.entry, (id, { level, timeoutMs, stale }) =>
-      this.#native.get(id, key(of), level, timeoutMs, stale),
+    return join(reading, given, read.entry, (id, options) =>
+      gets.add(this.#native, id, key(of), options),
     )
   }
 

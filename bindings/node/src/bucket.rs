@@ -38,6 +38,12 @@ impl Bucket {
         let port = port.clone();
         Self { bucket, port }
     }
+
+    fn begin_get(&self, id: u32, key: Bytes, options: ReadOptions<'_>) {
+        let get = Get::new(&self.bucket, key, options);
+        self.port
+            .begin_by(id, |caller| get.begin(|got| caller.tell(got)));
+    }
 }
 
 /// A key as JavaScript gives it: making a buffer of a string there would cost more than reading it
@@ -102,9 +108,22 @@ impl Bucket {
         stale: bool,
     ) {
         let options = reading(level.as_ref(), timeout_ms, stale);
-        let get = Get::new(&self.bucket, bytes_of(key), options);
-        self.port
-            .begin_by(id, |caller| get.begin(|got| caller.tell(got)));
+        self.begin_get(id, bytes_of(key), options);
+    }
+
+    /// A get of each key, under the number in its place.
+    #[napi]
+    pub fn get_each(
+        &self,
+        ids: &[u32],
+        keys: &[u8],
+        level: Option<String>,
+        timeout_ms: Option<f64>,
+        stale: bool,
+    ) {
+        for (id, key) in ids.iter().zip(unpacked(keys)) {
+            self.begin_get(*id, key, reading(level.as_ref(), timeout_ms, stale));
+        }
     }
 
     #[napi]

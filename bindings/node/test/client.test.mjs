@@ -168,6 +168,28 @@ test('each get that is begun in one turn has its own result', async () => {
   assert.deepEqual(shown, ['v', 'v', null, refused, 's', null, refused, 'v', 'v', 'v', refused])
 })
 
+test('gets that follow one another cross over together, so many at a time', async (t) => {
+  const native = createRequire(import.meta.url)('../native.cjs')
+  const together = t.mock.method(native.Bucket.prototype, 'getEach')
+  const bucket = client.bucket('plain')
+  const keys = Array.from({ length: 300 }, (_, number) => `über ${number}`)
+  await bucket.multiPut(keys.map((key) => [key, Buffer.from(key)]))
+  const found = await Promise.all(keys.map((key) => bucket.get(key)))
+  assert.deepEqual(found.map((entry) => entry.value.toString()), keys)
+  assert.deepEqual(together.mock.calls.map((call) => call.arguments[0].length), [256, 44])
+})
+
+test('a get that is aborted before it has crossed over is not sent', async () => {
+  const own = await connect({ profile })
+  const [bucket, early] = [own.bucket('plain'), new AbortController()]
+  const calls = ['a', 'b'].map((key) => bucket.get(key, { signal: early.signal }))
+  early.abort()
+  await Promise.all(calls.map((call) => assert.rejects(call, { name: 'AbortError' })))
+  await bucket.put('after those', Buffer.from('v'), { level: 'all' })
+  assert.equal(own.statistics().messages, 3)
+  await own.close()
+})
+
 test('puts that are begun in one turn end as the last of them', async () => {
   const bucket = client.bucket('plain')
   // Long values, and those with other options, do not go with the rest.
