@@ -2,7 +2,7 @@
 //! written here. Each object that the native side makes there costs more than reading a whole
 //! result, so there are a few buffers for many results.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 
@@ -29,7 +29,7 @@ pub(crate) fn readers() -> String {
 pub(crate) struct Parcel {
     parts: Vec<Part>,
     /// What comes next; no item lies in two parts.
-    open: BytesMut,
+    open: Vec<u8>,
 }
 
 enum Part {
@@ -38,16 +38,19 @@ enum Part {
 }
 
 impl Parcel {
-    fn item(&mut self) -> &mut BytesMut {
+    fn item(&mut self) -> &mut Vec<u8> {
         if self.open.len() >= SHARED {
             self.close();
+            // Where there is so much there is more: growing would copy it again and again.
+            self.open.reserve(SHARED + LONG);
         }
         &mut self.open
     }
 
     fn close(&mut self) {
         if !self.open.is_empty() {
-            self.parts.push(Part::Bytes(self.open.split().freeze()));
+            let whole = std::mem::take(&mut self.open);
+            self.parts.push(Part::Bytes(whole.into()));
         }
     }
 

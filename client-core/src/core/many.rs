@@ -90,7 +90,11 @@ impl<T> Results<T> {
     fn take(&mut self) -> Vec<Result<T>> {
         self.let_go();
         match self {
-            Self::Kept(results) => std::mem::take(results).into_iter().flatten().collect(),
+            Self::Kept(results) => {
+                let mut all = Vec::with_capacity(results.len());
+                all.extend(std::mem::take(results).into_iter().flatten());
+                all
+            }
             Self::Told(_) => Vec::new(),
         }
     }
@@ -342,6 +346,10 @@ impl<C: Coordinator> Coordinator for Many<C> {
     }
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+        // Whoever holds this may have timers of its own.
+        if self.wake_ms.is_none_or(|wake_ms| now.mono_ms < wake_ms) {
+            return Effects::new();
+        }
         let due = |part: &Part<C>| part.is_due(now);
         let effects = self.call_each(due, |part| part.handle_timer(core, now));
         // What was noted before may be too early.
