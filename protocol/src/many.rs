@@ -1,11 +1,11 @@
-//! Reads of many keys as one operation.
+//! Reads, or writes, of many keys as one operation.
 //!
-//! It says nothing new: a server [unfolds](unfold) it into one [`Read`] for each key, answers these
-//! by its usual rules, and folds the answers. What it saves is the names and the memory of each,
-//! which for short values cost more than finding them.
+//! It says nothing new: a server [unfolds](unfold) it into one operation for each key, answers
+//! these by its usual rules, and folds the answers. What it saves is the names and the memory of
+//! each, which for short values cost more than finding them. Writes are laid out in `writes`.
 //!
-//! Keys follow one another, each behind its length (2 bytes). Answers do, too, each behind one byte
-//! that says what it is. All numbers are big-endian.
+//! Keys that are read follow one another, each behind its length (2 bytes). Answers do, too, each
+//! behind one byte that says what it is. All numbers are big-endian.
 //!
 //! | the byte's lowest two bits | what follows |
 //! |---|---|
@@ -18,6 +18,8 @@
 //! first-sent time (8); and, if bit 3 is set, the expiry's time (8), stamp (8) and checksum (4).
 //! Bit 2 makes it a tombstone's. All other bits are 0.
 
+mod writes;
+
 use crate::bounded;
 use crate::clock::Stamp;
 use crate::ids::{Incarnation, OpId};
@@ -26,6 +28,7 @@ use crate::message::{Absent, Answer, Operation, Read, Refusal, RefusalKind, is_f
 use crate::record::{Expiry, Head, Kind, Record, Version};
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
+pub use writes::{Records, WriteMany, WrittenMany};
 
 const ABSENT: u8 = 0;
 const HEAD: u8 = 1;
@@ -137,12 +140,7 @@ impl FoundMany {
         let mut refusals = Vec::new();
         for answer in answers {
             match answer {
-                Answer::Found(Record { head, value }) => {
-                    put_head(&mut bytes, RECORD, head);
-                    // No value is longer than `VALUE_BYTES_MAX`.
-                    bytes.put_u32(value.len() as u32);
-                    bytes.put_slice(value);
-                }
+                Answer::Found(record) => put_record(&mut bytes, record),
                 Answer::FoundHead(head) => put_head(&mut bytes, HEAD, head),
                 Answer::Absent(Absent { floor }) => {
                     bytes.put_u8(ABSENT);
@@ -173,8 +171,7 @@ impl FoundMany {
                 (_, HEAD) => Answer::FoundHead(take_head(&mut rest, flags)?),
                 (_, RECORD) => {
                     let head = take_head(&mut rest, flags)?;
-                    let length = u32::from_be_bytes(take(&mut rest)?);
-                    let value = Bytes::copy_from_slice(rest.split_off(..length as usize)?);
+                    let value = Bytes::copy_from_slice(take_value(&mut rest)?);
                     Answer::Found(Record { head, value })
                 }
                 _ => return None,
@@ -189,19 +186,43 @@ fn refusal(answer: &Answer) -> Refusal {
     match answer {
         Answer::Refused(refusal) => refusal.clone(),
         _ => {
-            let why = "many keys are read at once in buckets of mode lww only";
+            let why = "many keys go at once in buckets of mode lww only";
             Refusal::new(RefusalKind::WrongMode, why)
         }
     }
+}
+
+fn put_record(bytes: &mut Vec<u8>, Record { head, value }: &Record) {
+    put_head(bytes, RECORD, head);
+    // No value is longer than `VALUE_BYTES_MAX`.
+    bytes.put_u32(value.len() as u32);
+    bytes.put_slice(value);
+}
+
+fn take_value<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = u32::from_be_bytes(take(rest)?);
+    rest.split_off(..length as usize)
+}
+
+fn put_version(bytes: &mut Vec<u8>, version: &Version) {
+    bytes.put_u64(version.stamp.0);
+    bytes.put_slice(&version.writer.0);
+    bytes.put_u64(version.checksum);
+}
+
+fn take_version(rest: &mut &[u8]) -> Option<Version> {
+    Some(Version {
+        stamp: Stamp(take_number(rest)?),
+        writer: Incarnation(take(rest)?),
+        checksum: take_number(rest)?,
+    })
 }
 
 fn put_head(bytes: &mut Vec<u8>, what: u8, head: &Head) {
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
     let flags = flag(head.kind == Kind::Tombstone, TOMBSTONE);
     bytes.put_u8(what | flags | flag(head.expiry.is_some(), HAS_EXPIRY));
-    bytes.put_u64(head.version.stamp.0);
-    bytes.put_slice(&head.version.writer.0);
-    bytes.put_u64(head.version.checksum);
+    put_version(bytes, &head.version);
     bytes.put_slice(&head.op.client.0);
     bytes.put_u64(head.op.sequence);
     bytes.put_u64(head.op.first_sent_ms);
@@ -214,11 +235,7 @@ fn put_head(bytes: &mut Vec<u8>, what: u8, head: &Head) {
 
 fn take_head(rest: &mut &[u8], flags: u8) -> Option<Head> {
     Some(Head {
-        version: Version {
-            stamp: Stamp(take_number(rest)?),
-            writer: Incarnation(take(rest)?),
-            checksum: take_number(rest)?,
-        },
+        version: take_version(rest)?,
         op: OpId {
             client: Incarnation(take(rest)?),
             sequence: take_number(rest)?,
@@ -252,54 +269,73 @@ fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
 /// How the operations of a request were before they were unfolded.
 #[derive(Clone, Debug, Default)]
 pub struct Folds {
-    /// How many keys each asked about; `None`: it stayed as it was. Empty where all did.
-    keys: Vec<Option<usize>>,
+    /// Of each; empty where all stayed as they were.
+    each: Vec<Fold>,
 }
 
-/// Puts a [`Read`] for each of its keys in the place of each [`ReadMany`].
+/// What became of one operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fold {
+    Kept,
+    /// So many reads.
+    Reads(usize),
+    /// So many writes.
+    Writes(usize),
+}
+
+impl Fold {
+    fn of(operation: &Operation) -> Self {
+        match operation {
+            Operation::ReadMany(many) => Self::Reads(many.keys.count()),
+            Operation::WriteMany(many) => Self::Writes(many.records.count()),
+            _ => Self::Kept,
+        }
+    }
+}
+
+/// Puts an operation for each of its keys in the place of each [`ReadMany`] and [`WriteMany`].
 pub fn unfold(operations: &mut Vec<Operation>) -> Folds {
-    let keys = |operation: &Operation| match operation {
-        Operation::ReadMany(many) => Some(many.keys.count()),
-        _ => None,
-    };
-    if operations.iter().all(|operation| keys(operation).is_none()) {
+    if operations.iter().all(|one| Fold::of(one) == Fold::Kept) {
         return Folds::default();
     }
-    let keys = operations.iter().map(keys).collect();
+    let each = operations.iter().map(Fold::of).collect();
     let unfolded = Vec::with_capacity(operations.iter().map(Operation::count).sum());
     for operation in std::mem::replace(operations, unfolded) {
-        let Operation::ReadMany(many) = operation else {
-            operations.push(operation);
-            continue;
-        };
-        operations.extend(many.keys.iter().map(|key| {
-            Operation::Read(Read {
-                head_only: many.head_only,
-                value_bytes_max: many.value_bytes_max,
-                ..Read::new(many.bucket, key)
-            })
-        }));
+        match operation {
+            Operation::ReadMany(many) => operations.extend(many.keys.iter().map(|key| {
+                Operation::Read(Read {
+                    head_only: many.head_only,
+                    value_bytes_max: many.value_bytes_max,
+                    ..Read::new(many.bucket, key)
+                })
+            })),
+            Operation::WriteMany(many) => operations.extend(many.writes().map(Operation::Write)),
+            other => operations.push(other),
+        }
     }
-    Folds { keys }
+    Folds { each }
 }
 
 impl Folds {
     /// Makes the answers to the unfolded operations, one for each, those to the request as it came.
     pub fn fold(&self, answers: Vec<Answer>) -> Vec<Answer> {
-        if self.keys.is_empty() {
+        if self.each.is_empty() {
             return answers;
         }
         let mut rest = &answers[..];
-        let folded = self.keys.iter().map_while(|keys| match keys {
-            None => rest.split_off_first().cloned(),
-            Some(count) => rest.split_off(..*count).map(fold),
+        let found = |answers: &[Answer]| Answer::FoundMany(FoundMany::new(answers));
+        let written = |answers: &[Answer]| Answer::WrittenMany(WrittenMany::new(answers));
+        let folded = self.each.iter().map_while(|one| match one {
+            Fold::Kept => rest.split_off_first().cloned(),
+            Fold::Reads(count) => rest.split_off(..*count).map(|own| fold(own, found)),
+            Fold::Writes(count) => rest.split_off(..*count).map(|own| fold(own, written)),
         });
         folded.collect()
     }
 }
 
 /// Keys that are all refused for one reason are refused as one: that says how the server is.
-fn fold(answers: &[Answer]) -> Answer {
+fn fold(answers: &[Answer], as_one: impl FnOnce(&[Answer]) -> Answer) -> Answer {
     let kind = |answer: &Answer| match answer {
         Answer::Refused(refusal) => Some(refusal.kind),
         _ => None,
@@ -307,7 +343,7 @@ fn fold(answers: &[Answer]) -> Answer {
     let is_like_all = |first: &&Answer| answers.iter().all(|other| kind(other) == kind(first));
     let refused = answers.first().filter(|first| kind(first).is_some());
     let refused = refused.filter(is_like_all).cloned();
-    refused.unwrap_or_else(|| Answer::FoundMany(FoundMany::new(answers)))
+    refused.unwrap_or_else(|| as_one(answers))
 }
 
 #[cfg(test)]
@@ -318,14 +354,14 @@ mod tests {
     use crate::record::Origin;
     use proptest::prelude::*;
 
-    fn refused(kind: RefusalKind) -> Answer {
+    pub(super) fn refused(kind: RefusalKind) -> Answer {
         Answer::Refused(Refusal::new(kind, kind.as_str()))
     }
 
-    fn answers() -> impl Strategy<Value = Vec<Answer>> {
+    pub(super) fn records() -> impl Strategy<Value = Record> {
         let value = prop::option::of(prop::collection::vec(any::<u8>(), 0..40));
         let record = (any::<(u64, [u8; 16], u64, u64, Option<u64>)>(), value);
-        let record = record.prop_map(|((stamp, client, sequence, first_sent_ms, end), value)| {
+        record.prop_map(|((stamp, client, sequence, first_sent_ms, end), value)| {
             let op = OpId {
                 client: Incarnation(client),
                 sequence,
@@ -333,11 +369,14 @@ mod tests {
             };
             let stamp = Stamp(stamp);
             Record::seal(1, b"k", Origin { stamp, op }, value.map(Bytes::from), end)
-        });
+        })
+    }
+
+    fn answers() -> impl Strategy<Value = Vec<Answer>> {
         let absent = |floor| Answer::Absent(Absent { floor });
         let answer = prop_oneof![
-            record.clone().prop_map(Answer::Found),
-            record.prop_map(|record| Answer::FoundHead(record.head)),
+            records().prop_map(Answer::Found),
+            records().prop_map(|record| Answer::FoundHead(record.head)),
             any::<u64>().prop_map(Stamp).prop_map(absent),
             Just(refused(RefusalKind::NotOwner)),
             Just(refused(RefusalKind::Damaged)),

@@ -8,7 +8,7 @@ use crate::copy::{Copied, CopyArc};
 use crate::epoch::{Point, generation_of};
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
-use crate::many::{FoundMany, ReadMany};
+use crate::many::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::names::{named, tagged};
 use crate::record::{Expiry, Head, Record, Version};
 use crate::register::message::{Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister};
@@ -66,6 +66,8 @@ tagged! {
         ReadMany(ReadMany) = "read_many",
         /// Merge this record into what is stored.
         Write(Write) = "write",
+        /// The same of many keys.
+        WriteMany(WriteMany) = "write_many",
         /// Keep this record for owners that could not be reached.
         Hint(Hint) = "hint",
         /// Set when what is stored expires.
@@ -98,6 +100,7 @@ impl Operation {
     pub fn count(&self) -> usize {
         match self {
             Self::ReadMany(many) => many.keys.count(),
+            Self::WriteMany(many) => many.records.count(),
             _ => 1,
         }
     }
@@ -108,6 +111,7 @@ impl Operation {
             Self::Read(Read { bucket, .. })
             | Self::ReadMany(ReadMany { bucket, .. })
             | Self::Write(Write { bucket, .. })
+            | Self::WriteMany(WriteMany { bucket, .. })
             | Self::Hint(Hint { bucket, .. })
             | Self::Touch(Touch { bucket, .. })
             | Self::Scan(Scan { bucket, .. })
@@ -256,6 +260,8 @@ tagged! {
         Siblings(SiblingsFound) = "siblings",
         /// The record is stored, or something newer is.
         Written(Written) = "written",
+        /// That, or a refusal, for each of many records.
+        WrittenMany(WrittenMany) = "written_many",
         /// The value is stored beside or in place of others.
         Minted(Minted) = "minted",
         /// The version that was to be touched, the record compared with, or the value that an

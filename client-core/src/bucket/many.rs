@@ -3,9 +3,9 @@
 use super::{Bucket, entry, found, written};
 use crate::core::client::Start;
 use crate::core::gather::{Gather, KEYS_MAX};
-use crate::core::many::Many;
 use crate::core::read::ReadDone;
-use crate::core::write::{WriteDone, WriteOperation};
+use crate::core::scatter::Scatter;
+use crate::core::write::WriteDone;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
 use crate::run::run;
@@ -380,7 +380,7 @@ impl Bucket {
         entries: impl Iterator<Item = (Bytes, Option<Bytes>)>,
         options: &WriteOptions,
         timeout: &Result<Option<Duration>>,
-    ) -> (Many<WriteOperation>, u64) {
+    ) -> (Scatter, u64) {
         let shared = self.client.shared();
         let now = shared.clock.now();
         let mut core = shared.core();
@@ -397,7 +397,7 @@ impl Bucket {
             let start = start.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
             self.write_operation(&start, value, options).map(Box::new)
         });
-        (Many::new(writes), deadline_ms)
+        (Scatter::new(writes), deadline_ms)
     }
 }
 

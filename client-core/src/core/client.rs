@@ -302,6 +302,8 @@ pub struct Core {
     pub hedging: Hedging,
     /// When keys that are read at one moment do not share their messages.
     pub apart: Apart,
+    /// The same of keys that are written.
+    pub writes_apart: Apart,
     /// Ballots of rounds in strong buckets.
     pub proposer: Proposer,
     /// How often some things were done.
@@ -353,6 +355,7 @@ impl Core {
             retries: RetryBudget::default(),
             hedging: Hedging::default(),
             apart: Apart::default(),
+            writes_apart: Apart::default(),
             proposer: Proposer::new(incarnation),
             counts: Counts::default(),
             check_one_in: CHECK_ONE_IN,
@@ -402,7 +405,9 @@ impl Core {
         let distances = &self.distances;
         self.peers.retain(|node| distances.contains_key(&node));
         self.clock.retain(|node| distances.contains_key(&node));
-        self.apart.retain(|bucket| view.bucket(bucket).is_some());
+        for apart in [&mut self.apart, &mut self.writes_apart] {
+            apart.retain(|bucket| view.bucket(bucket).is_some());
+        }
         self.view = view;
     }
 

@@ -353,8 +353,8 @@ fn agree<'a>(
     })
 }
 
-/// Whether a server is of a version that reads one key at a time.
-fn is_unsupported(answer: &Answer) -> bool {
+/// Whether a server is of a version that takes one key at a time.
+pub(super) fn is_unsupported(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Unsupported)
 }
 

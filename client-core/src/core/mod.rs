@@ -12,7 +12,7 @@
 //!   bucket
 //! - [`session`]: what was seen, so that nothing older is shown
 //! - [`then`]: two of them, one after the other; [`many`]: many at once; [`gather`]: gets that
-//!   share their messages
+//!   share their messages; [`scatter`]: puts that do
 //! - [`attempts`]: which owner was asked, and how that went
 //! - [`policy`]: the choice of replicas, and when to try again
 
@@ -24,6 +24,7 @@ pub mod many;
 pub mod policy;
 pub mod read;
 pub mod scan;
+pub mod scatter;
 pub mod session;
 pub mod siblings;
 pub mod strong;

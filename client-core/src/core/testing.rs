@@ -323,6 +323,7 @@ impl<C: Coordinator> Rig<C> {
             Operation::Write(write) if write.gone => "gone",
             Operation::Write(write) if write.source == Source::Repair => "repair",
             Operation::Write(_) => "write",
+            Operation::WriteMany(_) => "writes",
             Operation::Hint(_) => "hint",
             Operation::Touch(_) => "touch",
             Operation::Scan(_) => "scan",

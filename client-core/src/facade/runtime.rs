@@ -233,8 +233,9 @@ pub(super) enum Runs {
 
 impl Call {
     /// Gives the operation up: nothing more is sent for it, and whoever waits for it is told so,
-    /// unless it was over. A write may have been applied all the same. In a process that was forked
-    /// from the one that it runs in there is nothing to give up.
+    /// unless it was over. A write may be applied all the same: a message that it shares with other
+    /// calls goes on for their sake. In a process that was forked from the one that it runs in
+    /// there is nothing to give up.
     pub fn cancel(&self) {
         if self.process == process() {
             match &self.runs {

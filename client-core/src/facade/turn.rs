@@ -10,6 +10,7 @@ use super::given::{ReadOptions, WriteOptions};
 use super::runtime::{Begun, Call, Done, begin, begin_together};
 use crate::bucket;
 use crate::core::gather::KEYS_MAX;
+use crate::core::scatter::VALUE_BYTES_MAX;
 use crate::error::{Error, Result};
 use crate::options::{self, Entry, Written};
 use bytes::Bytes;
@@ -20,8 +21,6 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Longer values gain nothing by company, and would keep the others waiting for their checksums.
-const VALUE_BYTES_MAX: usize = 4 << 10;
 /// Groups of gets that others may still join: each call looks at all of them.
 const OPEN_MAX: usize = 8;
 
@@ -111,6 +110,7 @@ impl Put {
     /// # Errors
     /// As [`begin`].
     pub fn begin(self, done: impl FnOnce(Result<Written>) + Send + 'static) -> Result<Call> {
+        // A longer value would keep the others waiting for its checksum.
         let may_join = self.value.len() <= VALUE_BYTES_MAX && self.bucket.goes_together();
         match self.options {
             Ok(options) if may_join && options.context.is_none() => {

@@ -18,9 +18,9 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 #[derive(Default)]
 pub(super) struct Queue {
     /// What may go at once.
-    ready: VecDeque<Waiting>,
+    ready: Line,
     /// What is ahead of the server.
-    ahead: VecDeque<Waiting>,
+    ahead: Line,
     is_ahead_under_way: bool,
     known: Known,
     /// Tasks that are sending from this lane.
@@ -29,6 +29,40 @@ pub(super) struct Queue {
 
 /// A message, and when it came, in monotonic milliseconds.
 type Waiting = (u64, Pending);
+
+/// Messages in the order in which they came.
+#[derive(Default)]
+struct Line {
+    messages: VecDeque<Waiting>,
+    /// The sum of their [weights](weight).
+    weight: usize,
+}
+
+impl Line {
+    fn push(&mut self, waiting: Waiting) {
+        self.weight += weight(&waiting.1.send.operation);
+        self.messages.push_back(waiting);
+    }
+
+    fn pop(&mut self) -> Option<Waiting> {
+        let first = self.messages.pop_front()?;
+        self.weight -= weight(&first.1.send.operation);
+        Some(first)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+}
+
+/// For how many messages one counts while it waits. Callers of writes go on once a quorum has
+/// answered, so only the queue limits how many of those pile up for a server that has stopped.
+fn weight(operation: &Operation) -> usize {
+    match operation {
+        Operation::WriteMany(many) => many.records.count(),
+        _ => 1,
+    }
+}
 
 /// What a server has shown to know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,14 +92,14 @@ pub(super) struct Batch {
 impl Queue {
     /// How many messages wait.
     pub(super) fn count(&self) -> usize {
-        self.ready.len() + self.ahead.len()
+        self.ready.weight + self.ahead.weight
     }
 
     /// Since how long the oldest message waits that only waits for its turn.
     pub(super) fn waits_ms(&self, now_ms: u64) -> u64 {
         // What the server is only told waits for company.
         let asks = |(_, next): &&Waiting| !is_told(&next.send.operation);
-        let oldest = self.ready.iter().find(asks);
+        let oldest = self.ready.messages.iter().find(asks);
         oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
     }
 
@@ -77,7 +111,7 @@ impl Queue {
             false => &self.ready,
         };
         // What was held back may have come to the rest, which is then over its own limit.
-        waiting.len() >= most || self.count() >= 2 * most
+        waiting.weight >= most || self.count() >= 2 * most
     }
 
     /// Queues a message.
@@ -86,7 +120,7 @@ impl Queue {
             true => &mut self.ahead,
             false => &mut self.ready,
         };
-        waiting.push_back((now_ms, pending));
+        waiting.push((now_ms, pending));
     }
 
     /// Notes what an answer shows: the server's epoch, and the highest bucket that it has answered
@@ -102,7 +136,8 @@ impl Queue {
         if before.epoch > 0 && is_sorted {
             return;
         }
-        let mut all: Vec<_> = self.ahead.drain(..).chain(self.ready.drain(..)).collect();
+        let lines = [&mut self.ahead, &mut self.ready].map(std::mem::take);
+        let mut all: Vec<_> = lines.into_iter().flat_map(|line| line.messages).collect();
         all.sort_by_key(|(since_ms, _)| *since_ms);
         for (since_ms, pending) in all {
             self.push(since_ms, pending);
@@ -117,7 +152,8 @@ impl Queue {
         let may_go_ahead = !self.is_ahead_under_way && !self.ahead.is_empty();
         let is_idle = self.workers == usize::from(self.is_ahead_under_way);
         let goes = |(_, next): &Waiting| is_idle || !is_told(&next.send.operation);
-        let signs_on = self.workers < workers_max && (may_go_ahead || self.ready.iter().any(goes));
+        let signs_on =
+            self.workers < workers_max && (may_go_ahead || self.ready.messages.iter().any(goes));
         self.workers += usize::from(signs_on);
         signs_on
     }
@@ -155,16 +191,16 @@ impl Queue {
 
 /// Takes what may share a request from the front, and drops what nobody waits for any more. A
 /// message about many keys counts for each, and may be the one that makes more than `most`.
-fn gather(waiting: &mut VecDeque<Waiting>, now_ms: u64, most: usize) -> Vec<Pending> {
-    let mut batch = Vec::with_capacity(waiting.len().min(most));
+fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
+    let mut batch = Vec::with_capacity(waiting.messages.len().min(most));
     let (mut bytes, mut count) = (0, 0);
     while count < most {
-        let Some((_, next)) = waiting.front() else {
+        let Some((_, next)) = waiting.messages.front() else {
             break;
         };
         let Pending { send, target } = next;
         if !target.is_waiting(now_ms, send.node, send.attempt) {
-            waiting.pop_front();
+            waiting.pop();
             continue;
         }
         bytes += size(&send.operation);
@@ -176,7 +212,7 @@ fn gather(waiting: &mut VecDeque<Waiting>, now_ms: u64, most: usize) -> Vec<Pend
         if other {
             break;
         }
-        batch.extend(waiting.pop_front().map(|(since_ms, mut next)| {
+        batch.extend(waiting.pop().map(|(since_ms, mut next)| {
             // What it has waited is no longer left.
             let waited_ms = now_ms.saturating_sub(since_ms);
             let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
@@ -198,6 +234,7 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::Read(read) => read.key.len(),
         Operation::ReadMany(many) => many.keys.size(),
         Operation::Write(write) => write.key.len() + write.record.value.len(),
+        Operation::WriteMany(many) => many.records.size(),
         Operation::Hint(hint) => hint.key.len() + hint.record.value.len(),
         Operation::Touch(touch) => touch.key.len(),
         Operation::Scan(scan) => scan.after.len(),

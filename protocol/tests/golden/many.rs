@@ -1,12 +1,12 @@
-//! Bytes of reads of many keys and of their answers, pinned.
+//! Bytes of reads and writes of many keys and of their answers, pinned.
 
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{DecodeError, decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::limits::OPERATIONS_MAX;
-use annulet_protocol::many::{FoundMany, Keys, ReadMany};
+use annulet_protocol::many::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::message::{
-    Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request,
+    Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request, Written,
 };
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
 
@@ -52,8 +52,13 @@ fn each_of_many_keys_counts_as_an_operation() {
     }
 }
 
-#[test]
-fn answers_about_many_keys_never_change() {
+/// What both of [`heads`] begin with.
+const HEAD: &str = "0000000000000001aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa0000000000000002\
+                    bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb00000000000000030000000000000004";
+const EXPIRY: &str = "0000000000000005000000000000000600000007";
+
+/// The head of a value, and that of a tombstone that expires.
+fn heads() -> (Head, Head) {
     let head = Head {
         version: Version {
             stamp: Stamp(1),
@@ -77,6 +82,12 @@ fn answers_about_many_keys_never_change() {
         }),
         ..head
     };
+    (head, deleted)
+}
+
+#[test]
+fn answers_about_many_keys_never_change() {
+    let (head, deleted) = heads();
     let value = "value".into();
     let answers = vec![
         Answer::Found(Record { head, value }),
@@ -85,12 +96,10 @@ fn answers_about_many_keys_never_change() {
         Answer::Absent(Absent { floor: Stamp(8) }),
     ];
     let found = FoundMany::new(&answers);
-    let head = "0000000000000001aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa0000000000000002\
-                bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb00000000000000030000000000000004";
     let each = format!(
-        "02{head}0000000576616c7565\
+        "02{HEAD}0000000576616c7565\
          03\
-         0d{head}0000000000000005000000000000000600000007\
+         0d{HEAD}{EXPIRY}\
          000000000000000008"
     );
     assert_eq!(hex(&found.answers), each);
@@ -114,4 +123,50 @@ fn answers_about_many_keys_never_change() {
          6d657373616765a26e6f"
     );
     assert_eq!(hex(&bytes), golden);
+}
+
+fn writes(records: &[Record]) -> Request {
+    let records = Records::new(records.iter().map(|record| (&b"k"[..], record))).unwrap();
+    Request {
+        operations: vec![Operation::WriteMany(WriteMany { bucket: 3, records })],
+        ..request(&["k"], 0)
+    }
+}
+
+#[test]
+fn writes_of_many_keys_never_change_and_each_counts_as_an_operation() {
+    let (head, deleted) = heads();
+    let records = [(head, "value"), (deleted, "")].map(|(head, value)| Record {
+        head,
+        value: value.into(),
+    });
+    let bytes = encode(&writes(&records));
+    assert_eq!(decode_request(&bytes, 0), Ok(writes(&records)));
+    let golden = format!(
+        "84a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a565706f636807a9\
+         6275646765745f6d73cd1388aa6f7065726174696f6e739181aa77726974655f6d616e79\
+         82a66275636b657403a77265636f726473c4a9\
+         00016b02{HEAD}0000000576616c7565\
+         00016b0e{HEAD}{EXPIRY}00000000"
+    );
+    assert_eq!(hex(&bytes), golden);
+    let too_many = encode(&writes(&vec![records[0].clone(); OPERATIONS_MAX + 1]));
+    let decoded = decode_request(&too_many, 0);
+    assert!(matches!(decoded, Err(DecodeError::Limit(_))));
+}
+
+#[test]
+fn answers_to_writes_of_many_keys_never_change() {
+    let superseded = Some(heads().0.version);
+    let written = WrittenMany::new(&[
+        Answer::Written(Written::default()),
+        Answer::Refused(Refusal::new(RefusalKind::NotOwner, "no")),
+        Answer::Written(Written { superseded }),
+    ]);
+    let golden = format!(
+        "81ac7772697474656e5f6d616e7982a7616e7377657273c423000301{}\
+         a87265667573616c739182a46b696e64a96e6f745f6f776e6572a76d657373616765a26e6f",
+        &HEAD[..64]
+    );
+    assert_eq!(hex(&encode(&Answer::WrittenMany(written))), golden);
 }

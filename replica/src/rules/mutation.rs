@@ -193,8 +193,10 @@ impl From<Operation> for Demand {
             Operation::Scan(scan) => return Self::Scan(scan),
             Operation::CopyArc(asked) => return Self::CopyArc(asked),
             Operation::ReadRegister(read) => return Self::ReadRegister(read),
-            // Reads of many keys are unfolded before they come here.
-            Operation::ReadMany(_) | Operation::Unknown => return Self::Unknown,
+            // What is about many keys is unfolded before it comes here.
+            Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
+                return Self::Unknown;
+            }
             Operation::Spread(spread) => return Self::Spread(spread),
             Operation::Write(write) => Mutation::Write(write),
             Operation::Touch(touch) => Mutation::Touch(touch),

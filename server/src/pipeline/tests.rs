@@ -299,6 +299,7 @@ fn kinds(answers: &[Answer]) -> Vec<&'static str> {
         Answer::FoundMany(_) => "found_many",
         Answer::Absent(_) => "absent",
         Answer::Written(_) => "written",
+        Answer::WrittenMany(_) => "written_many",
         Answer::Minted(_) => "minted",
         Answer::Lacking(_) => "lacking",
         Answer::Page(_) => "page",

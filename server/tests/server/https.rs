@@ -7,7 +7,7 @@ use crate::support::{
 };
 use annulet_protocol::codec;
 use annulet_protocol::ids::ClusterId;
-use annulet_protocol::many::{Keys, ReadMany};
+use annulet_protocol::many::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind};
 use annulet_server::Config;
 use bytes::Bytes;
@@ -271,6 +271,34 @@ async fn many_keys_in_one_operation_are_answered_as_each_by_itself() {
     };
     assert_eq!(*last, each[0]);
     assert_eq!(found.clone().read(keys.len()), Some(each));
+}
+
+#[tokio::test]
+async fn of_many_records_in_one_operation_each_is_stored_or_refused_by_itself() {
+    let cluster = Cluster::start().await;
+    let mut caller = cluster.caller("client").await;
+    let mut writes = [put("a", "1"), put("b", "2"), put("c", "3")].map(|put| match put {
+        Operation::Write(write) => write,
+        other => panic!("{other:?}"),
+    });
+    writes[1].record.value = "changed on its way".into();
+    let records = Records::new(writes.iter().map(|write| (&write.key[..], &write.record)));
+    let many = Operation::WriteMany(WriteMany {
+        bucket: writes[0].bucket,
+        records: records.expect("there are records"),
+    });
+    let answers = caller.operations(vec![get("d"), many]).await;
+    let [Answer::Absent(_), Answer::WrittenMany(written)] = &answers[..] else {
+        panic!("{answers:?}");
+    };
+    let each = written.clone().read(3).expect("one for each");
+    let [Answer::Written(_), Answer::Refused(why), Answer::Written(_)] = &each[..] else {
+        panic!("{each:?}");
+    };
+    assert_eq!(why.kind.as_str(), "bad_checksum");
+    let stored = caller.operations(["a", "b", "c"].map(get).into()).await;
+    let [a, _, c] = writes.map(|write| Answer::Found(write.record));
+    assert_eq!(stored, [a, Answer::Absent(Default::default()), c]);
 }
 
 #[tokio::test]

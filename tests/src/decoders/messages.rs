@@ -8,7 +8,7 @@ use annulet_protocol::codec::{
 };
 use annulet_protocol::copy::CopiedEntry;
 use annulet_protocol::limits::{OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
-use annulet_protocol::many::FoundMany;
+use annulet_protocol::many::{FoundMany, WrittenMany};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::register::{self, Change, LOG_MAX, Log, Register, Turn};
@@ -49,6 +49,11 @@ fn operation_bytes(operation: &Operation) -> usize {
         Operation::Write(write) => {
             check_record(write.bucket, &write.key, &write.record);
             write.key.len() + write.record.value.len()
+        }
+        Operation::WriteMany(many) => {
+            assert_eq!(many.writes().count(), many.records.count());
+            let writes = many.writes().map(Operation::Write);
+            writes.map(|write| operation_bytes(&write)).sum()
         }
         Operation::Hint(hint) => {
             check_record(hint.bucket, &hint.key, &hint.record);
@@ -113,6 +118,12 @@ fn answer_bytes(answer: &Answer) -> usize {
                 assert_eq!(FoundMany::new(&answers), *found);
             }
             found.answers.len() + found.refusals.len()
+        }
+        Answer::WrittenMany(written) => {
+            for answers in (0..8).filter_map(|count| written.clone().read(count)) {
+                assert_eq!(WrittenMany::new(&answers), *written);
+            }
+            written.answers.len() + written.refusals.len()
         }
         Answer::Copied(page) => {
             let entry_bytes = |entry: &CopiedEntry| {

@@ -255,7 +255,7 @@ impl World {
             Answer::FoundMany(_) => "found_some",
             Answer::Absent(_) => "absent",
             Answer::Written(written) if written.superseded.is_some() => "superseded",
-            Answer::Written(_) => "written",
+            Answer::Written(_) | Answer::WrittenMany(_) => "written",
             Answer::Siblings(found) if found.bare => "bare_siblings",
             Answer::Siblings(_) => "siblings",
             Answer::Minted(_) => "minted",

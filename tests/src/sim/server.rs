@@ -308,7 +308,7 @@ impl World {
                     self.servers[server].confirm(request.epoch, spread);
                     Answer::Written(Default::default())
                 }
-                Operation::ReadMany(_) | Operation::Unknown => {
+                Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
                     let why = "this server does not know such an operation";
                     Answer::Refused(Refusal::new(RefusalKind::Unsupported, why))
                 }
@@ -535,7 +535,7 @@ impl World {
                 Operation::Prepare(_) => "prepare",
                 Operation::Accept(_) => "accept",
                 Operation::Learn(_) => "learn",
-                Operation::ReadMany(_) | Operation::Unknown => "unknown",
+                Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);
         }

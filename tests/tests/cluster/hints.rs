@@ -240,3 +240,26 @@ async fn a_client_that_reaches_nobody_says_that_nothing_was_applied() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_writes_that_share_their_messages_each_reaches_a_server_that_was_away() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let bucket = client.bucket("default");
+    warm_up(&bucket).await;
+    cluster.kill(2);
+    let keys = || (0..40).map(|number| Bytes::from(format!("k{number}")));
+    let written = bucket.multi_put(keys().zip(keys())).await;
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    until("hints are kept", async || waiting(&client).await >= 40).await;
+
+    cluster.restart(2).await;
+    until_handed_over(&client).await;
+    client.close().await;
+    cluster.kill(0);
+    cluster.kill(1);
+    let alone = cluster.client().await.bucket("default");
+    for key in (0..40).map(|number| format!("k{number}")) {
+        assert_eq!(value(&alone, &key, Level::One).await, Some(key.into()));
+    }
+}

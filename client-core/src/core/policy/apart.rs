@@ -1,4 +1,4 @@
-//! When keys that are read at one moment are not asked for in one message.
+//! When keys that are read, or written, at one moment do not go in one message.
 //!
 //! Long values gain nothing by it, and would make replies that other reads wait behind. A server of
 //! an older version refuses such a message, which costs a round trip. Either shows only by trying,
@@ -17,7 +17,7 @@ pub struct Apart {
 }
 
 impl Apart {
-    /// Notes that it was of no use to ask for keys of this bucket in one message.
+    /// Notes that it was of no use to send keys of this bucket in one message.
     pub fn note(&mut self, bucket: u32) {
         self.left.insert(bucket, CALLS);
     }

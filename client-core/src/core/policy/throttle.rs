@@ -47,6 +47,7 @@ pub fn refused(answer: &Answer, operations: usize) -> u64 {
     let refused = match answer {
         Answer::Refused(refusal) if too_much(&refusal) => operations,
         Answer::FoundMany(found) => found.refusals.iter().filter(too_much).count(),
+        Answer::WrittenMany(written) => written.refusals.iter().filter(too_much).count(),
         _ => 0,
     };
     refused.min(operations) as u64
@@ -179,8 +180,11 @@ mod tests {
             refusal(RefusalKind::Damaged),
         );
         assert_eq!((refused(&busy, 200), refused(&other, 200)), (200, 0));
-        let some = annulet_protocol::many::FoundMany::new(&[busy.clone(), other, busy]);
-        let some = Answer::FoundMany(some);
-        assert_eq!((refused(&some, 3), refused(&some, 1)), (2, 1));
+        let each = [busy.clone(), other, busy];
+        let found = Answer::FoundMany(annulet_protocol::many::FoundMany::new(&each));
+        let written = Answer::WrittenMany(annulet_protocol::many::WrittenMany::new(&each));
+        for some in [found, written] {
+            assert_eq!((refused(&some, 3), refused(&some, 1)), (2, 1));
+        }
     }
 }

@@ -38,6 +38,7 @@ impl Class {
             Operation::Merge(merge) => Self::of_value(merge.record.len()),
             Operation::Accept(accept) => Self::of_value(accept.value.len()),
             Operation::Learn(learn) => Self::of_value(learn.value.len()),
+            Operation::WriteMany(_) => Self::Write,
             // Who tells that a value is everywhere has just written, and mostly writes on.
             Operation::Touch(_)
             | Operation::Compare(_)

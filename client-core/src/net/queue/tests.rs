@@ -6,7 +6,7 @@ use crate::core::{Attempt, Response};
 use crate::run::{Out, Target};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::many::{Keys, ReadMany};
+use annulet_protocol::many::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::message::Read;
 use annulet_protocol::siblings::message::Spread;
 use annulet_protocol::view::View;
@@ -295,4 +295,22 @@ fn a_message_about_many_keys_counts_for_each_of_them() {
     let batches = std::iter::from_fn(|| queue.take(0, 128));
     let messages: Vec<_> = batches.map(|batch| batch.messages.len()).collect();
     assert_eq!(messages, [2, 1, 1, 2]);
+}
+
+#[test]
+fn no_more_writes_pile_up_for_a_server_if_they_share_their_messages() {
+    let (mut queue, record) = (queue(VIEW, 1), crate::core::testing::record(0, None));
+    let records = Records::new(std::iter::repeat_n((&b"k"[..], &record), MOST));
+    let mut many = message(0, 0, 1);
+    many.send.operation = Operation::WriteMany(WriteMany {
+        bucket: 1,
+        records: records.expect("there are records"),
+    });
+    let another = many.send.clone();
+    queue.push(0, many);
+    assert!(queue.is_full_for(&another, MOST) && !queue.is_full_for(&another, MOST + 1));
+    assert_eq!(
+        (next(&mut queue), queue.count()),
+        (Some((vec![0], false)), 0)
+    );
 }

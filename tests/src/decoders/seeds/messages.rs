@@ -11,7 +11,7 @@ use annulet_protocol::codec::encode;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::DEPTH_MAX;
-use annulet_protocol::many::{FoundMany, Keys, ReadMany};
+use annulet_protocol::many::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::message::{
     Absent, Answer, Lacking, Operation, Read, Refusal, RefusalKind, Source, Touch, Written,
 };
@@ -81,6 +81,11 @@ fn add_requests(seeds: &mut Seeds) {
     seeds.add("request", "all_cut_short", &bytes[..bytes.len() / 2]);
     seeds.add("request", "all_and_a_byte", [&bytes[..], &[0]].concat());
     seeds.add("request", "empty", encode(&request(Vec::new())));
+    add_requests_of_many(seeds);
+    add_malformed_requests(seeds);
+}
+
+fn add_requests_of_many(seeds: &mut Seeds) {
     let many = ReadMany {
         bucket: BUCKET,
         keys: Keys::new([&KEY[..], b"other"].into_iter()).expect("there are keys"),
@@ -89,7 +94,18 @@ fn add_requests(seeds: &mut Seeds) {
     };
     let many = request(vec![Operation::ReadMany(many)]);
     seeds.add("request", "read_many", encode(&many));
-    add_malformed_requests(seeds);
+    let records = [
+        record(Some("value"), Some(1_700_000_060_000)),
+        record(None, None),
+    ];
+    let key = KEY;
+    let records = Records::new(records.iter().map(|record| (&key[..], record)));
+    let many = WriteMany {
+        bucket: BUCKET,
+        records: records.expect("there are records"),
+    };
+    let many = request(vec![Operation::WriteMany(many)]);
+    seeds.add("request", "write_many", encode(&many));
 }
 
 fn add_malformed_requests(seeds: &mut Seeds) {
@@ -161,6 +177,9 @@ fn add_replies(seeds: &mut Seeds) {
     let many = FoundMany::new(&[0, 1, 2, 10].map(|at| answers[at].1.clone()));
     let many = reply(vec![Answer::FoundMany(many)]);
     seeds.add("reply", "found_many", encode(&many));
+    let many = WrittenMany::new(&[6, 10].map(|at| answers[at].1.clone()));
+    let many = reply(vec![Answer::WrittenMany(many)]);
+    seeds.add("reply", "written_many", encode(&many));
     let all = reply(answers.map(|(_, answer)| answer).into());
     let bytes = encode(&all);
     seeds.add("reply", "all", &bytes[..]);
