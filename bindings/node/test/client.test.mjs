@@ -182,10 +182,11 @@ test('gets that follow one another cross over together, so many at a time', asyn
 test('a get that is aborted before it has crossed over is not sent', async () => {
   const own = await connect({ profile })
   const [bucket, early] = [own.bucket('plain'), new AbortController()]
-  const calls = ['a', 'b'].map((key) => bucket.get(key, { signal: early.signal }))
+  // Only one: giving it up lets others of its turn run at once.
+  const call = bucket.get('never', { signal: early.signal })
   early.abort()
-  await Promise.all(calls.map((call) => assert.rejects(call, { name: 'AbortError' })))
-  await bucket.put('after those', Buffer.from('v'), { level: 'all' })
+  await assert.rejects(call, { name: 'AbortError' })
+  await bucket.put('after that', Buffer.from('v'), { level: 'all' })
   assert.equal(own.statistics().messages, 3)
   await own.close()
 })
