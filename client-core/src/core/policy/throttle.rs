@@ -19,6 +19,11 @@ const PASSES_MIN: u64 = 20;
 /// Refused parts up to this are no reason to hold back: a server that can take no more refuses
 /// some.
 const REFUSED_FINE: u64 = WHOLE / 16;
+/// So many refusals count for nothing when they come after a calm time. A server that has stood
+/// still for a moment refuses what came meanwhile, and where little is asked that is all there was.
+const REFUSED_FEW: u64 = 4;
+/// How long nothing must have been refused for that.
+const CALM_MS: u64 = 1_000;
 /// Steps without an answer after which a server is taken to be well.
 const SILENT_STEPS: u64 = 10;
 /// Steps in which little was refused after which what passes grows faster.
@@ -37,6 +42,9 @@ pub struct Throttle {
     judged_ms: u64,
     /// Steps since much was refused.
     well: u32,
+    /// Refusals since the last calm time, and when the last one came.
+    in_a_row: u64,
+    refused_ms: u64,
 }
 
 /// Of so many operations that a message stands for, how many this answer refuses since the server
@@ -61,6 +69,8 @@ impl Default for Throttle {
             refused: 0,
             judged_ms: 0,
             well: 0,
+            in_a_row: 0,
+            refused_ms: 0,
         }
     }
 }
@@ -68,8 +78,17 @@ impl Default for Throttle {
 impl Throttle {
     /// Notes messages that were taken, and others that were refused as too much.
     pub fn note(&mut self, taken: u64, refused: u64, now_ms: u64) {
+        if refused > 0 {
+            if now_ms >= self.refused_ms + CALM_MS {
+                self.in_a_row = 0;
+            }
+            (self.in_a_row, self.refused_ms) = (self.in_a_row + refused, now_ms);
+        }
+        match self.in_a_row > REFUSED_FEW {
+            true => self.refused += refused,
+            false => self.taken += refused,
+        }
         self.taken += taken;
-        self.refused += refused;
         self.judge(now_ms);
     }
 
@@ -170,6 +189,22 @@ mod tests {
         assert!(!throttle.holds(WHOLE - 1, 100 * STEP_MS));
         throttle.note(97, 3, 101 * STEP_MS);
         assert!(!throttle.holds(WHOLE - 1, 102 * STEP_MS));
+    }
+
+    #[test]
+    fn who_asks_little_holds_back_for_refusals_that_go_on_and_not_for_a_moment_of_them() {
+        let mut throttle = Throttle::default();
+        let mut holds_after_one = |now_ms| {
+            throttle.note(0, 1, now_ms);
+            throttle.holds(WHOLE - 1, now_ms)
+        };
+        for from_ms in [5_000, 10_000] {
+            let mut moments = (from_ms..).step_by(STEP_MS as usize);
+            for now_ms in moments.by_ref().take(REFUSED_FEW as usize) {
+                assert!(!holds_after_one(now_ms), "at {now_ms}");
+            }
+            assert!(moments.next().is_some_and(&mut holds_after_one));
+        }
     }
 
     #[test]
