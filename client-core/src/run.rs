@@ -182,6 +182,12 @@ where
         out: &mut Vec<Out>,
     ) {
         let mut state = self.lock();
+        // A lane gives up soon after the deadline. On a busy machine that may come before the
+        // caller's timer, and is to change nothing of what the caller is told.
+        if response.is_err() && state.done.is_some() && now.mono_ms >= self.deadline_ms {
+            let effects = state.machine.handle_timer(core, now);
+            self.settle(&mut state, effects, out);
+        }
         let effects = state
             .machine
             .handle_response(core, now, from, epoch, response);
@@ -401,6 +407,7 @@ mod tests {
     use crate::core::SendFailure;
     use crate::options::ReadOptions;
     use crate::testing::Silent;
+    use annulet_protocol::level::Level;
     use annulet_protocol::view::Member;
     use futures_util::stream;
     use std::time::Duration;
@@ -526,6 +533,28 @@ mod tests {
             panic!("the caller was not told");
         };
         wait(attended, rest).await.expect("it ends by its timer");
+    }
+
+    #[tokio::test]
+    async fn a_caller_who_looks_late_is_told_that_its_time_was_over() {
+        let silent = Silent::new().await;
+        let bucket = silent.bucket();
+        let hasty = ReadOptions {
+            level: Some(Level::All),
+            timeout: Some(Duration::from_millis(200)),
+            ..ReadOptions::default()
+        };
+        let mut got = std::pin::pin!(bucket.get_with("k", &hasty));
+        assert_eq!(got.as_mut().now_or_never(), None);
+        // Its timer ends, and nobody looks at it before the lanes have given up.
+        let given_up = async {
+            while silent.client.statistics().unanswered < 3 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
+        given_up.expect("each owner was asked");
+        assert_eq!(got.await.map_err(|e| e.kind()), Err(ErrorKind::Timeout));
     }
 
     #[tokio::test]
