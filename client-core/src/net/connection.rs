@@ -37,6 +37,9 @@ use tokio_rustls::TlsConnector;
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Window of a connection: what its streams may have on the way together.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// Longest frame, as for servers. Each is a write there; longer ones would be too rare a sign of
+/// life over a slow link, since only whole ones are seen.
+const FRAME_BYTES_MAX: u32 = 64 << 10;
 /// Longest head of an answer.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
 /// Requests given up whose late answers are told from nonsense.
@@ -112,6 +115,7 @@ impl Connection {
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES_MAX)
             .max_header_list_size(HEAD_BYTES_MAX)
             .max_concurrent_reset_streams(GIVEN_UP_MAX)
             .handshake(stream)

@@ -2,9 +2,9 @@
 //!
 //! To a connection that can write several buffers at once, h2 gives every short body by itself and
 //! flushes it, which over TLS is a record and a system call for each answer. To any other it copies
-//! bodies of up to a KiB together first.
+//! bodies of up to a KiB together first, and the first KiB of longer ones: that leaves with the rest.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -30,18 +30,17 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         }
     }
 
-    /// Writes all that waits.
-    fn poll_empty(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Writes all that waits, and says how much of what follows went with it.
+    fn poll_empty(&mut self, context: &mut Context<'_>, follows: &[u8]) -> Poll<io::Result<usize>> {
         while self.written < self.waiting.len() {
-            let left = &self.waiting[self.written..];
-            match ready!(Pin::new(&mut self.stream).poll_write(context, left))? {
+            let both = [&self.waiting[self.written..], follows].map(IoSlice::new);
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &both))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => self.written += written,
             }
         }
-        self.waiting = Vec::new();
-        self.written = 0;
-        Poll::Ready(Ok(()))
+        let waited = std::mem::take(&mut self.waiting).len();
+        Poll::Ready(Ok(std::mem::take(&mut self.written) - waited))
     }
 }
 
@@ -62,7 +61,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
         if self.waiting.len() + buffer.len() > BUFFER_BYTES {
-            ready!(self.poll_empty(context))?;
+            let written = ready!(self.poll_empty(context, buffer))?;
+            if written > 0 {
+                return Poll::Ready(Ok(written));
+            }
         }
         if buffer.len() >= BUFFER_BYTES {
             return Pin::new(&mut self.stream).poll_write(context, buffer);
@@ -75,12 +77,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_empty(context))?;
+        ready!(self.poll_empty(context, &[]))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_empty(context))?;
+        ready!(self.poll_empty(context, &[]))?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
@@ -119,6 +121,47 @@ mod tests {
         let (_, read) = tokio::join!(writing, far.read_to_end(&mut got));
         read.unwrap();
         assert_eq!(got, [expected, b"last".to_vec()].concat());
+    }
+
+    /// Takes all that it is given, and notes how long each write was.
+    #[derive(Default)]
+    struct Writes(Vec<usize>);
+
+    impl AsyncWrite for Writes {
+        fn poll_write(
+            self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            buffer: &[u8],
+        ) -> Poll<io::Result<usize>> {
+            self.poll_write_vectored(context, &[IoSlice::new(buffer)])
+        }
+
+        fn poll_write_vectored(
+            mut self: Pin<&mut Self>,
+            _: &mut Context<'_>,
+            buffers: &[IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            let length = buffers.iter().map(|buffer| buffer.len()).sum();
+            self.0.push(length);
+            Poll::Ready(Ok(length))
+        }
+
+        fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+
+        fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    #[tokio::test]
+    async fn the_beginning_of_a_long_body_leaves_with_the_rest() {
+        let mut near = Coalescing::new(Writes::default());
+        near.write_all(&[1; 1_024]).await.unwrap();
+        near.write_all(&[2; 2 * BUFFER_BYTES]).await.unwrap();
+        near.flush().await.unwrap();
+        assert_eq!(near.stream.0, [1_024 + 2 * BUFFER_BYTES]);
     }
 
     #[tokio::test]
