@@ -30,12 +30,16 @@ use std::time::Duration;
 
 /// Most messages in one request.
 const BATCH_MAX: usize = 128;
+/// The same of reads while the last ones took less than [`QUICK_US`]. A request costs as much as
+/// fifty reads from memory; from a slow disk so many would take all the time that they have.
+const QUICK_BATCH_MAX: usize = 512;
+const QUICK_US: u64 = 20_000;
 /// Bytes aimed at in one reply to a batch of reads.
 const REPLY_BYTES_AIM: u64 = 1 << 20;
 /// Most messages that wait in one lane and are ready, and most that are held back.
 const QUEUE_MAX: usize = 16_384;
 /// Longest reply whose time says how quick a server is.
-const COMPARED_BYTES_MAX: usize = 64 << 10;
+const COMPARED_BYTES_MAX: usize = 128 << 10;
 /// Replies of more bytes say nothing of how busy a server is by what they refuse.
 const LONG_REPLY_BYTES: usize = 4 << 20;
 /// Operations end by their own deadlines, and after those what they have under way.
@@ -96,6 +100,8 @@ pub(crate) struct Lane {
     used_ms: AtomicU64,
     /// Recent mean of a reply's bytes for each message in it.
     reply_bytes: AtomicU64,
+    /// Whether its last request was answered, and [quickly](QUICK_US).
+    is_quick: AtomicBool,
 }
 
 /// The connection, or why there is none.
@@ -139,6 +145,7 @@ impl Lane {
             open: AtomicBool::new(false),
             used_ms: AtomicU64::new(0),
             reply_bytes: AtomicU64::new(0),
+            is_quick: AtomicBool::new(false),
         }
     }
 
@@ -222,20 +229,28 @@ impl Lane {
 
     /// The next messages that may go together; `None`: this worker is signed off.
     fn take(self: &Arc<Self>, shared: &Arc<Shared>) -> Option<Batch> {
-        let most = match self.class {
-            Class::Large => 1,
-            Class::Read | Class::Write => {
-                let mean = self.reply_bytes.load(Ordering::Relaxed).max(1);
-                usize::try_from(REPLY_BYTES_AIM / mean)
-                    .unwrap_or(BATCH_MAX)
-                    .clamp(1, BATCH_MAX)
-            }
-        };
         let mut queue = self.lock();
-        let batch = queue.take(shared.clock.mono_ms(), most);
+        let batch = queue.take(shared.clock.mono_ms(), self.batch_max());
         // What was held back for a time may be enough for others, too.
         self.sign_on(shared, queue);
         batch
+    }
+
+    /// Most messages of its next request.
+    fn batch_max(&self) -> usize {
+        let most = match self.class {
+            Class::Large => 1,
+            Class::Read if self.is_quick.load(Ordering::Relaxed) => QUICK_BATCH_MAX,
+            Class::Read | Class::Write => BATCH_MAX,
+        };
+        let mean = self.reply_bytes.load(Ordering::Relaxed).max(1);
+        usize::try_from(REPLY_BYTES_AIM / mean).map_or(most, |fit| fit.clamp(1, most))
+    }
+
+    /// Notes how long a request took; `None`: it has no answer.
+    fn note_pace(&self, round_trip_us: Option<u64>) {
+        let is_quick = round_trip_us.is_some_and(|us| us < QUICK_US);
+        self.is_quick.store(is_quick, Ordering::Relaxed);
     }
 
     /// Starts another worker if there is something for it to do.
@@ -264,12 +279,13 @@ impl Lane {
         }
         let sent_us = shared.clock.mono_us();
         let exchanged = self.exchange_or_give_up(shared, &sent, body, limit).await;
-        let count = count_of(&sent);
+        let (count, waited_us) = (count_of(&sent), shared.clock.mono_us() - sent_us);
+        self.note_pace(matches!(exchanged, Some(Ok(_))).then_some(waited_us));
         match exchanged.map(|e| e.and_then(|body| self.check(shared, body, &sent))) {
             Some(Ok((reply, bytes))) => {
                 let worked = has_worked(told, &reply.results);
                 let heard = Heard {
-                    round_trip_us: shared.clock.mono_us() - sent_us,
+                    round_trip_us: waited_us,
                     time_ms: reply.time_ms,
                     load: reply.load,
                     compared: self
@@ -305,7 +321,6 @@ impl Lane {
             // Nobody waits for any of the answers.
             None => {
                 add(&shared.counters.cancelled, count);
-                let waited_us = shared.clock.mono_us() - sent_us;
                 let mut core = shared.core();
                 core.peers.note_over(self.node, reads);
                 core.peers.note_given_up(self.node, waited_us);
@@ -582,6 +597,25 @@ mod tests {
         let full = || refusal(RefusalKind::Full);
         assert!(!has_worked(0, &[full()]) && !has_worked(1, &[WRITTEN, full()]));
         assert!(has_worked(1, &[WRITTEN, full(), WRITTEN]));
+    }
+
+    #[test]
+    fn only_a_server_that_has_just_answered_quickly_is_sent_more_reads_at_once() {
+        let lane = |class| Lane::new(NodeId(9), "server:1".into(), class);
+        let (reads, writes) = (lane(Class::Read), lane(Class::Write));
+        assert_eq!(reads.batch_max(), BATCH_MAX);
+        let after = |lane: &Lane, round_trip_us| {
+            lane.note_pace(round_trip_us);
+            lane.batch_max()
+        };
+        for other in [Some(QUICK_US), None] {
+            assert_eq!(after(&reads, Some(QUICK_US - 1)), QUICK_BATCH_MAX);
+            assert_eq!(after(&reads, other), BATCH_MAX);
+        }
+        assert_eq!(after(&writes, Some(1)), BATCH_MAX);
+        let long = REPLY_BYTES_AIM / 10;
+        reads.reply_bytes.store(long, Ordering::Relaxed);
+        assert_eq!(after(&reads, Some(1)), 10);
     }
 
     #[tokio::test]

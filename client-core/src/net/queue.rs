@@ -205,7 +205,7 @@ fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
         }
         bytes += size(&send.operation);
         count += send.operation.count();
-        let is_full = bytes > BATCH_BYTES_MAX || count > KEYS_MAX;
+        let is_full = bytes > BATCH_BYTES_MAX || count > most.max(KEYS_MAX);
         let other = batch
             .first()
             .is_some_and(|first: &Pending| first.send.view != send.view || is_full);

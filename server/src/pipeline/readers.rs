@@ -19,7 +19,7 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 /// Most reads tried in memory by the caller's task itself: more would keep it from other requests.
-const IN_MEMORY_MAX: usize = 256;
+const IN_MEMORY_MAX: usize = 512;
 
 /// What a request asks.
 pub(super) enum Asked {

@@ -280,6 +280,12 @@ proptest! {
 
 #[test]
 fn a_message_about_many_keys_counts_for_each_of_them() {
+    assert_eq!(batches_of_many(128), [2, 1, 1, 2]);
+    assert_eq!(batches_of_many(450), [3, 3]);
+}
+
+/// How many messages each request has, where it may have so many keys.
+fn batches_of_many(most: usize) -> Vec<usize> {
     let mut queue = Queue::default();
     for keys in [100, 100, 100, 200, 1, 1] {
         let mut many = message(0, 0, 1);
@@ -292,9 +298,8 @@ fn a_message_about_many_keys_counts_for_each_of_them() {
         queue.push(0, many);
     }
     queue.workers = 1;
-    let batches = std::iter::from_fn(|| queue.take(0, 128));
-    let messages: Vec<_> = batches.map(|batch| batch.messages.len()).collect();
-    assert_eq!(messages, [2, 1, 1, 2]);
+    let batches = std::iter::from_fn(|| queue.take(0, most));
+    batches.map(|batch| batch.messages.len()).collect()
 }
 
 #[test]
