@@ -14,22 +14,27 @@ use annulet_replica::store::{Batch, Change, Family};
 use bytes::Bytes;
 use quick_cache::sync::Cache;
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use smallvec::SmallVec;
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What an entry takes beside its bytes: its place in the cache, and two shared buffers.
+/// What an entry takes beside its bytes: its place in the cache, and a shared buffer.
 const ENTRY_BYTES: u64 = 160;
 /// About how many bytes an entry has: shards are made for so many of them.
 const ENTRY_USUAL: usize = 400;
 /// Keys that share a count of writes: enough that those of one batch seldom meet a reader's.
 const STRIPES: usize = 1_024;
 
+/// A storage key. That of a key as long as a UUID lies in its entry: each other place that a look
+/// goes to is a miss of the processor's caches, and those are most of what it takes.
+type Key = SmallVec<[u8; 48]>;
+
 #[derive(Clone, Debug)]
 struct Bytewise;
 
-impl Weighter<Bytes, Option<Bytes>> for Bytewise {
-    fn weight(&self, key: &Bytes, record: &Option<Bytes>) -> u64 {
+impl Weighter<Key, Option<Bytes>> for Bytewise {
+    fn weight(&self, key: &Key, record: &Option<Bytes>) -> u64 {
         ENTRY_BYTES + (key.len() + record.as_ref().map_or(0, Bytes::len)) as u64
     }
 }
@@ -45,7 +50,7 @@ struct Stripe {
 
 /// See the module.
 pub(super) struct RecordCache {
-    records: Cache<Bytes, Option<Bytes>, Bytewise>,
+    records: Cache<Key, Option<Bytes>, Bytewise>,
     stripes: Box<[Mutex<Stripe>]>,
 }
 
@@ -83,7 +88,7 @@ impl RecordCache {
         let mut entries = Vec::with_capacity(keys.len());
         let mut missing = Vec::new();
         for (at, key) in keys.iter().enumerate() {
-            let cached = self.records.get(key);
+            let cached = self.records.get(&key[..]);
             if cached.is_none() {
                 missing.push(at);
             }
@@ -102,7 +107,7 @@ impl RecordCache {
             if let Ok(record) = entry {
                 let stripe = self.stripe(&key);
                 if stripe.turns == turns && stripe.open == 0 {
-                    self.records.insert(key, record.clone());
+                    self.records.insert(Key::from_slice(&key), record.clone());
                 }
             }
         }
@@ -120,7 +125,7 @@ impl RecordCache {
                     let mut stripe = self.stripe(key);
                     stripe.turns += 1;
                     stripe.open += 1;
-                    self.records.remove(key);
+                    self.records.remove(&key[..]);
                 }
                 Change::DeleteRange(Family::Records, ..) => {
                     self.turn_all(1);
@@ -154,7 +159,7 @@ impl RecordCache {
             stripe.open -= 1;
             // What came before a range was removed may have been in it.
             if !removes_ranges && known.insert(key.clone()) {
-                self.records.insert(key, record);
+                self.records.insert(Key::from_slice(&key), record);
             }
         }
     }
