@@ -56,9 +56,10 @@ function keys(given) {
 
 /** Several texts and bytes as one, each behind its length: crossing over one by one costs. */
 function packed(pieces) {
+  let most = 0
   // A unit of a text takes three bytes at the most.
-  const most = (piece) => 4 + piece.length * (typeof piece === 'string' ? 3 : 1)
-  const all = Buffer.allocUnsafe(pieces.reduce((length, piece) => length + most(piece), 0))
+  for (const piece of pieces) most += 4 + piece.length * (typeof piece === 'string' ? 3 : 1)
+  const all = Buffer.allocUnsafe(most)
   let end = 0
   for (const piece of pieces) {
     const at = end + 4
@@ -68,7 +69,8 @@ function packed(pieces) {
       all.set(piece, at)
       end = at + piece.length
     }
-    all.writeUInt32LE(end - at, at - 4)
+    const length = end - at
+    for (let byte = 0; byte < 4; byte++) all[at - 4 + byte] = length >>> (8 * byte)
   }
   return all.subarray(0, end)
 }

@@ -88,7 +88,11 @@ class Parcel {
   }
 
   list(read) {
-    const list = new Array(this.count())
+    return this.several(this.count(), read)
+  }
+
+  several(count, read) {
+    const list = new Array(count)
     for (let at = 0; at < list.length; at++) list[at] = read(this)
     return list
   }

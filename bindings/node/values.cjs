@@ -26,8 +26,8 @@ class Entry {
     this.version = parcel.ascii()
     this.expiresAtMs = parcel.maybe(number)
     this.isMerged = parcel.flag()
-    const siblings = parcel.list(bytes)
-    this.siblings = siblings.length === 0 ? [this.value] : siblings
+    const count = parcel.count()
+    this.siblings = count === 0 ? [this.value] : parcel.several(count, bytes)
     this.context = parcel.bytes()
   }
 }

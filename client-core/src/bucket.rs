@@ -5,11 +5,12 @@
 //! - `basic`: one key; `many`: many keys at once; `scanning`: all of them
 //! - `siblings`, `strong`, `update`: what only buckets of these modes have; `touch`: new times to
 //!   live
-//! - `each`: calls of other languages that go together
+//! - `each`: calls of other languages that go together; `got`: what these languages are handed
 //! - this file: what all of them are made of
 
 mod basic;
 mod each;
+mod got;
 mod many;
 mod scanning;
 mod siblings;
@@ -36,6 +37,7 @@ use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
+pub use got::Got;
 pub use siblings::Merging;
 use std::sync::Arc;
 use std::time::Duration;
@@ -439,8 +441,12 @@ fn read_operation(start: &Start, head_only: bool, floor: Option<Known>) -> Resul
 
 /// What a reader is told; `None`: there is no value.
 fn entry(Read { value, live }: Read) -> Option<Entry> {
-    let (value, live) = value.zip(live)?;
-    Some(Entry {
+    Some(plain_entry(value?, live?))
+}
+
+/// The entry of a value that is all there is.
+fn plain_entry(value: Bytes, live: Live) -> Entry {
+    Entry {
         siblings: vec![value.clone()],
         value,
         is_merged: true,
@@ -448,7 +454,7 @@ fn entry(Read { value, live }: Read) -> Option<Entry> {
         version: live.version,
         expires_at_ms: live.expires_at_ms,
         sibling_ends: Vec::new(),
-    })
+    }
 }
 
 /// Other modes have levels for it.

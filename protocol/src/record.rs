@@ -31,6 +31,18 @@ pub struct Version {
     pub checksum: u64,
 }
 
+impl Version {
+    /// It as users see it, in ASCII. Every read and write tells one: the formatter takes ten times
+    /// as long for it.
+    pub fn text(&self) -> [u8; 66] {
+        let mut text = [b'-'; 66];
+        write_hexadecimal(&mut text[..16], &self.stamp.0.to_be_bytes());
+        write_hexadecimal(&mut text[17..49], &self.writer.0);
+        write_hexadecimal(&mut text[50..], &self.checksum.to_be_bytes());
+        text
+    }
+}
+
 impl std::fmt::Debug for Version {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?}@{}#{:016x}", self.stamp, self.writer, self.checksum)
@@ -39,21 +51,23 @@ impl std::fmt::Debug for Version {
 
 impl std::fmt::Display for Version {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Every read and write tells one: the formatter takes ten times as long for it.
-        let mut text = [b'-'; 66];
-        write_hexadecimal(&mut text[..16], &self.stamp.0.to_be_bytes());
-        write_hexadecimal(&mut text[17..49], &self.writer.0);
-        write_hexadecimal(&mut text[50..], &self.checksum.to_be_bytes());
-        f.write_str(str::from_utf8(&text).map_err(|_| std::fmt::Error)?)
+        f.write_str(str::from_utf8(&self.text()).map_err(|_| std::fmt::Error)?)
     }
 }
 
 /// Two digits a byte.
 fn write_hexadecimal(text: &mut [u8], bytes: &[u8]) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    const PAIRS: [[u8; 2]; 256] = {
+        const DIGITS: &[u8; 16] = b"0123456789abcdef";
+        let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+        while byte < pairs.len() {
+            pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 15]];
+            byte += 1;
+        }
+        pairs
+    };
     for (pair, byte) in text.chunks_exact_mut(2).zip(bytes) {
-        pair[0] = DIGITS[usize::from(byte >> 4)];
-        pair[1] = DIGITS[usize::from(byte & 15)];
+        pair.copy_from_slice(&PAIRS[usize::from(*byte)]);
     }
 }
 

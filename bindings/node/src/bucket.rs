@@ -3,7 +3,7 @@
 use crate::parcel::Parcel;
 use crate::port::Port;
 use crate::values::{Show, shown};
-use annulet::facade::{self, Get, Put, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{self, Get, Got, Put, ReadOptions, ScanOptions, WriteOptions};
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -62,15 +62,30 @@ fn copied(bytes: &[u8]) -> Bytes {
 }
 
 /// The pieces that `given.cjs` packs, each behind its length.
-pub(crate) fn unpacked(mut packed: &[u8]) -> Vec<Bytes> {
-    let mut pieces = Vec::new();
-    while let Some((length, rest)) = packed.split_first_chunk() {
+fn pieces(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = packed.split_first_chunk()?;
         let length = u32::from_le_bytes(*length) as usize;
         let (piece, rest) = rest.split_at(length.min(rest.len()));
-        pieces.push(copied(piece));
         packed = rest;
+        Some(piece)
+    })
+}
+
+/// Each of them in memory of its own.
+pub(crate) fn unpacked(packed: &[u8]) -> Vec<Bytes> {
+    pieces(packed).map(copied).collect()
+}
+
+/// The same of keys to be read. These are hardly ever kept, so a few KiB of them share theirs.
+fn unpacked_keys(packed: &[u8]) -> Vec<Bytes> {
+    const SHARED_MAX: usize = 16 << 10;
+    if packed.len() > SHARED_MAX {
+        return unpacked(packed);
     }
-    pieces
+    let (all, mut keys) = (copied(packed), Vec::with_capacity(pieces(packed).count()));
+    keys.extend(pieces(&all).map(|key| all.slice_ref(key)));
+    keys
 }
 
 fn writing<'a>(
@@ -121,7 +136,7 @@ impl Bucket {
         timeout_ms: Option<f64>,
         stale: bool,
     ) {
-        for (id, key) in ids.iter().zip(unpacked(keys)) {
+        for (id, key) in ids.iter().zip(unpacked_keys(keys)) {
             self.begin_get(*id, key, reading(level.as_ref(), timeout_ms, stale));
         }
     }
@@ -288,8 +303,8 @@ impl Bucket {
         stale: bool,
     ) {
         let options = reading(level.as_ref(), timeout_ms, stale);
-        self.port
-            .begin(id, self.bucket.multi_get(unpacked(keys), options));
+        let get = self.bucket.multi_get::<Got>(unpacked_keys(keys), options);
+        self.port.begin(id, get);
     }
 
     /// Keys and values in turn.

@@ -2,7 +2,7 @@
 //! written here. Each object that the native side makes there costs more than reading a whole
 //! result, so there are a few buffers for many results.
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 
@@ -40,11 +40,16 @@ enum Part {
 impl Parcel {
     fn item(&mut self) -> &mut Vec<u8> {
         if self.open.len() >= SHARED {
-            self.close();
-            // Where there is so much there is more: growing would copy it again and again.
-            self.open.reserve(SHARED + LONG);
+            self.begin_next();
         }
         &mut self.open
+    }
+
+    /// Where there is so much there is more: growing would copy it again and again.
+    #[cold]
+    fn begin_next(&mut self) {
+        self.close();
+        self.open.reserve(SHARED + LONG);
     }
 
     fn close(&mut self) {
@@ -55,16 +60,16 @@ impl Parcel {
     }
 
     pub(crate) fn flag(&mut self, flag: bool) {
-        self.item().put_u8(flag.into());
+        self.item().push(flag.into());
     }
 
     /// A number of things: nobody holds four thousand million of any.
     pub(crate) fn count(&mut self, count: usize) {
-        self.item().put_u32_le(count as u32);
+        self.item().extend_from_slice(&(count as u32).to_le_bytes());
     }
 
     pub(crate) fn number(&mut self, number: f64) {
-        self.item().put_f64_le(number);
+        self.item().extend_from_slice(&number.to_le_bytes());
     }
 
     pub(crate) fn bytes(&mut self, bytes: &Bytes) {
@@ -75,13 +80,18 @@ impl Parcel {
         } else if !bytes.is_empty() {
             let begins = self.open.len().next_multiple_of(ALIGNMENT);
             self.open.resize(begins, 0);
-            self.open.put_slice(bytes);
+            self.open.extend_from_slice(bytes);
         }
     }
 
     pub(crate) fn text(&mut self, text: &str) {
+        self.ascii(text.as_bytes());
+    }
+
+    /// A text that is given as its bytes.
+    pub(crate) fn ascii(&mut self, text: &[u8]) {
         self.count(text.len());
-        self.open.put_slice(text.as_bytes());
+        self.open.extend_from_slice(text);
     }
 
     pub(crate) fn maybe<T>(&mut self, given: Option<T>, write: impl FnOnce(&mut Self, T)) {

@@ -56,6 +56,28 @@ impl Show for annulet::Entry {
     }
 }
 
+impl Show for facade::Got {
+    /// As its entry.
+    fn show(self, parcel: &mut Parcel) {
+        match self {
+            Self::Plain {
+                value,
+                version,
+                expires_at_ms,
+            } => {
+                parcel.bytes(&value);
+                parcel.ascii(&version.text());
+                parcel.maybe(expires_at_ms, milliseconds);
+                // It is merged, and has neither other siblings nor a context.
+                parcel.flag(true);
+                parcel.count(0);
+                parcel.count(0);
+            }
+            Self::Whole(entry) => entry.show(parcel),
+        }
+    }
+}
+
 fn milliseconds(parcel: &mut Parcel, ms: u64) {
     parcel.number(ms as f64);
 }

@@ -285,6 +285,19 @@ test('values of any length arrive whole, although short ones share their memory'
   again.slice(2).forEach(({ value }, at) => assert.ok(value.equals(stored[at + 2][1])))
 })
 
+test('an entry of many is the one of a get, however long the keys are together', async () => {
+  const bucket = client.bucket('plain')
+  for (const length of [10, 1_000]) {
+    const keys = Array.from({ length: 40 }, (_, at) => `alike/${at}/`.padEnd(length, 'k'))
+    const put = (key, at) => bucket.put(key, Buffer.from(key), at % 2 ? { ttlMs: 3_600_000 } : {})
+    await Promise.all(keys.slice(1).map(put))
+    const each = []
+    for (const key of keys) each.push(await bucket.get(Buffer.from(key)))
+    assert.equal(each.filter((entry) => entry?.expiresAtMs).length, 19)
+    assert.deepEqual(await bucket.multiGet(keys), each)
+  }
+})
+
 test('a value can be looked at as numbers where it lies', async () => {
   const bucket = client.bucket('plain')
   const numbers = new Float64Array([0.5, -1e300])

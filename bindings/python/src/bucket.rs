@@ -215,7 +215,7 @@ impl Bucket {
             stale,
             ..reading(level, timeout)
         };
-        Operation::new(self.bucket.multi_get(all(keys), options))
+        Operation::new(self.bucket.multi_get::<annulet::Entry>(all(keys), options))
     }
 
     fn multi_put(

@@ -157,7 +157,9 @@ impl Bucket {
         keys: Vec<Vec<u8>>,
         options: ReadOptions,
     ) -> Result<Vec<Read>, Failure> {
-        let get = self.get_bucket()?.multi_get(all(keys), options.given());
+        let get = self
+            .get_bucket()?
+            .multi_get::<annulet::Entry>(all(keys), options.given());
         let each = token.run(get).await?;
         Ok(each.into_iter().map(Into::into).collect())
     }

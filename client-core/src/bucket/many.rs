@@ -1,6 +1,6 @@
 //! Many keys at once.
 
-use super::{Bucket, entry, found, written};
+use super::{Bucket, Got, written};
 use crate::core::client::Start;
 use crate::core::gather::{Gather, KEYS_MAX};
 use crate::core::read::ReadDone;
@@ -69,7 +69,15 @@ impl Bucket {
         keys: impl IntoIterator<Item = Bytes>,
         options: &ReadOptions,
     ) -> Vec<Result<Option<Entry>>> {
-        let keys = keys.into_iter().collect();
+        self.get_many(keys.into_iter().collect(), options).await
+    }
+
+    /// [`Bucket::multi_get_with`], whose values are made what the caller wants.
+    pub(crate) async fn get_many<T: From<Got>>(
+        &self,
+        keys: Vec<Bytes>,
+        options: &ReadOptions,
+    ) -> Vec<Result<Option<T>>> {
         let end_ms = self.end_ms(options.timeout);
         let get = |keys| self.get_together(keys, options, end_ms);
         self.in_parts(keys, get).await
@@ -297,15 +305,17 @@ impl Bucket {
     }
 
     /// Gets keys as one operation; in a session, and in buckets of other modes, each by itself.
-    async fn get_together(
+    async fn get_together<T: From<Got>>(
         &self,
         keys: Vec<Bytes>,
         options: &ReadOptions,
         end_ms: Option<u64>,
-    ) -> Vec<Result<Option<Entry>>> {
+    ) -> Vec<Result<Option<T>>> {
         if options.stale || !self.goes_together() {
-            let each = keys.into_iter();
-            let each = each.map(|key| self.get_one(key, options, end_ms));
+            let each = keys.into_iter().map(|key| async move {
+                let entry = self.get_one(key, options, end_ms).await?;
+                Ok(entry.map(|entry| Got::Whole(Box::new(entry)).into()))
+            });
             return stream::iter(each).buffered(TOGETHER).collect().await;
         }
         let count = keys.len();
@@ -321,7 +331,8 @@ impl Bucket {
             Err(error) => Err(error),
         };
         let done = done.unwrap_or_else(|error| vec![Err(error); count]);
-        let got = |done: Result<ReadDone>| self.counted_read(done.map(|done| entry(found(done))));
+        let got = |done| Got::of(done).map(T::from);
+        let got = |done: Result<ReadDone>| self.counted_read(done.map(got));
         done.into_iter().map(got).collect()
     }
 

@@ -268,10 +268,12 @@ impl Gather {
         question.hedge_after_ms = None;
         question.is_overdue = is_overdue;
         for at in 0..question.keys.len() {
+            if !is_overdue && !core.hedging.may_spend(now.mono_ms) {
+                break;
+            }
             let (place, _) = self.questions[number].keys[at];
             let key = &self.keys[place];
-            let has_another = self.routes[key.route].order.len() > key.questions.len();
-            if is_overdue || has_another && core.hedging.may_spend(now.mono_ms) {
+            if is_overdue || self.routes[key.route].order.len() > key.questions.len() {
                 self.leave(core, now, place, effects);
                 self.parts.wake(core, now, place, effects);
             }

@@ -71,8 +71,9 @@ pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send>;
 
 /// Where the results of the parts go.
 enum Results<T> {
-    /// They wait until all are there.
-    Kept(Vec<Option<Result<T>>>),
+    /// So many wait until all are there. Room is made for them when the first one comes: most
+    /// operations of a busy client only wait, and are to take little of the processor's caches.
+    Kept(usize, Vec<Option<Result<T>>>),
     /// Each is told once it is there; `None`: nobody is told any more.
     Told(Option<Tell<T>>),
 }
@@ -80,7 +81,12 @@ enum Results<T> {
 impl<T> Results<T> {
     fn note(&mut self, number: usize, result: Result<T>) {
         match self {
-            Self::Kept(results) => results[number] = Some(result),
+            Self::Kept(count, results) => {
+                if results.is_empty() {
+                    results.resize_with(*count, || None);
+                }
+                results[number] = Some(result);
+            }
             Self::Told(Some(tell)) => tell(number, result),
             Self::Told(None) => {}
         }
@@ -90,10 +96,10 @@ impl<T> Results<T> {
     fn take(&mut self) -> Vec<Result<T>> {
         self.let_go();
         match self {
-            Self::Kept(results) => {
-                let mut all = Vec::with_capacity(results.len());
-                all.extend(std::mem::take(results).into_iter().flatten());
-                all
+            Self::Kept(_, results) => {
+                // All are there, and stay in their memory.
+                let results = std::mem::take(results).into_iter();
+                results.map_while(|result| result).collect()
             }
             Self::Told(_) => Vec::new(),
         }
@@ -146,7 +152,7 @@ impl<C: Coordinator> Many<C> {
         Self {
             parts: (0..count).map(part).collect(),
             refused: Vec::new(),
-            results: Results::Kept((0..count).map(|_| None).collect()),
+            results: Results::Kept(count, Vec::new()),
             open: count,
             busy: 0,
             unfinished: 0,

@@ -4,7 +4,7 @@ use super::client::Owned;
 use super::given::{ReadOptions, ScanOptions, WriteOptions};
 use super::steps::{Merging, Scan, Update};
 use super::turn::{Get, Put};
-use crate::bucket;
+use crate::bucket::{self, Got};
 use crate::core::strong::Resolved;
 use crate::error::{Outcome, Result};
 use crate::op_id::OpId;
@@ -235,19 +235,19 @@ impl Bucket {
         async move { Box::pin(owned.get()?.resolve(key, &op_id?)).await }
     }
 
-    /// See [`crate::Bucket::multi_get_with`].
+    /// See [`crate::Bucket::multi_get_with`]. Each value is an [`Entry`], or stays a [`Got`].
     ///
     /// # Errors
     /// Only of the options: each key has a result of its own.
-    pub fn multi_get(
+    pub fn multi_get<T: From<Got> + Send>(
         &self,
         keys: Vec<Bytes>,
         options: ReadOptions<'_>,
-    ) -> impl Future<Output = Result<Each<Option<Entry>>>> + Send + use<> {
+    ) -> impl Future<Output = Result<Each<Option<T>>>> + Send + use<T> {
         let (owned, options) = self.reading(options);
         async move {
             let (bucket, options) = (owned.get()?, options?);
-            Ok(Box::pin(bucket.multi_get_with(keys, &options)).await)
+            Ok(Box::pin(bucket.get_many(keys, &options)).await)
         }
     }
 

@@ -340,7 +340,9 @@ impl Runner<'_> {
     fn multi(&mut self, step: &Value) -> Done {
         let bucket = self.bucket(step)?;
         match text(step, "do").unwrap_or_default() {
-            "multi_get" => shown(bucket.multi_get(self.keys(step), reading(step))),
+            "multi_get" => {
+                shown(bucket.multi_get::<annulet::Entry>(self.keys(step), reading(step)))
+            }
             "multi_put" => shown(bucket.multi_put(self.entries(step), self.writing(step))),
             _ => shown(bucket.multi_delete(self.keys(step), self.writing(step))),
         }

@@ -28,6 +28,17 @@ pub(super) struct Route {
     asked: Nodes,
 }
 
+impl Route {
+    /// Whether these are its owners, and none of them is about to go.
+    fn is_of(&self, owners: &Owners) -> bool {
+        let lists = owners.regions.iter().map(|region| &region.nodes[..]);
+        let are_among = |nodes: &[NodeId]| nodes.iter().all(|node| self.order.contains(node));
+        owners.next.is_none()
+            && lists.clone().map(<[_]>::len).sum::<usize>() == self.order.len()
+            && lists.into_iter().all(are_among)
+    }
+}
+
 /// What a message is sent for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
@@ -97,11 +108,20 @@ impl Gather {
     /// Sends the first messages.
     pub(super) fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<Done>) {
         let (mut routes, mut unsent) = (HashMap::default(), Unsent::default());
+        // The last key whose questions were looked for, and the epoch that set its owners.
+        let mut last: Option<(usize, u64)> = None;
         for place in 0..self.keys.len() {
             if !self.is_possible(place, effects) {
                 continue;
             }
             let owners = Owners::of(&self.start.view, self.start.bucket(), self.keys[place].hash);
+            if let Some((other, epoch)) = last
+                && epoch == owners.epoch
+                && self.routes[self.keys[other].route].is_of(&owners)
+            {
+                self.ask_with(other, place);
+                continue;
+            }
             // In which order they own a key changes nothing, unless some are about to go.
             let mut nodes: Nodes = owners.all().collect();
             nodes.sort_unstable();
@@ -127,8 +147,19 @@ impl Gather {
                 let number = self.add(core, now, to, (place, nth), &mut unsent);
                 self.keys[place].questions.push(number as u32);
             }
+            last = owners.next.is_none().then_some((place, owners.epoch));
         }
         self.send(0, now, effects);
+    }
+
+    /// Adds a key to the questions of another one, whose owners it has. In a small cluster all do.
+    fn ask_with(&mut self, other: usize, place: usize) {
+        self.keys[place].route = self.keys[other].route;
+        for nth in 0..self.keys[other].questions.len() {
+            let number = self.keys[other].questions[nth];
+            self.keys[place].questions.push(number);
+            self.questions[number as usize].keys.push((place, nth));
+        }
     }
 
     /// Asks the other owners of those of these keys that have their results.
