@@ -194,7 +194,7 @@ impl State {
         let begins = {
             let mut memory = self.lock();
             memory.observe(start.hash, known, settled);
-            memory.place(start.hash, bucket.number, start.key.clone());
+            memory.place(start.hash, bucket.number, &start.key);
             memory.begins_to_settle(client.shared().clock.mono_ms())
         };
         if begins {
@@ -305,7 +305,7 @@ mod tests {
         };
         let mut memory = session.state.lock();
         memory.observe(unsettled.hash, unsettled.known.clone(), false);
-        memory.place(unsettled.hash, BUCKET, unsettled.key.clone());
+        memory.place(unsettled.hash, BUCKET, &unsettled.key);
         drop(memory);
         (session, unsettled)
     }
@@ -339,7 +339,7 @@ mod tests {
             let key = Bytes::from(number.to_string());
             let hash = view.hash(BUCKET, &key);
             memory.observe(hash, Known::Version(Version::default()), false);
-            memory.place(hash, BUCKET, key);
+            memory.place(hash, BUCKET, &key);
         }
     }
 
@@ -392,7 +392,7 @@ mod tests {
         // Nobody has to be asked for a key of a deleted bucket, and nobody answers for the others.
         let key = Bytes::from_static(b"1");
         let hash = silent.client.view().hash(BUCKET, &key);
-        session.state.lock().place(hash, BUCKET + 1, key);
+        session.state.lock().place(hash, BUCKET + 1, &key);
         let goes_on = session.state.settle_next(&silent.client).await;
         assert!(goes_on, "there may be more like it");
         assert_eq!(session.state.seen(hash), None);
@@ -406,10 +406,10 @@ mod tests {
         for number in 0..3_000 {
             // Nobody answers for the first one. Nobody has to for the others: their bucket is gone.
             let bucket = BUCKET + u32::from(number > 0);
-            let (hash, key) = (KeyHash(number), number.to_string().into());
+            let (hash, key) = (KeyHash(number), number.to_string().into_bytes());
             let mut memory = session.state.lock();
             memory.observe(hash, Known::Version(Version::default()), false);
-            memory.place(hash, bucket, key);
+            memory.place(hash, bucket, &key);
         }
         let token = session.to_bytes().await.expect("the others make room");
         let token = Token::decode(&token).expect("just encoded");

@@ -77,7 +77,7 @@ pub(crate) fn unpacked(packed: &[u8]) -> Vec<Bytes> {
     pieces(packed).map(copied).collect()
 }
 
-/// The same of keys to be read. These are hardly ever kept, so a few KiB of them share theirs.
+/// The same of keys to be read. Whoever remembers one copies it, so a few KiB of them share theirs.
 fn unpacked_keys(packed: &[u8]) -> Vec<Bytes> {
     const SHARED_MAX: usize = 16 << 10;
     if packed.len() > SHARED_MAX {

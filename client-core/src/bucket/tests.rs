@@ -241,7 +241,7 @@ async fn a_full_session_makes_room_though_the_owners_of_one_key_are_away() {
         let number = BUCKET + u32::from(key == 1);
         let mut memory = state.lock();
         memory.observe(KeyHash(key), version(Stamp(1)), false);
-        memory.place(KeyHash(key), number, key.to_string().into());
+        memory.place(KeyHash(key), number, key.to_string().as_bytes());
     }
     let timeout = Some(Duration::from_secs(1));
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), timeout);

@@ -258,10 +258,13 @@ impl Session {
         self.entries.insert(hash, entry);
     }
 
-    /// Notes where a key is that is known.
-    pub fn place(&mut self, hash: KeyHash, bucket: u32, key: Bytes) {
+    /// Notes where a key is that is known. It is copied: it may be a part of something long.
+    pub fn place(&mut self, hash: KeyHash, bucket: u32, key: &[u8]) {
         if let Some(entry) = self.entries.get_mut(&hash) {
-            (entry.bucket, entry.key) = (Some(bucket), Some(key));
+            entry.bucket = Some(bucket);
+            if entry.key.as_deref() != Some(key) {
+                entry.key = Some(Bytes::copy_from_slice(key));
+            }
         }
     }
 

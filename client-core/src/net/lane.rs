@@ -30,16 +30,18 @@ use std::time::Duration;
 
 /// Most messages in one request.
 const BATCH_MAX: usize = 128;
-/// The same of reads while the last ones took less than [`QUICK_US`]. A request costs as much as
-/// fifty reads from memory; from a slow disk so many would take all the time that they have.
+/// The same of reads while the last ones took less than [`QUICK_US`] each. A request costs as much
+/// as fifty reads from memory; from a slow disk so many would take all the time that they have.
 const QUICK_BATCH_MAX: usize = 512;
-const QUICK_US: u64 = 20_000;
+const QUICK_US: u64 = 100;
 /// Bytes aimed at in one reply to a batch of reads.
 const REPLY_BYTES_AIM: u64 = 1 << 20;
 /// Most messages that wait in one lane and are ready, and most that are held back.
 const QUEUE_MAX: usize = 16_384;
 /// Longest reply whose time says how quick a server is.
 const COMPARED_BYTES_MAX: usize = 128 << 10;
+/// Who waits for a longer reply is told when it begins to come.
+const AT_ONCE_BYTES_MAX: usize = 64 << 10;
 /// Replies of more bytes say nothing of how busy a server is by what they refuse.
 const LONG_REPLY_BYTES: usize = 4 << 20;
 /// Operations end by their own deadlines, and after those what they have under way.
@@ -100,7 +102,7 @@ pub(crate) struct Lane {
     used_ms: AtomicU64,
     /// Recent mean of a reply's bytes for each message in it.
     reply_bytes: AtomicU64,
-    /// Whether its last request was answered, and [quickly](QUICK_US).
+    /// Whether the messages of its last request were done, and [quickly](QUICK_US).
     is_quick: AtomicBool,
 }
 
@@ -247,9 +249,9 @@ impl Lane {
         usize::try_from(REPLY_BYTES_AIM / mean).map_or(most, |fit| fit.clamp(1, most))
     }
 
-    /// Notes how long a request took; `None`: it has no answer.
-    fn note_pace(&self, round_trip_us: Option<u64>) {
-        let is_quick = round_trip_us.is_some_and(|us| us < QUICK_US);
+    /// Notes how many messages of a request were done, and how long that took.
+    fn note_pace(&self, done: u64, round_trip_us: u64) {
+        let is_quick = round_trip_us < done * QUICK_US;
         self.is_quick.store(is_quick, Ordering::Relaxed);
     }
 
@@ -280,8 +282,13 @@ impl Lane {
         let sent_us = shared.clock.mono_us();
         let exchanged = self.exchange_or_give_up(shared, &sent, body, limit).await;
         let (count, waited_us) = (count_of(&sent), shared.clock.mono_us() - sent_us);
-        self.note_pace(matches!(exchanged, Some(Ok(_))).then_some(waited_us));
-        match exchanged.map(|e| e.and_then(|body| self.check(shared, body, &sent))) {
+        let checked = exchanged.map(|e| e.and_then(|body| self.check(shared, body, &sent)));
+        let done = match &checked {
+            Some(Ok((reply, _))) => done_of(&sent, &reply.results),
+            Some(Err(_)) | None => 0,
+        };
+        self.note_pace(done, waited_us);
+        match checked {
             Some(Ok((reply, bytes))) => {
                 let worked = has_worked(told, &reply.results);
                 let heard = Heard {
@@ -417,7 +424,7 @@ impl Lane {
         let mut connection = self.connect(shared).await?;
         // Who sends much has not stopped, however long that takes.
         let arrives = |bytes: usize| {
-            if bytes > COMPARED_BYTES_MAX {
+            if bytes > AT_ONCE_BYTES_MAX {
                 let now = shared.clock.now();
                 for message in sent {
                     let from = (message.node, message.attempt);
@@ -528,6 +535,13 @@ fn count_of(sent: &[Sent]) -> usize {
     sent.iter().map(|sent| sent.count).sum()
 }
 
+/// How many of that many a server has not refused outright.
+fn done_of(sent: &[Sent], results: &[Answer]) -> u64 {
+    let each = sent.iter().zip(results);
+    let done = each.filter(|(_, answer)| !matches!(answer, Answer::Refused(_)));
+    done.map(|(sent, _)| sent.count as u64).sum()
+}
+
 /// How many of that many a server refuses since it has too much to do.
 fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
     let each = sent.iter().zip(results);
@@ -604,18 +618,20 @@ mod tests {
         let lane = |class| Lane::new(NodeId(9), "server:1".into(), class);
         let (reads, writes) = (lane(Class::Read), lane(Class::Write));
         assert_eq!(reads.batch_max(), BATCH_MAX);
-        let after = |lane: &Lane, round_trip_us| {
-            lane.note_pace(round_trip_us);
+        let after = |lane: &Lane, (done, round_trip_us)| {
+            lane.note_pace(done, round_trip_us);
             lane.batch_max()
         };
-        for other in [Some(QUICK_US), None] {
-            assert_eq!(after(&reads, Some(QUICK_US - 1)), QUICK_BATCH_MAX);
+        let quick = (100, 8_000);
+        // One read from a slow disk in the same time, and a hundred that are refused at once.
+        for other in [(1, 8_000), (0, 50)] {
+            assert_eq!(after(&reads, quick), QUICK_BATCH_MAX);
             assert_eq!(after(&reads, other), BATCH_MAX);
         }
-        assert_eq!(after(&writes, Some(1)), BATCH_MAX);
+        assert_eq!(after(&writes, quick), BATCH_MAX);
         let long = REPLY_BYTES_AIM / 10;
         reads.reply_bytes.store(long, Ordering::Relaxed);
-        assert_eq!(after(&reads, Some(1)), 10);
+        assert_eq!(after(&reads, quick), 10);
     }
 
     #[tokio::test]

@@ -2,7 +2,8 @@
 //!
 //! To a connection that can write several buffers at once, h2 gives every short body by itself and
 //! flushes it, which over TLS is a record and a system call for each answer. To any other it copies
-//! bodies of up to a KiB together first, and the first KiB of longer ones: that leaves with the rest.
+//! bodies of up to a KiB together first, and the first KiB of a longer one, which leaves with
+//! the rest.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

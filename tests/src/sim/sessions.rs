@@ -162,7 +162,7 @@ impl World {
             let steps = self.steps.entry(client).or_default();
             let settled = level == Level::Quorum;
             steps.memory.observe(hash, known, settled);
-            steps.memory.place(hash, key.0, bytes);
+            steps.memory.place(hash, key.0, &bytes);
         }
         there
     }

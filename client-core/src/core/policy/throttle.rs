@@ -19,8 +19,8 @@ const PASSES_MIN: u64 = 20;
 /// Refused parts up to this are no reason to hold back: a server that can take no more refuses
 /// some.
 const REFUSED_FINE: u64 = WHOLE / 16;
-/// So many refusals count for nothing when they come after a calm time. A server that has stood
-/// still for a moment refuses what came meanwhile, and where little is asked that is all there was.
+/// What so many replies refuse counts for nothing when they come after a calm time. A server that
+/// has stood still refuses what came meanwhile, and where little is asked that is all there was.
 const REFUSED_FEW: u64 = 4;
 /// How long nothing must have been refused for that.
 const CALM_MS: u64 = 1_000;
@@ -42,7 +42,7 @@ pub struct Throttle {
     judged_ms: u64,
     /// Steps since much was refused.
     well: u32,
-    /// Refusals since the last calm time, and when the last one came.
+    /// Replies with refusals since the last calm time, and when the last one came.
     in_a_row: u64,
     refused_ms: u64,
 }
@@ -76,13 +76,13 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Notes messages that were taken, and others that were refused as too much.
+    /// Notes the messages of a reply that were taken, and others that were refused as too much.
     pub fn note(&mut self, taken: u64, refused: u64, now_ms: u64) {
         if refused > 0 {
             if now_ms >= self.refused_ms + CALM_MS {
                 self.in_a_row = 0;
             }
-            (self.in_a_row, self.refused_ms) = (self.in_a_row + refused, now_ms);
+            (self.in_a_row, self.refused_ms) = (self.in_a_row + 1, now_ms);
         }
         match self.in_a_row > REFUSED_FEW {
             true => self.refused += refused,
@@ -184,10 +184,10 @@ mod tests {
     #[test]
     fn refusals_of_long_ago_and_few_of_them_hold_nothing_back() {
         let mut throttle = Throttle::default();
-        throttle.note(0, 100, STEP_MS);
+        (0..10).for_each(|_| throttle.note(0, 10, 0));
         assert!(throttle.holds(WHOLE * 4 / 5, STEP_MS));
         assert!(!throttle.holds(WHOLE - 1, 100 * STEP_MS));
-        throttle.note(97, 3, 101 * STEP_MS);
+        (0..10).for_each(|_| throttle.note(97, 3, 101 * STEP_MS));
         assert!(!throttle.holds(WHOLE - 1, 102 * STEP_MS));
     }
 
@@ -195,7 +195,7 @@ mod tests {
     fn who_asks_little_holds_back_for_refusals_that_go_on_and_not_for_a_moment_of_them() {
         let mut throttle = Throttle::default();
         let mut holds_after_one = |now_ms| {
-            throttle.note(0, 1, now_ms);
+            throttle.note(0, 100, now_ms);
             throttle.holds(WHOLE - 1, now_ms)
         };
         for from_ms in [5_000, 10_000] {

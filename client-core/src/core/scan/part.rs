@@ -145,7 +145,7 @@ impl Part {
         if let (Some(session), Found::Whole(_) | Found::Gone(..)) = (session, &found) {
             let hash = position(&at);
             session.pass(hash, found.version());
-            session.place(hash, self.bucket, found.key().clone());
+            session.place(hash, self.bucket, found.key());
         }
         self.given = at;
     }
@@ -194,7 +194,7 @@ mod tests {
         let mut session = Session::default();
         for name in names {
             session.observe(hash(name), known.clone(), true);
-            session.place(hash(name), BUCKET, Bytes::from_static(name.as_bytes()));
+            session.place(hash(name), BUCKET, name.as_bytes());
         }
         session
     }

@@ -202,7 +202,7 @@ fn only_what_a_majority_has_is_forgotten_and_then_the_rest_is_read_at_quorum() {
         "this process has used none of them"
     );
     for number in 5..9 {
-        session.place(KeyHash(number), BUCKET, key(number));
+        session.place(KeyHash(number), BUCKET, &key(number));
     }
     assert_eq!(session.crowded(), Some(unsettled(5)));
     session.observe(KeyHash(5), version(1), true);
@@ -233,7 +233,7 @@ fn where_nothing_can_be_forgotten_there_is_no_room_for_another_key() {
     for number in 0..KEYS_MAX as u64 {
         assert_eq!(session.full(KeyHash(number)), None);
         session.observe(KeyHash(number), version(1), false);
-        session.place(KeyHash(number), BUCKET, key(number));
+        session.place(KeyHash(number), BUCKET, &key(number));
     }
     let another = KeyHash(KEYS_MAX as u64);
     assert_eq!(session.full(KeyHash(5)), None, "it is known");
@@ -252,7 +252,7 @@ fn crowded(keys: usize) -> Session {
     let mut session = Session::default();
     for number in 0..keys as u64 {
         session.observe(KeyHash(number), version(1), false);
-        session.place(KeyHash(number), BUCKET, key(number));
+        session.place(KeyHash(number), BUCKET, &key(number));
     }
     session
 }
@@ -329,10 +329,10 @@ fn what_was_seen_of_a_bucket_is_found_by_position_also_in_another_process() {
     let mut session = Session::default();
     for (number, bucket) in [(1, 7), (2, 7), (3, 8), (4, 7), (5, 7)] {
         session.observe(KeyHash(number), version(number), true);
-        session.place(KeyHash(number), bucket, key(number));
+        session.place(KeyHash(number), bucket, &key(number));
     }
     session.observe(KeyHash(3), Known::Siblings(Siblings::default()), true);
-    session.place(KeyHash(3), 7, key(3));
+    session.place(KeyHash(3), 7, &key(3));
     let arc = (KeyHash(2), KeyHash(4));
     let seen: Vec<_> = session.seen(7, arc).collect();
     let (two, four) = (key(2), key(4));
@@ -371,7 +371,7 @@ fn a_token_is_short_and_says_what_matters() {
         session.observe(KeyHash(number), version(number), false);
     }
     assert_eq!(session.token(CLUSTER), Err(Vec::new()));
-    session.place(KeyHash(1), BUCKET, key(1));
+    session.place(KeyHash(1), BUCKET, &key(1));
     assert_eq!(session.token(CLUSTER), Err(vec![unsettled(1)]));
 }
 

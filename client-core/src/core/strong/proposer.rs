@@ -166,7 +166,10 @@ impl Proposer {
     fn known(&mut self, slot: &Slot) -> &mut Known {
         if !self.known.contains_key(slot) {
             self.forget_oldest();
-            self.order.push_back(slot.clone());
+            // The key may be a part of something long.
+            let own = (slot.0, Bytes::copy_from_slice(&slot.1));
+            self.order.push_back(own.clone());
+            self.known.insert(own, Known::default());
             self.bytes += KEY_BYTES + slot.1.len();
         }
         self.known.entry(slot.clone()).or_default()
@@ -209,6 +212,14 @@ mod tests {
         let far = ballot(u64::MAX / 2);
         assert!(proposer.mint(&key, far, 1_000) > far);
         assert!(proposer.mint(&other, Ballot::default(), 1_000) < far);
+    }
+
+    #[test]
+    fn a_key_that_is_remembered_keeps_nothing_that_it_was_a_part_of() {
+        let (mut proposer, whole) = (Proposer::new(Incarnation([7; 16])), slot("one, two").1);
+        proposer.reserve(&(1, whole.slice(..3)), reservation(1, 5));
+        assert!(whole.is_unique());
+        assert_eq!(proposer.take(&slot("one"), 1), Some(reservation(1, 5)));
     }
 
     #[test]
