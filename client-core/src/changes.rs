@@ -2,7 +2,7 @@
 
 use crate::core::SendFailure;
 use crate::error::{Error, ErrorKind, Outcome, Result};
-use crate::net::connection::Connection;
+use crate::net::connection::{Connection, Frames};
 use crate::shared::Shared;
 use annulet_protocol::codec::DecodeError;
 use annulet_protocol::ids::NodeId;
@@ -65,7 +65,7 @@ pub(crate) async fn make_within<R>(
     addresses.rotate_left(turn as usize);
     let open = |address: String| {
         let tls = Arc::clone(&shared.tls);
-        async move { Connection::open(&address, tls, CONNECT_MAX).await }
+        async move { Connection::open(&address, tls, Frames::Short, CONNECT_MAX).await }
     };
     let post = |connection| post(connection, path, body.clone(), (decode, patience.server));
     make_at(addresses, patience.whole, open, post).await

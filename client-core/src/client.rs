@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::core::SendFailure;
 use crate::core::client::{Core, Home, IN_A_ROW};
 use crate::error::{Error, ErrorKind, Result};
-use crate::net::connection::{self, Connection};
+use crate::net::connection::{self, Connection, Frames};
 use crate::net::views::Told;
 use crate::net::{tls, views};
 use crate::profile::Profile;
@@ -545,7 +545,7 @@ impl Client {
     ) -> std::result::Result<(StatusCode, Bytes), SendFailure> {
         let tls = Arc::clone(&self.shared.tls);
         let ask = async {
-            let opened = Connection::open(address, tls, PROBE_MAX).await;
+            let opened = Connection::open(address, tls, Frames::Short, PROBE_MAX).await;
             let mut connection = opened.map_err(|failure| match failure {
                 // What is refused before it is asked anything is not the answer of a server that
                 // is stopping.

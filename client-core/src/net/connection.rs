@@ -37,9 +37,6 @@ use tokio_rustls::TlsConnector;
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// Window of a connection: what its streams may have on the way together.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Longest frame, as for servers. Each is a write there; longer ones would be too rare a sign of
-/// life over a slow link, since only whole ones are seen.
-const FRAME_BYTES_MAX: u32 = 64 << 10;
 /// Longest head of an answer.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
 /// Requests given up whose late answers are told from nonsense.
@@ -53,6 +50,25 @@ const ENDING_MAX: Duration = Duration::from_millis(100);
 /// Longest answer: all concurrent values of a key come in one.
 const REPLY_BYTES_MAX: usize =
     codec::merged_bytes_max(VALUE_BYTES_MAX) + 16 * REQUEST_OVERHEAD_BYTES;
+
+/// The longest frames in which answers may come. Each is a write for the server, and only a whole
+/// one is seen here.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Frames {
+    /// 16 KiB: a view that comes over a slow link is seen to come.
+    Short,
+    /// 64 KiB, as servers take them: for values.
+    Long,
+}
+
+impl Frames {
+    fn bytes_max(self) -> u32 {
+        match self {
+            Self::Short => 16 << 10,
+            Self::Long => 64 << 10,
+        }
+    }
+}
 
 /// An open connection. Clones share it.
 #[derive(Clone, Debug)]
@@ -77,16 +93,21 @@ impl Connection {
     pub(crate) async fn open(
         address: &str,
         tls: Arc<ClientConfig>,
+        frames: Frames,
         limit: Duration,
     ) -> Result<Self, SendFailure> {
-        let open = Self::open_unlimited(address, tls);
+        let open = Self::open_unlimited(address, tls, frames);
         tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
             let why = format!("no connection to {address} within {} ms", limit.as_millis());
             Err(SendFailure::NotSent(why))
         })
     }
 
-    async fn open_unlimited(address: &str, tls: Arc<ClientConfig>) -> Result<Self, SendFailure> {
+    async fn open_unlimited(
+        address: &str,
+        tls: Arc<ClientConfig>,
+        frames: Frames,
+    ) -> Result<Self, SendFailure> {
         let at = |what: &str, error: &(dyn std::error::Error + 'static)| {
             let why = format!("{what} {address}: {}", describe(error));
             if is_certificate_trouble(error) {
@@ -102,12 +123,17 @@ impl Connection {
         let stream = TlsConnector::from(tls).connect(name, Socket(tcp)).await;
         let stream = stream.map_err(|e| at("TLS with", &e))?;
         let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
-        let connection = Self::over(stream, address, resumed).await;
+        let connection = Self::over(stream, address, frames, resumed).await;
         connection.map_err(|e| at("HTTP/2 with", &e))
     }
 
     /// Speaks HTTP/2 over a stream that is open.
-    pub(super) async fn over<S>(stream: S, address: &str, resumed: bool) -> Result<Self, h2::Error>
+    pub(super) async fn over<S>(
+        stream: S,
+        address: &str,
+        frames: Frames,
+        resumed: bool,
+    ) -> Result<Self, h2::Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -115,7 +141,7 @@ impl Connection {
             .enable_push(false)
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_frame_size(FRAME_BYTES_MAX)
+            .max_frame_size(frames.bytes_max())
             .max_header_list_size(HEAD_BYTES_MAX)
             .max_concurrent_reset_streams(GIVEN_UP_MAX)
             .handshake(stream)
@@ -462,6 +488,35 @@ mod tests {
         assert_eq!(connected.expect("the last one answers"), 2);
         let refused = first_of((1..2).map(attempt)).await;
         assert_eq!(refused.expect_err("nobody answers").to_string(), "refused");
+    }
+
+    /// In how many frames an answer of 64 KiB comes.
+    async fn frames_of_an_answer(frames: Frames) -> usize {
+        let (here, there) = tokio::io::duplex(1 << 20);
+        let (connection, server) = tokio::join!(
+            Connection::over(here, "server:1", frames, false),
+            h2::server::handshake(there)
+        );
+        let mut server = server.expect("a connection");
+        tokio::spawn(async move {
+            while let Some(Ok((_, mut answer))) = server.accept().await {
+                let body = answer.send_response(http::Response::new(()), false);
+                let sent = body.and_then(|mut body| body.send_data(vec![0; 64 << 10].into(), true));
+                sent.expect("it is open");
+            }
+        });
+        let (mut connection, mut told) = (connection.expect("a connection"), 0);
+        let got = connection.exchange(Method::GET, "/", Bytes::new(), |_| told += 1);
+        assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
+        // Once of its head.
+        told - 1
+    }
+
+    #[tokio::test]
+    async fn an_answer_comes_in_frames_as_long_as_the_connection_takes() {
+        assert!(frames_of_an_answer(Frames::Short).await >= 4);
+        // The window of the connection may be a byte short at first.
+        assert!(frames_of_an_answer(Frames::Long).await <= 2);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! short waits behind them. What a server may have to look for goes apart: see
 //! [`queue`](super::queue).
 
-use super::connection::Connection;
+use super::connection::{Connection, Frames};
 use super::pool::Place;
 use super::queue::{Batch, Queue, is_told, size};
 use super::under_way::UnderWay;
@@ -461,7 +461,7 @@ impl Lane {
         self.open.store(false, Ordering::Relaxed);
         let place = shared.pool.place(shared).await;
         let tls = Arc::clone(&shared.tls);
-        match Connection::open(&self.address, tls, CONNECT_MAX).await {
+        match Connection::open(&self.address, tls, Frames::Long, CONNECT_MAX).await {
             Ok(connection) => {
                 add(&shared.counters.connections, 1);
                 add(

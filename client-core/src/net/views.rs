@@ -1,7 +1,7 @@
 //! Where views come from: any server, and the file that remembers the last one. Who has a view
 //! already asks for what follows it, and takes the whole if that cannot be had.
 
-use super::connection::Connection;
+use super::connection::{Connection, Frames};
 use crate::core::SendFailure;
 use crate::core::client::Now;
 use crate::error::{Error, ErrorKind, Result};
@@ -135,7 +135,9 @@ async fn ask(
     };
     let mut connection = match open {
         Some(connection) => connection,
-        None => Connection::open(&address, tls, limit).await.map_err(fail)?,
+        None => Connection::open(&address, tls, Frames::Short, limit)
+            .await
+            .map_err(fail)?,
     };
     let known = known.filter(|view| !view.tip.keepers.is_empty());
     if let Some(known) = known
@@ -339,7 +341,7 @@ mod tests {
     async fn a_view_that_comes_slowly_is_waited_for_and_asked_of_nobody_else() {
         let (here, there) = tokio::io::duplex(1 << 16);
         let (connection, server) = tokio::join!(
-            Connection::over(here, "slow:1", false),
+            Connection::over(here, "slow:1", Frames::Short, false),
             h2::server::handshake(there)
         );
         let mut server = server.expect("a connection");
