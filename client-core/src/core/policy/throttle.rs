@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn refusals_of_long_ago_and_few_of_them_hold_nothing_back() {
         let mut throttle = Throttle::default();
-        (0..10).for_each(|_| throttle.note(0, 10, 0));
+        (0..100).for_each(|_| throttle.note(0, 1, 0));
         assert!(throttle.holds(WHOLE * 4 / 5, STEP_MS));
         assert!(!throttle.holds(WHOLE - 1, 100 * STEP_MS));
         (0..10).for_each(|_| throttle.note(97, 3, 101 * STEP_MS));
