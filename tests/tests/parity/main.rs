@@ -217,7 +217,7 @@ fn methods() -> Vec<Method> {
                     |word: &&str| word.ends_with("Options") || *word == "BucketChanges";
                 methods.push(Method {
                     class: class.to_owned(),
-                    name: rest.split('(').next().unwrap_or_default().to_owned(),
+                    name: rest.split(['(', '<']).next().unwrap_or_default().to_owned(),
                     options: words.clone().find(is_options).map(str::to_owned),
                 });
             }
