@@ -1,5 +1,5 @@
 //! Histories as JSON Lines: one operation a line, in any order, for checkers in any language.
-//! `docs/histories.md` describes the fields.
+//! `docs/internals/histories.md` describes the fields.
 //!
 //! Keys and values are bytes: a string where they are UTF-8, else an object with the single field
 //! `base64`, so that one cannot be taken for the other.

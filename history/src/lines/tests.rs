@@ -69,7 +69,7 @@ fn null_may_be_left_out_and_text_may_be_base64() {
 
 #[test]
 fn the_example_in_the_documentation_can_be_read() {
-    let text = include_str!("../../../docs/histories.md");
+    let text = include_str!("../../../docs/internals/histories.md");
     let lines: Vec<&str> = text.lines().filter(|line| line.starts_with('{')).collect();
     assert_eq!(lines.len(), 3);
     read(lines.join("\n").as_bytes()).expect("good lines");
