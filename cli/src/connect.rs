@@ -3,7 +3,8 @@
 use crate::args::{Common, InSession, Target};
 use crate::failure::Failure;
 use crate::files::{self, Access};
-use annulet::{Bucket, Client, Level, Profile, ReadOptions, Ttl, View, WriteOptions};
+use annulet::admin::View;
+use annulet::{Bucket, Client, Level, Profile, ReadOptions, Ttl, WriteOptions};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -19,15 +19,16 @@ mod touch;
 mod update;
 
 use crate::client::Client;
-use crate::core::client::{Call, Core, Now, Start};
-use crate::core::read::{ReadDone, ReadOperation};
-use crate::core::session::{By, KEYS_MAX, Unsettled};
-use crate::core::write::{WriteDone, WriteOperation};
-use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::driver::run::run;
+use crate::net::host::Host;
 use crate::options::{Context, Entry, ReadOptions, Ttl, WriteOptions, Written, expires_at_ms};
-use crate::run::run;
 use crate::session::State;
 use crate::statistics::add;
+use annulet_coordinator::client::{Call, Core, Now, OpContext};
+use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
+use annulet_coordinator::read::{ReadDone, ReadOperation};
+use annulet_coordinator::session::{By, KEYS_MAX, Unsettled};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
@@ -93,7 +94,7 @@ impl Bucket {
         self.run_exists(start, options).await
     }
 
-    async fn run_exists(&self, start: Start, options: &ReadOptions) -> Result<bool> {
+    async fn run_exists(&self, start: OpContext, options: &ReadOptions) -> Result<bool> {
         match start.bucket().mode {
             Mode::Siblings => {
                 let read = Box::pin(self.read_siblings(start, options, true));
@@ -147,8 +148,8 @@ impl Bucket {
     async fn begin(
         &self,
         timeout_ms: u64,
-        begin: impl Fn(&mut Core, Now) -> Result<Start>,
-    ) -> Result<Start> {
+        begin: impl Fn(&mut Core, Now) -> Result<OpContext>,
+    ) -> Result<OpContext> {
         let shared = self.client.shared();
         let called = shared.clock.now();
         let begun = begin(&mut shared.core(), called);
@@ -163,8 +164,8 @@ impl Bucket {
         &self,
         timeout_ms: u64,
         (called, unknown): (Now, Error),
-        begin: impl Fn(&mut Core, Now) -> Result<Start>,
-    ) -> Result<Start> {
+        begin: impl Fn(&mut Core, Now) -> Result<OpContext>,
+    ) -> Result<OpContext> {
         let shared = self.client.shared();
         let limit_ms = timeout_ms.min(u64::from(BUDGET_MS_MAX));
         let deadline = shared.clock.instant(called.mono_ms + limit_ms);
@@ -188,7 +189,7 @@ impl Bucket {
         }
     }
 
-    async fn begin_call(&self, side: Side, call: Call<'_>) -> Result<Start> {
+    async fn begin_call(&self, side: Side, call: Call<'_>) -> Result<OpContext> {
         let start = self.begin_key(side, call).await?;
         if let Some(session) = &self.session {
             Box::pin(self.make_room(session, &start)).await?;
@@ -196,7 +197,7 @@ impl Bucket {
         Ok(start)
     }
 
-    async fn begin_key(&self, side: Side, call: Call<'_>) -> Result<Start> {
+    async fn begin_key(&self, side: Side, call: Call<'_>) -> Result<OpContext> {
         let timeout_ms = call.timeout_ms;
         let start = self.begin(timeout_ms, |core, now| core.begin(now, side, call.clone()));
         start.await
@@ -204,7 +205,7 @@ impl Bucket {
 
     /// Sees to it that the session can remember what an operation shows or leaves, before it does:
     /// while no majority answers nothing can be forgotten, and there is an end to that.
-    async fn make_room(&self, session: &Arc<State>, start: &Start) -> Result<()> {
+    async fn make_room(&self, session: &Arc<State>, start: &OpContext) -> Result<()> {
         let mut failures = 0;
         while let Some(unsettled) = session.full(start.hash) {
             let settled = self.settle_in_time(session, start, unsettled).await;
@@ -230,7 +231,7 @@ impl Bucket {
     async fn settle_in_time(
         &self,
         session: &Arc<State>,
-        start: &Start,
+        start: &OpContext,
         unsettled: Unsettled,
     ) -> Result<()> {
         match start.budget_ms(self.client.shared().clock.mono_ms()) {
@@ -255,7 +256,7 @@ impl Bucket {
         self.run_exists(start, options).await.map(drop)
     }
 
-    async fn begin_read(&self, key: Bytes, options: &ReadOptions) -> Result<Start> {
+    async fn begin_read(&self, key: Bytes, options: &ReadOptions) -> Result<OpContext> {
         self.client.shared().check_open()?;
         let call = self.call(key, options.level, options.timeout);
         self.begin_call(Side::Read, call).await
@@ -268,7 +269,12 @@ impl Bucket {
         read.inspect_err(|_| add(&counters.errors, 1))
     }
 
-    async fn run_read(&self, start: Start, options: &ReadOptions, head_only: bool) -> Result<Read> {
+    async fn run_read(
+        &self,
+        start: OpContext,
+        options: &ReadOptions,
+        head_only: bool,
+    ) -> Result<Read> {
         let (start, floor) = self.in_order(start);
         if start.bucket().mode == Mode::Strong {
             return Box::pin(self.read_strong(start, options, head_only, floor)).await;
@@ -282,7 +288,7 @@ impl Bucket {
     }
 
     /// What a read has found, which its session notes.
-    fn shown(&self, start: &Start, done: ReadDone) -> Read {
+    fn shown(&self, start: &OpContext, done: ReadDone) -> Read {
         if let Some(head) = &done.head {
             self.note(start, By::Read, || Known::Version(head.version));
         }
@@ -290,7 +296,7 @@ impl Bucket {
     }
 
     /// What a read must show in its session, if it has one, and how it is made there.
-    fn in_order(&self, start: Start) -> (Start, Option<Known>) {
+    fn in_order(&self, start: OpContext) -> (OpContext, Option<Known>) {
         match &self.session {
             Some(session) => session.prepare(start),
             None => (start, None),
@@ -298,7 +304,7 @@ impl Bucket {
     }
 
     /// Notes in the session, if there is one, what was seen or written.
-    fn note(&self, start: &Start, by: By, known: impl FnOnce() -> Known) {
+    fn note(&self, start: &OpContext, by: By, known: impl FnOnce() -> Known) {
         if let Some(session) = &self.session {
             session.observe(&self.client, start, by, known());
         }
@@ -324,7 +330,7 @@ impl Bucket {
 
     /// A stamp for a write, after all that its session has seen of the key, and the time by which
     /// its expiry is set.
-    fn mint(&self, start: &Start) -> (Stamp, u64) {
+    fn mint(&self, start: &OpContext) -> (Stamp, u64) {
         let session = self.session.as_ref();
         let seen = session.and_then(|session| session.seen(start.hash));
         let shared = self.client.shared();
@@ -364,7 +370,7 @@ impl Bucket {
     }
 
     /// Begins a put or a delete. What fails here was not applied.
-    async fn begin_write(&self, key: Bytes, options: &WriteOptions) -> Result<Start> {
+    async fn begin_write(&self, key: Bytes, options: &WriteOptions) -> Result<OpContext> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         self.client.shared().check_open().map_err(refused)?;
         let call = self.call(key, options.level, options.timeout);
@@ -374,7 +380,7 @@ impl Bucket {
     /// A write of a last-write-wins record, with its stamp.
     fn write_operation(
         &self,
-        start: &Start,
+        start: &OpContext,
         value: Option<Bytes>,
         options: &WriteOptions,
     ) -> Result<WriteOperation> {
@@ -391,7 +397,7 @@ impl Bucket {
     }
 
     /// What a write has done, which its session notes.
-    fn written(&self, start: &Start, done: WriteDone) -> Written {
+    fn written(&self, start: &OpContext, done: WriteDone) -> Written {
         let newest = done.superseded.unwrap_or(done.version).max(done.version);
         self.note(start, By::Write, || Known::Version(newest));
         written(&done)
@@ -431,7 +437,11 @@ fn written(done: &WriteDone) -> Written {
 }
 
 /// A read of a last-write-wins record. `floor`: what its session has seen of it.
-fn read_operation(start: &Start, head_only: bool, floor: Option<Known>) -> Result<ReadOperation> {
+fn read_operation(
+    start: &OpContext,
+    head_only: bool,
+    floor: Option<Known>,
+) -> Result<ReadOperation> {
     let operation = ReadOperation::new(start.clone(), head_only)?;
     Ok(match floor {
         Some(floor) => operation.at_least(floor),

@@ -2,21 +2,22 @@
 
 use crate::bucket::Bucket;
 use crate::config::Config;
-use crate::core::SendFailure;
-use crate::core::client::{Core, Home, IN_A_ROW};
-use crate::error::{Error, ErrorKind, Result};
+use crate::driver::shared::{Parts, Shared};
 use crate::net::connection::{self, Connection, Frames};
+use crate::net::host::Host;
 use crate::net::views::Told;
 use crate::net::{tls, views};
 use crate::profile::Profile;
 use crate::session::Session;
-use crate::shared::{Parts, Shared};
 use crate::statistics::Statistics;
 use crate::system;
+use annulet_coordinator::SendFailure;
+use annulet_coordinator::client::{Core, Home, IN_A_ROW};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::codec;
-use annulet_protocol::epoch::ordinal;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::metadata::ordinal;
 use annulet_protocol::status::StatusReport;
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -446,7 +447,13 @@ impl Client {
         let drained = async {
             loop {
                 self.shared.hurry();
-                if !self.shared.pool.lanes().iter().any(|lane| lane.is_busy()) {
+                if !self
+                    .shared
+                    .pool
+                    .channels()
+                    .iter()
+                    .any(|channel| channel.is_busy())
+                {
                     break;
                 }
                 tokio::time::sleep(DRAIN_LOOK).await;
@@ -455,8 +462,8 @@ impl Client {
         if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
             tracing::debug!("closed with messages under way");
         }
-        for lane in self.shared.pool.lanes() {
-            lane.close_if_idle();
+        for channel in self.shared.pool.channels() {
+            channel.close_if_idle();
         }
     }
 
@@ -616,7 +623,7 @@ mod tests {
 
     #[tokio::test]
     async fn many_servers_that_say_nothing_are_waited_for_together() {
-        let mut view = View::clone(&crate::core::testing::view(1));
+        let mut view = View::clone(&annulet_coordinator::testing::view(1));
         let first = view.members[0].clone();
         let more = (5..=160).map(|id| Member {
             id: NodeId(id),

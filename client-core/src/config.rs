@@ -1,7 +1,7 @@
 //! Settings of a client.
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::profile::Profile;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use std::time::Duration;

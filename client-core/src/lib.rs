@@ -86,73 +86,58 @@
 mod client;
 
 mod bucket;
-mod buckets;
-mod changes;
+
+pub mod admin;
 mod config;
-pub mod core;
-mod error;
+mod driver;
+#[doc(hidden)]
 pub mod facade;
 mod files;
-mod members;
 mod net;
-mod op_id;
 mod options;
-mod plan;
 mod profile;
-mod recover;
-mod run;
 mod scan;
 mod session;
-mod shared;
 mod statistics;
 mod system;
 #[cfg(test)]
 mod testing;
-mod turns;
 
+pub use admin::buckets::{BucketChanges, BucketOptions};
+#[doc(hidden)]
+pub use annulet_coordinator as core;
+#[doc(inline)]
+pub use annulet_coordinator::strong::Resolved;
+#[doc(inline)]
+pub use annulet_coordinator::{Error, ErrorKind, OpId, Outcome, Result};
 #[doc(inline)]
 pub use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 #[doc(inline)]
-pub use annulet_protocol::epoch::Point;
-#[doc(inline)]
-pub use annulet_protocol::hints::HintsReport;
-#[doc(inline)]
-pub use annulet_protocol::ids::{Incarnation, NodeId};
-#[doc(inline)]
 pub use annulet_protocol::level::Level;
 #[doc(inline)]
-pub use annulet_protocol::recovery::{Anew, MemberFound, RecoverOutcome, RecoverReply};
-#[doc(inline)]
 pub use annulet_protocol::siblings::merges::{Counter, Merge, MergeError, Set, Writers};
-#[doc(inline)]
-pub use annulet_protocol::status::{
-    CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
-};
-#[doc(inline)]
-pub use annulet_protocol::table::Joint;
-#[doc(inline)]
-pub use annulet_protocol::view::{Member, MemberState, View};
-#[doc(inline)]
-pub use annulet_ring::forecast::{
-    Forecast, Holder, Idle, IdleCause, MemberForecast, Newcomer, RegionZones, RingChange, Transfer,
-};
-#[doc(inline)]
-pub use annulet_ring::loss::BucketLoss;
 pub use bucket::{Bucket, Committed, Merging, Update};
-pub use buckets::{BucketChanges, BucketOptions};
-pub use client::{Client, MemberHints, MemberStatus};
+pub use client::Client;
 pub use config::Config;
-#[doc(inline)]
-pub use core::strong::Resolved;
-pub use error::{Error, ErrorKind, Outcome, Result};
-pub use members::MemberChanges;
-pub use op_id::OpId;
 pub use options::{Context, Entry, ReadOptions, Ttl, WriteOptions, Written};
-pub use plan::{MoveProgress, OwnerProgress, Progress};
 pub use profile::{PROFILE_VARIABLE, Profile};
 pub use scan::{Scan, ScanEntry, ScanOptions, ScanPage};
 pub use session::Session;
 pub use statistics::Statistics;
+
+// The released paths of the administration types. They are re-exports rather than type aliases,
+// because an alias supports neither `NodeId(..)` nor `use MemberState::*`.
+#[doc(hidden)]
+#[deprecated(note = "use the types in `annulet::admin`")]
+pub use admin::{
+    BucketLoss, CopyState, EpochId as Point, ForcedReconfiguration as Anew, HintsReport,
+    Incarnation, JoiningNode as Newcomer, Joint, Member, MemberChanges, MemberFound, MemberHints,
+    MemberPlan as MemberForecast, MemberState, MemberStatus, MoveProgress, NodeId,
+    PlanNode as Holder, Progress, RebalancePlan as Forecast, RecoverOutcome, RecoverReply,
+    RegionZones, ReplicaProgress as OwnerProgress, RingChange, StatusReport, StopReason,
+    StopReasonKind, StopReply, Transfer, UnusableCapacity as Idle, UnusableCause as IdleCause,
+    View,
+};
 
 /// The examples of the READMEs are compiled with the documentation tests.
 #[cfg(doctest)]

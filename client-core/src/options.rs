@@ -1,6 +1,6 @@
 //! What a call may say besides its key and value, and what it gives back.
 
-use crate::error::{Error, ErrorKind, Result};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Head;
 use base64::Engine;

@@ -1,7 +1,7 @@
 //! The profile: how a program finds its cluster and who it is there.
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::files;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use serde::{Deserialize, Serialize};

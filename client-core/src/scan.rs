@@ -1,10 +1,10 @@
 //! Everything in a bucket, a page at a time.
 
 use crate::bucket::Bucket;
-use crate::core::scan::part::{Found, Part};
-use crate::core::scan::{PageLimits, ScanDone, Scanned, arc_after};
-use crate::error::{Error, ErrorKind, Result};
 use crate::options::{ReadOptions, expires_at_ms, with_expiry};
+use annulet_coordinator::scan::part::{Found, Part};
+use annulet_coordinator::scan::{PageLimits, ScanDone, Scanned, arc_after};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
@@ -502,9 +502,9 @@ const CURSOR_DIGITS_MAX: usize = 2 * (12 + KEY_BYTES_MAX);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::testing::BUCKET;
     use crate::session::State;
     use crate::testing::Silent;
+    use annulet_coordinator::testing::BUCKET;
     use annulet_protocol::clock::Stamp;
     use annulet_protocol::hash::{KeyHash, storage_key};
     use annulet_protocol::ids::OpId;

@@ -2,10 +2,11 @@
 
 use crate::bucket::Bucket;
 use crate::client::Client;
-use crate::core::client::Start;
-use crate::core::session::{By, Session as Memory, Unsettled, is_settled, settling};
-use crate::error::{Error, ErrorKind, Result};
+use crate::net::host::Host;
 use crate::options::ReadOptions;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::session::{By, Session as Memory, Unsettled, is_settled, settling};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::session::{Known, Token};
 use bytes::Bytes;
@@ -172,7 +173,7 @@ impl State {
     }
 
     /// What a read must show, and the level that it is made at.
-    pub(crate) fn prepare(&self, start: Start) -> (Start, Option<Known>) {
+    pub(crate) fn prepare(&self, start: OpContext) -> (OpContext, Option<Known>) {
         let memory = self.lock();
         let owners = start.owners().count();
         let level = memory.level(start.hash, start.level, owners);
@@ -188,7 +189,13 @@ impl State {
     /// Notes what a read has shown or a write has left at this level. If there are too many keys
     /// that a majority may not have, some are settled in the background: the operation is done,
     /// whatever becomes of them.
-    pub(crate) fn observe(self: &Arc<Self>, client: &Client, start: &Start, by: By, known: Known) {
+    pub(crate) fn observe(
+        self: &Arc<Self>,
+        client: &Client,
+        start: &OpContext,
+        by: By,
+        known: Known,
+    ) {
         let bucket = start.bucket();
         let settled = is_settled(by, bucket.mode, start.level, start.owners().count());
         let begins = {
@@ -283,11 +290,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::session::KEYS_MAX;
-    use crate::core::testing::{BUCKET, KEY, view, view_without_bucket};
-    use crate::error::Outcome;
     use crate::options::WriteOptions;
     use crate::testing::Silent;
+    use annulet_coordinator::Outcome;
+    use annulet_coordinator::session::KEYS_MAX;
+    use annulet_coordinator::testing::{BUCKET, KEY, view, view_without_bucket};
     use annulet_protocol::ballot::Ballot;
     use annulet_protocol::bucket::Mode;
     use annulet_protocol::clock::Stamp;

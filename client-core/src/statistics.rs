@@ -1,6 +1,6 @@
 //! Counters of one client.
 
-use crate::core::client::Counts;
+use annulet_coordinator::client::Counts;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Declares the counters once, as atomics inside and as plain numbers outside.

@@ -4,8 +4,8 @@
     reason = "this is the client's clock and randomness module"
 )]
 
-use crate::core::client::Now;
-use crate::error::{Error, ErrorKind, Result};
+use annulet_coordinator::client::Now;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::{ChangeId, Incarnation};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::Instant;

@@ -7,10 +7,10 @@
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::config::Config;
-use crate::core::client::{Core, Home};
-use crate::core::testing::{BUCKET, KEY};
-use crate::shared::{Parts, Shared};
+use crate::driver::shared::{Parts, Shared};
 use crate::system;
+use annulet_coordinator::client::{Core, Home};
+use annulet_coordinator::testing::{BUCKET, KEY};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::view::{Member, View};
@@ -27,9 +27,9 @@ pub(crate) struct Silent {
 }
 
 impl Silent {
-    /// A client with the view of one bucket `b`; see [`core::testing`](crate::core::testing).
+    /// A client with the view of one bucket `b`; see [`core::testing`](annulet_coordinator::testing).
     pub(crate) async fn new() -> Self {
-        Self::of(View::clone(&crate::core::testing::view(1))).await
+        Self::of(View::clone(&annulet_coordinator::testing::view(1))).await
     }
 
     /// A client with this view.
@@ -43,7 +43,7 @@ impl Silent {
             connections_max,
             ..Config::default()
         };
-        Self::with(View::clone(&crate::core::testing::view(1)), config).await
+        Self::with(View::clone(&annulet_coordinator::testing::view(1)), config).await
     }
 
     async fn with(view: View, config: Config) -> Self {
@@ -75,7 +75,7 @@ pub(crate) async fn gone() -> (Client, TcpListener) {
 /// A client of many servers that say nothing, all at one address, and its seed.
 pub(crate) async fn crowd() -> (Client, TcpListener, TcpListener) {
     let ((servers, address), (seed, seeds)) = (listen().await, listen().await);
-    let mut view = View::clone(&crate::core::testing::view(1));
+    let mut view = View::clone(&annulet_coordinator::testing::view(1));
     let first = view.members[0].clone();
     let more = (5..=20).map(|id| Member {
         id: NodeId(id),

@@ -1,7 +1,5 @@
 //! Bytes of messages: MessagePack maps, decoded with limits.
 
-use crate::epoch::{BucketReply, BucketRequest, ChainReply, ChainRequest, Deltas};
-use crate::epoch::{ChainAnswer, ChainQuestion, Offer};
 use crate::hints::HintsReport;
 use crate::limits::{
     DEPTH_MAX, EPOCHS_MAX, JOINT_MAX, KEEPERS_MAX, KEY_BYTES_MAX, MEMBERS_MAX, OPERATIONS_MAX,
@@ -9,7 +7,9 @@ use crate::limits::{
 };
 use crate::members::{MemberReply, MemberRequest};
 use crate::message::{Failure, Hello, Operation, Reply, Request};
-use crate::recovery::{RecoverOutcome, RecoverReply, RecoverRequest};
+use crate::metadata::recovery::{RecoverOutcome, RecoverReply, RecoverRequest};
+use crate::metadata::{BucketReply, BucketRequest, ChainReply, ChainRequest, Deltas};
+use crate::metadata::{ChainAnswer, ChainQuestion, Offer};
 use crate::status::{DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
 use crate::view::View;
 use serde::{Deserialize, Serialize};

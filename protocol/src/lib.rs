@@ -23,28 +23,27 @@
 #![warn(missing_docs)]
 
 pub mod ballot;
+pub mod batch;
 mod bounded;
 pub mod bucket;
 pub mod clock;
 pub mod codec;
-pub mod copy;
-pub mod epoch;
 pub mod hash;
 pub mod hints;
 pub mod ids;
 pub mod level;
 pub mod limits;
-pub mod many;
 pub mod members;
 pub mod message;
+pub mod metadata;
 mod names;
 mod op_list;
+pub mod placement;
+pub mod rebalance;
 pub mod record;
-pub mod recovery;
 pub mod register;
 pub mod scan;
 pub mod session;
 pub mod siblings;
 pub mod status;
-pub mod table;
 pub mod view;

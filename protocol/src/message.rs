@@ -3,13 +3,13 @@
 //! Messages are MessagePack maps with names as keys. A field that is not known is ignored, an
 //! operation that is not known is refused by itself, so old and new versions serve together.
 
+use crate::batch::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::bounded;
-use crate::copy::{Copied, CopyArc};
-use crate::epoch::{Point, generation_of};
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
-use crate::many::{FoundMany, ReadMany, WriteMany, WrittenMany};
+use crate::metadata::{EpochId, generation_of};
 use crate::names::{named, tagged};
+use crate::rebalance::{Copied, CopyArc};
 use crate::record::{Expiry, Head, Record, Version};
 use crate::register::message::{Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister};
 use crate::scan::{Page, Scan};
@@ -464,8 +464,8 @@ pub struct KnownStore {
 
 impl Hello {
     /// The epoch that it acts under.
-    pub fn point(&self) -> Point {
-        Point {
+    pub fn point(&self) -> EpochId {
+        EpochId {
             generation: self.generation,
             number: self.epoch,
             hash: self.hash,
@@ -504,8 +504,8 @@ pub(crate) fn is_false(flag: &bool) -> bool {
 mod tests {
     use super::*;
     use crate::bucket::Bucket;
-    use crate::epoch::ordinal;
-    use crate::table::Table;
+    use crate::metadata::ordinal;
+    use crate::placement::Table;
     use crate::view::{Members, Tip};
 
     #[test]

@@ -5,14 +5,14 @@ mod members;
 
 use crate::bounded;
 use crate::bucket::Bucket;
-use crate::epoch::Point;
 use crate::hash::KeyHash;
 use crate::ids::{ClusterId, EpochHash, NodeId};
 use crate::limits::{
     BUCKETS_MAX, EPOCH_NUMBER_MAX, GENERATION_MAX, KEEPERS_MAX, MEMBERS_MAX, NAME_BYTES_MAX,
 };
+use crate::metadata::EpochId;
 use crate::names::named;
-use crate::table::Table;
+use crate::placement::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -109,8 +109,8 @@ pub struct View {
 
 impl View {
     /// The epoch that it is of.
-    pub fn point(&self) -> Point {
-        Point {
+    pub fn point(&self) -> EpochId {
+        EpochId {
             generation: self.tip.generation,
             number: self.epoch,
             hash: self.tip.hash,

@@ -1,8 +1,8 @@
-//! What a server decides: the rules of a replica over a [`store::Store`], and when an answer may be
+//! What a server decides: the rules of a replica over a [`storage::Store`], and when an answer may be
 //! given.
 //!
 //! Everything here is plain data and synchronous code: no clock, no socket, no randomness. The
-//! server runs it over RocksDB, the simulator over [`memory::MemoryStore`].
+//! server runs it over RocksDB, the simulator over [`storage::memory::MemoryStore`].
 //!
 //! # Layout
 //! - [`store`]: what a replica needs of its storage; [`memory`]: the in-memory twin
@@ -21,20 +21,11 @@
 #![warn(missing_docs)]
 
 pub mod acceptor;
-pub mod chain;
-pub mod copy;
-pub mod courier;
-pub mod gate;
 pub mod hints;
-pub mod holdings;
-pub mod layout;
-pub mod marks;
-pub mod memory;
-pub mod restore;
+pub mod metadata;
+pub mod rebalance;
+pub mod repair;
 pub mod rules;
-pub mod spread;
-pub mod store;
-pub mod sweep;
+pub mod storage;
 #[cfg(test)]
 mod testing;
-mod unreadable;

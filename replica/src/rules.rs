@@ -15,42 +15,42 @@
 //!
 //! What they change is named in `mutation`.
 
-mod copied;
 mod draft;
+mod drop_range;
 mod faults;
-mod keep;
+mod hints;
 mod merge;
 mod mutation;
 mod page;
+mod rebalance;
 mod siblings;
 mod strong;
 #[cfg(test)]
 mod tests;
-mod vacate;
 
-use crate::gate::{Gate, SyncPoint};
-use crate::hints::{self, KeptRecord};
-use crate::holdings::Holding;
-use crate::layout::{self, Stored, StoredValue};
-use crate::spread;
-use crate::store::{Batch, Family, Store, StoreError};
+use crate::hints::store::{self, HintRecord};
+use crate::rebalance::ownership::OwnershipChange;
+use crate::repair;
+use crate::storage::durability::{DurabilityBarrier, SyncPoint};
+use crate::storage::layout::{self, Stored, StoredValue};
+use crate::storage::{Batch, Family, Store, StoreError};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
-use annulet_protocol::copy::CopyArc;
-use annulet_protocol::epoch::{generation_of, number_of};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::limits::{KEY_BYTES_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{
     Absent, Answer, Read, Refusal, RefusalKind, Source, Write, Written,
 };
+use annulet_protocol::metadata::{generation_of, number_of};
+use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::record::{Damage, Head, Kind, Record};
 use annulet_protocol::register::message::Prepare;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::Compare;
 use annulet_protocol::view::View;
-use annulet_ring::owners::Owners;
+use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use draft::Draft;
 #[cfg(feature = "faults")]
@@ -118,7 +118,7 @@ pub struct Moment<'a> {
     /// The server's view.
     pub view: &'a View,
     /// What that gives the server to own and what it has still to empty.
-    pub unready: &'a [Holding],
+    pub unready: &'a [OwnershipChange],
 }
 
 /// Answers to reads, and what they rest on.
@@ -149,13 +149,13 @@ pub struct Decided {
     /// have.
     pub crowded: Vec<u32>,
     /// What the server has emptied by this batch, and answers about once that is durable.
-    pub ready: Vec<Holding>,
+    pub ready: Vec<OwnershipChange>,
 }
 
 impl Decided {
     /// Notes the batch at the gate; call it before the batch is written. Returns what its answers
     /// wait for.
-    pub fn enter(&self, gate: &mut Gate) -> SyncPoint {
+    pub fn enter(&self, gate: &mut DurabilityBarrier) -> SyncPoint {
         match self.needs_sync {
             true => gate.begin(self.touched.iter().copied()),
             false => gate.rests_on(self.touched.iter().copied()),
@@ -331,7 +331,7 @@ impl Replica {
             };
             draft.answers.push(answer);
         }
-        Ok(draft.finish(spread::note(moment.stamp, self.incarnation)))
+        Ok(draft.finish(repair::siblings::note(moment.stamp, self.incarnation)))
     }
 
     /// Decides a mutation of this server's own records, of which the store has `found`.
@@ -349,7 +349,7 @@ impl Replica {
             }
             // It is of no bucket any more, or another one's to own.
             (Mutation::Task(Task::Copied { .. }), None) => Ok(Answer::Written(Written::default())),
-            (Mutation::Task(task), _) if vacate::is_about(task) => {
+            (Mutation::Task(task), _) if drop_range::is_about(task) => {
                 Ok(self.vacate(moment, task, found, draft))
             }
             // It was found out while the key was owned here. What is handed over, or emptied, must
@@ -383,11 +383,11 @@ impl Replica {
         key: &[u8],
     ) -> Result<Place<'a>, Refusal> {
         let place = self.locate(moment, asked, bucket, key)?;
-        if !Owners::of(moment.view, place.bucket, place.hash).contains(self.node) {
+        if !ReplicaSet::of(moment.view, place.bucket, place.hash).contains(self.node) {
             let why = format!("server {} does not own this key", self.node);
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        let unready = |holding: &Holding| holding.covers(place.bucket, place.hash);
+        let unready = |holding: &OwnershipChange| holding.covers(place.bucket, place.hash);
         if moment.unready.iter().any(unready) {
             let why = "this server is to own the key, and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
@@ -651,7 +651,7 @@ fn answer_read(
 ) -> Answer {
     let kept = match read.hinted {
         true => {
-            let kept = hints::read(store, std::slice::from_ref(storage_key)).pop();
+            let kept = store::read(store, std::slice::from_ref(storage_key)).pop();
             match kept.unwrap_or(Ok(None)) {
                 Ok(kept) => kept,
                 Err(error) => return Answer::Refused(refusal(error)),
@@ -663,8 +663,8 @@ fn answer_read(
         return siblings::answer_read(store, read, storage_key, (entry, kept));
     }
     let kept = kept.and_then(|kept| match kept.record {
-        KeptRecord::Lww(record) => Some(record),
-        KeptRecord::Siblings { .. } => None,
+        HintRecord::Lww(record) => Some(record),
+        HintRecord::Siblings { .. } => None,
     });
     let stored = match decode_stored(entry, read.bucket, &read.key) {
         Ok(stored) => stored,

@@ -1,9 +1,9 @@
 //! What unit tests of several modules begin with.
 
-use crate::store::{Batch, Family, Slice, Span, Store, StoreError};
+use crate::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{ClusterId, NodeId};
-use annulet_protocol::table::Joint;
+use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_ring::cluster::Plan;
 use bytes::Bytes;

@@ -26,11 +26,11 @@ use std::time::{Duration, Instant};
 use annulet_protocol::codec::{self, decode_view};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::table::RegionTable;
+use annulet_protocol::placement::RegionTable;
 use annulet_protocol::view::{Member, View};
-use annulet_ring::chain::apply;
-use annulet_ring::owners::Owners;
-use annulet_ring::planner::{Standing, build, moves, rebalance};
+use annulet_ring::metadata::apply;
+use annulet_ring::placement::planner::{NodeStatus, build, moves, rebalance};
+use annulet_ring::placement::replicas::ReplicaSet;
 use large::{Join, LIMITS, fullest, mixed, moved, present, server, view, wish};
 
 /// How many servers there are; the targets are those of the last size.
@@ -96,7 +96,7 @@ fn plan_tables() -> Vec<Target> {
         let (plans, first) = timed(|| build(&servers, &wish).unwrap());
         let lists = [present(&plans[0])];
         let replicas = BTreeSet::from([wish.list_length as u8]);
-        let standing = |_| Standing::Stays;
+        let standing = |_| NodeStatus::Stays;
         worst = (0.0, 0.0);
         for joins in [1, 100] {
             let all = (0..count + joins).map(server);
@@ -141,7 +141,7 @@ fn look_up(view: &View) -> f64 {
     let bucket = &view.buckets[0];
     let (_, took) = timed(|| {
         for index in 0..LOOKUPS {
-            black_box(Owners::of(view, bucket, KeyHash(mixed(index))));
+            black_box(ReplicaSet::of(view, bucket, KeyHash(mixed(index))));
         }
     });
     took.as_nanos() as f64 / LOOKUPS as f64

@@ -1,10 +1,10 @@
 //! A first view from a list of members and buckets.
 
-use crate::chain;
-use crate::planner::{self, Candidate, Wish};
+use crate::metadata;
+use crate::placement::planner::{self, Candidate, TableSpec};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::ClusterId;
-use annulet_protocol::table::{RegionTable, Table};
+use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::view::{Member, Tip, View};
 
 /// What a view is made from.
@@ -47,7 +47,7 @@ impl Plan {
                 region: member.region.clone(),
             })
             .collect();
-        let wish = Wish {
+        let wish = TableSpec {
             partitions: self.partitions,
             list_length: self.list_length,
         };
@@ -74,7 +74,7 @@ impl Plan {
             buckets: self.buckets,
             tip: Tip::default(),
         };
-        let view = chain::begin(view);
+        let view = metadata::begin(view);
         view.validate()?;
         Ok(view)
     }

@@ -15,11 +15,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-pub mod chain;
 pub mod cluster;
-pub mod forecast;
-pub mod loss;
-pub mod owners;
-pub mod planner;
+pub mod metadata;
+pub mod placement;
 pub mod quorum;
-pub mod stopping;
+pub mod rebalance;

@@ -3,7 +3,7 @@
 //! One type counts every level. A plain majority is one list; a majority in every region is a list
 //! for each region; while a partition moves, a quorum of both lists is the two joined.
 
-use crate::owners::{Lists, Nodes, Owners};
+use crate::placement::replicas::{Lists, Nodes, ReplicaSet};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use smallvec::SmallVec;
@@ -74,7 +74,7 @@ impl Quorum {
     pub fn of(
         level: Level,
         side: Side,
-        owners: &Owners,
+        owners: &ReplicaSet,
         home: Option<usize>,
     ) -> Result<Self, LevelError> {
         let current = Self::of_lists(level, side, &owners.regions, home)?;
@@ -156,7 +156,7 @@ impl Quorum {
     /// the lists as they are and of those to be. Among them is one that holds each write that a
     /// majority there has taken. `None` if it is the only owner so far: those who are to be owners
     /// may not have copied it yet.
-    pub fn witnesses(owners: &Owners, lost: NodeId) -> Option<Self> {
+    pub fn witnesses(owners: &ReplicaSet, lost: NodeId) -> Option<Self> {
         let lists = owners
             .regions
             .iter()
@@ -251,19 +251,19 @@ fn count(share: &Share, has: impl Fn(NodeId) -> bool) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::owners::RegionOwners;
+    use crate::placement::replicas::RegionReplicas;
     use proptest::prelude::*;
 
-    fn owners(regions: &[&[u64]]) -> Owners {
-        let region = |(region, ids): (usize, &&[u64])| RegionOwners {
+    fn owners(regions: &[&[u64]]) -> ReplicaSet {
+        let region = |(region, ids): (usize, &&[u64])| RegionReplicas {
             region,
             nodes: ids.iter().copied().map(NodeId).collect(),
         };
-        Owners::stable(regions.iter().enumerate().map(region).collect(), 1)
+        ReplicaSet::stable(regions.iter().enumerate().map(region).collect(), 1)
     }
 
-    fn joint(current: &[&[u64]], next: &[&[u64]]) -> Owners {
-        Owners {
+    fn joint(current: &[&[u64]], next: &[&[u64]]) -> ReplicaSet {
+        ReplicaSet {
             next: Some(Box::new(owners(next).regions)),
             ..owners(current)
         }

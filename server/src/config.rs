@@ -3,11 +3,11 @@
 use crate::disk::Bounds;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
-use annulet_replica::copy::throttle::BYTES_PER_SECOND_MIN;
-use annulet_replica::restore::DAMAGE_WAIT_MS;
+use annulet_replica::rebalance::throttle::BYTES_PER_SECOND_MIN;
+use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
+use annulet_replica::repair::siblings::CLIENT_HAS_MS;
+use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
-use annulet_replica::spread::CLIENT_HAS_MS;
-use annulet_replica::sweep::EXPIRED_KEPT_MS;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! Why a server does not start, or stops. Every message says what to do.
 
 use annulet_protocol::ids::{ClusterId, NodeId};
-use annulet_replica::chain::open::OpenError;
-use annulet_replica::marks::Objection;
+use annulet_replica::metadata::incarnation::Objection;
+use annulet_replica::metadata::open::OpenError;
 use std::path::PathBuf;
 
 /// What to do where the data of a server is of no use any more. A new id in the cluster file would

@@ -25,9 +25,9 @@
 
 pub(crate) mod accept;
 mod body;
-mod chain;
 mod coalesce;
 mod handshake;
+mod metadata;
 mod ops;
 mod respond;
 mod room;
@@ -35,19 +35,19 @@ mod status;
 mod tasks;
 mod unread;
 
+use crate::background::Background;
 use crate::budget::Budget;
 use crate::clock;
 use crate::config::Limits;
-use crate::epochs::membership::Membership;
-use crate::epochs::{Epochs, follow};
+use crate::metadata::membership::Membership;
+use crate::metadata::served::ServedView;
+use crate::metadata::{Metadata, follow};
 use crate::metrics::{self, Metrics};
 use crate::peers::Peers;
-use crate::peers::known::{self, Known};
+use crate::peers::incarnation::{self, KnownIncarnations};
 use crate::peers::link::Links;
 use crate::pipeline::{Failed, Pipeline};
-use crate::served::ServedView;
 use crate::tls::role::{Caller, Role};
-use crate::upkeep::Upkeep;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
@@ -65,18 +65,18 @@ use std::time::Duration;
 /// What every request may need.
 pub(crate) struct State {
     pub(crate) node: NodeId,
-    pub(crate) epochs: Epochs,
+    pub(crate) epochs: Metadata,
     pub(crate) open_data: bool,
     pub(crate) limits: Limits,
     pub(crate) pipeline: Pipeline,
     pub(crate) peers: Peers,
     pub(crate) links: Links,
-    pub(crate) known: Known,
+    pub(crate) known: KnownIncarnations,
     /// How it is a member.
     pub(crate) membership: Membership,
     /// Addresses that it was given to join by.
     pub(crate) seeds: Vec<String>,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) upkeep: Background,
     pub(crate) metrics: Arc<Metrics>,
     /// Memory of requests and replies.
     pub(crate) memory: Arc<Budget>,
@@ -282,12 +282,12 @@ async fn answer(
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Status => status::status(state).await,
         Endpoint::Stop => status::safe_to_stop(state).await,
-        Endpoint::Chain => chain::deltas(state, request.uri(), &request.body().memory).await,
-        Endpoint::Buckets => chain::change(state, request).await,
-        Endpoint::Members => chain::change_member(state, request, is_peer(caller)).await,
-        Endpoint::Recover => chain::recover(state, request).await,
+        Endpoint::Chain => metadata::deltas(state, request.uri(), &request.body().memory).await,
+        Endpoint::Buckets => metadata::change(state, request).await,
+        Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
+        Endpoint::Recover => metadata::recover(state, request).await,
         Endpoint::Hello => hello(state, request).await,
-        Endpoint::Propose => chain::answer(state, request).await,
+        Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
@@ -405,7 +405,7 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     if theirs.cluster != cluster {
         return Err(respond::wrong_cluster(theirs.cluster, cluster));
     }
-    known::hear(state, &theirs).await.map_err(|Failed| {
+    incarnation::hear(state, &theirs).await.map_err(|Failed| {
         let (status, kind) = (StatusCode::INTERNAL_SERVER_ERROR, FailureKind::Internal);
         refusal(status, kind, "this server stops")
     })?;

@@ -28,28 +28,26 @@ extern crate self as annulet_server;
 #[allow(clippy::unwrap_used, dead_code)] // The tests outside use all of it.
 mod support;
 
+mod background;
 mod budget;
 mod clock;
 pub mod cluster_file;
 pub mod config;
 mod descriptors;
 mod disk;
-mod epochs;
 pub mod error;
-mod first_view;
 mod http;
 pub mod memory;
+mod metadata;
 mod metrics;
 mod net;
 mod peers;
 mod pipeline;
 mod random;
 mod scheduling;
-mod served;
 pub mod server;
-pub mod store;
+pub mod storage;
 mod tls;
-mod upkeep;
 
 pub use config::{Config, Limits, TlsFiles};
 pub use descriptors::raise_open_files;

@@ -1,9 +1,9 @@
 //! What the server counts, in Prometheus' text format.
 
 use crate::disk::Room;
-use crate::store::Usage;
+use crate::storage::Usage;
 use annulet_protocol::message::{Answer, RefusalKind};
-use annulet_replica::hints::Tally;
+use annulet_replica::hints::store::Tally;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;

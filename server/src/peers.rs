@@ -10,16 +10,16 @@
 //! - [`introduce`]: the first greetings after the start; [`known`]: by which data members are known
 //! - [`link`]: connections to peers; [`moved`]: where members are that the view has elsewhere
 
+pub(crate) mod incarnation;
 pub(crate) mod introduce;
-pub(crate) mod known;
 pub(crate) mod link;
 pub(crate) mod moved;
 mod offset;
 
 use crate::clock;
 use crate::config::Limits;
-use crate::epochs::follow;
 use crate::http::State;
+use crate::metadata::follow;
 use crate::pipeline::Failed;
 use crate::random;
 use crate::tls::Tls;
@@ -242,7 +242,7 @@ pub(crate) async fn run(state: Arc<State>, tls: Arc<Tls>) {
     let mut trusted = true;
     loop {
         // First, so that the others are told of it at once.
-        known::keep_up(&state).await;
+        incarnation::keep_up(&state).await;
         round(&state, &tls).await;
         moved::seek(&state, &tls).await;
         trusted = judge(&state, trusted);
@@ -395,7 +395,7 @@ async fn say_hello(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Greeted
     if theirs.cluster != ours.cluster {
         return Err(format!("it is of cluster {}", theirs.cluster));
     }
-    let heard = known::hear(state, &theirs).await;
+    let heard = incarnation::hear(state, &theirs).await;
     heard.map_err(|Failed| "this server stops")?;
     // Until the chain goes on, the cluster files say where all are.
     let view = state.view();

@@ -32,18 +32,18 @@ use crate::budget::{Budget, Share};
 use crate::clock;
 use crate::config::Limits;
 use crate::disk::Disk;
+use crate::metadata::served::{Current, ServedView};
 use crate::metrics::{Metrics, UnderWay};
 use crate::scheduling::run_soon;
-use crate::served::{Current, ServedView};
-use crate::store::Engine;
+use crate::storage::Engine;
 use annulet_protocol::bucket::Durability;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::message::{Answer, DiskState, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Spread;
-use annulet_replica::holdings::Holding;
+use annulet_replica::rebalance::ownership::OwnershipChange;
+use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Moment, Mutation, Replica};
-use annulet_replica::spread::confirmed::Confirmed;
-use annulet_replica::store::{Batch, StoreError};
+use annulet_replica::storage::{Batch, StoreError};
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use delay::Delay;
@@ -305,7 +305,7 @@ impl Pipeline {
         &self,
         batch: Batch,
         view: Option<Arc<ServedView>>,
-        gained: Vec<Holding>,
+        gained: Vec<OwnershipChange>,
     ) -> Result<(), Failed> {
         let (reply, done) = oneshot::channel();
         let install = Install {

@@ -1,40 +1,40 @@
 //! One server, from its configuration to its stop.
 
+use crate::background::{self, Background};
 use crate::budget::Budget;
 use crate::clock;
 use crate::config::Config;
 use crate::descriptors;
 use crate::disk::Disk;
-use crate::epochs::membership::Membership;
-use crate::epochs::{self, Ended, Epochs};
 use crate::error::{FolderError, ServerError};
-use crate::first_view::FirstView;
 use crate::http::{State, accept};
 use crate::memory;
+use crate::metadata::first_view::FirstView;
+use crate::metadata::membership::Membership;
+use crate::metadata::served::{Current, ServedView};
+use crate::metadata::{self, Ended, Metadata};
 use crate::metrics::Metrics;
 use crate::net;
-use crate::peers::known::Known;
+use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::peers::{self, Peers};
 use crate::pipeline::{Parts, Pipeline};
 use crate::random;
-use crate::served::{Current, ServedView};
-use crate::store::Engine;
-use crate::store::identity::{Folder, Identity, Owner};
-use crate::store::rocks::{RocksStore, Sizes};
-use crate::store::wrap::Plain;
+use crate::storage::Engine;
+use crate::storage::identity::{Folder, Identity, Owner};
+use crate::storage::rocks::{RocksStore, Sizes};
+use crate::storage::wrap::Plain;
 use crate::tls::{Reload, Tls};
-use crate::upkeep::{self, Upkeep};
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::DiskState;
 use annulet_protocol::view::View;
-use annulet_replica::chain::Chain;
-use annulet_replica::chain::open::{OpenError, Opened, is_begun, open as open_chain};
-use annulet_replica::holdings::Holdings;
-use annulet_replica::marks::{self, Marks};
+use annulet_replica::metadata::MetadataLog;
+use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
+use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_chain};
+use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::rules::Replica;
-use annulet_replica::store::{Batch, Store, StoreError};
+use annulet_replica::storage::{Batch, Store, StoreError};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -145,13 +145,13 @@ impl Server {
             pipeline: Pipeline::start(parts, &config.limits)?,
             peers: Peers::new(&config.limits),
             links: Links::new(Arc::clone(&tls)),
-            known: Known::new(node, marks),
+            known: KnownIncarnations::new(node, marks),
             membership,
-            upkeep: Upkeep::new(&config.limits),
+            upkeep: Background::new(&config.limits),
             metrics,
             memory,
             stopping: AtomicBool::new(false),
-            epochs: Epochs::new(chain, current, Incarnation(random::bytes()?)),
+            epochs: Metadata::new(chain, current, Incarnation(random::bytes()?)),
             limits: config.limits,
             seeds: config.join,
         };
@@ -252,9 +252,9 @@ impl Tasks {
             stop,
             serving: tokio::spawn(serving),
             beside: [
-                tokio::spawn(epochs::run(state.clone())),
+                tokio::spawn(metadata::run(state.clone())),
                 tokio::spawn(peers::run(state.clone(), tls.clone())),
-                tokio::spawn(upkeep::run(state.clone())),
+                tokio::spawn(background::run(state.clone())),
                 tokio::spawn(watch_certificates(state.clone(), tls.clone())),
             ],
         }
@@ -296,23 +296,25 @@ fn marks_of(
     first: &FirstView,
     identity: &Identity,
     engine: &dyn Engine,
-) -> Result<Marks, ServerError> {
+) -> Result<StoreIncarnations, ServerError> {
     let store = Plain(engine);
     let failed = |error: StoreError| FolderError::Store {
         folder: config.data.clone(),
         why: error.to_string(),
     };
-    let mut marks = Marks::load(&store).map_err(failed)?;
+    let mut marks = StoreIncarnations::load(&store).map_err(failed)?;
     let is_empty = !is_begun(&store).map_err(failed)?;
     let (node, noted) = (identity.node, marks.of(identity.node));
-    let own = marks::at_start(
+    let own = incarnation::at_start(
         noted,
         identity.incarnation,
         is_empty && first.names_others(),
     );
     // The others are told of it: a crash must not take it back. What was read may come from a log
     // that was never synced, so it is written once more.
-    store.write(vec![marks::note(node, own)]).map_err(failed)?;
+    store
+        .write(vec![incarnation::note(node, own)])
+        .map_err(failed)?;
     store.sync().map_err(failed)?;
     marks.set(node, own);
     Ok(marks)
@@ -325,7 +327,7 @@ async fn chain_of(
     node: NodeId,
     tls: &Tls,
     engine: &dyn Engine,
-) -> Result<Chain, ServerError> {
+) -> Result<MetadataLog, ServerError> {
     let (file, earlier) = match is_begun(&Plain(engine)).map_err(OpenError::Store)? {
         true => (first.of_file(), Batch::new()),
         false => {
@@ -346,7 +348,7 @@ fn begin_chain(
     node: NodeId,
     file: Option<View>,
     earlier: Batch,
-) -> Result<Chain, ServerError> {
+) -> Result<MetadataLog, ServerError> {
     let store = Plain(engine);
     let Opened {
         chain,
@@ -389,7 +391,7 @@ fn check_memory(config: &Config, view: &View) -> Result<(), ServerError> {
 
 /// What is acted under at the start.
 fn first_served(engine: &dyn Engine, view: Arc<View>) -> Result<Arc<ServedView>, ServerError> {
-    let noted = Holdings::load(&Plain(engine));
+    let noted = RangeOwnership::load(&Plain(engine));
     let noted = noted.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     let served = Arc::new(ServedView::new(view));
     Ok(served.with_unready(noted.unready))

@@ -17,7 +17,8 @@
 //!    `hurried` one part of it.
 #![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
 
-use annulet::{Bucket, BucketOptions, Client, Forecast, Mode};
+use annulet::admin::RebalancePlan;
+use annulet::{Bucket, BucketOptions, Client, Mode};
 use annulet_tests::cluster::Cluster;
 use annulet_tests::cluster::load::{self, Figures};
 use bytes::Bytes;
@@ -214,7 +215,7 @@ async fn all_moved(client: Client, servers: usize) -> (Duration, f64) {
     let (mut began, mut most) = (None, 0u64);
     loop {
         let view = client.newest_view().await.unwrap();
-        let left = Forecast::of(&view, &[], &BTreeMap::new()).unwrap();
+        let left = RebalancePlan::of(&view, &[], &BTreeMap::new()).unwrap();
         if began.is_some() || !view.table.joint.is_empty() {
             let began = *began.get_or_insert_with(tokio::time::Instant::now);
             most = most.max(left.moving);

@@ -6,18 +6,8 @@
 // One module may count what is allocated, which takes the word `unsafe`.
 #![deny(unsafe_code)]
 
-pub mod chain_model;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "cluster")]
 pub mod conformance;
 pub mod decoders;
-mod mixed;
-mod origins;
-pub mod recoveries;
-pub mod ring_model;
-pub mod rounds;
-pub mod seeds;
-pub mod siblings_model;
-pub mod sim;
-pub mod versions;

@@ -8,11 +8,11 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 use annulet_protocol::codec::{self, DecodeError, encode};
-use annulet_protocol::epoch::EpochRecord;
+use annulet_protocol::metadata::EpochRecord;
 use annulet_protocol::session::Token;
 use annulet_protocol::siblings::Siblings;
+use annulet_simulator::versions::{NEWS, Tree, Variant, is_kind, later};
 use annulet_tests::decoders::{DECODERS, Shape, seeds};
-use annulet_tests::versions::{NEWS, Tree, Variant, is_kind, later};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -6,10 +6,8 @@ use super::cluster::status;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
-use annulet::{
-    Client, Error, ErrorKind, Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress,
-    View,
-};
+use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress, View};
+use annulet::{Client, Error, ErrorKind};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::time::Duration;

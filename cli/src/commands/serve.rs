@@ -4,7 +4,7 @@ use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
-use annulet::NodeId;
+use annulet::admin::NodeId;
 use annulet_server::{Config, Server, ServerError, TlsFiles};
 use clap::{Args, ValueEnum};
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! Reads and writes of one key.
 
 use super::Bucket;
-use crate::error::Result;
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
+use annulet_coordinator::Result;
 use bytes::Bytes;
 
 impl Bucket {

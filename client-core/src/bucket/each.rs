@@ -2,12 +2,12 @@
 //! them together: each is told its result once that is there, and may be given up by itself.
 
 use super::{Bucket, entry, found, written};
-use crate::core::gather::Gather;
-use crate::core::read::ReadDone;
-use crate::core::write::WriteDone;
-use crate::error::{Error, Result};
+use crate::driver::run::run_parts;
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
-use crate::run::run_parts;
+use annulet_coordinator::batch::read::BatchRead;
+use annulet_coordinator::lww::write::WriteDone;
+use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::{Error, Result};
 use bytes::Bytes;
 use futures_util::Stream;
 
@@ -30,7 +30,7 @@ impl Bucket {
         match self.begin_reads(count, options.level, options.timeout) {
             Ok(start) => {
                 let (span, deadline_ms) = (self.span(count), start.deadline_ms);
-                let gather = Gather::new(start, keys).telling(Box::new(tell));
+                let gather = BatchRead::new(start, keys).telling(Box::new(tell));
                 run_parts(span, self.client.shared(), gather, deadline_ms, given_up).await;
             }
             Err(error) => (0..count).for_each(|place| tell(place, Err(error.clone()))),

@@ -1,8 +1,8 @@
 //! A value that was read, before it is made an entry.
 
 use super::{Live, plain_entry};
-use crate::core::read::ReadDone;
 use crate::options::{Entry, expires_at_ms};
+use annulet_coordinator::read::ReadDone;
 use annulet_protocol::record::Version;
 use bytes::Bytes;
 

@@ -1,14 +1,15 @@
 //! Many keys at once.
 
 use super::{Bucket, Got, written};
-use crate::core::client::Start;
-use crate::core::gather::{Gather, KEYS_MAX};
-use crate::core::read::ReadDone;
-use crate::core::scatter::Scatter;
-use crate::core::write::WriteDone;
-use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::driver::run::run;
+use crate::net::host::Host;
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
-use crate::run::run;
+use annulet_coordinator::batch::read::{BatchRead, KEYS_MAX};
+use annulet_coordinator::batch::write::BatchWrite;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::lww::write::WriteDone;
+use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -325,7 +326,7 @@ impl Bucket {
             Ok(_) if keys.is_empty() => Ok(Vec::new()),
             Ok(start) => {
                 let (span, deadline_ms) = (self.span(count), start.deadline_ms);
-                let gather = Gather::new(start, keys);
+                let gather = BatchRead::new(start, keys);
                 run(span, self.client.shared(), gather, deadline_ms).await
             }
             Err(error) => Err(error),
@@ -342,7 +343,7 @@ impl Bucket {
         keys: usize,
         level: Option<Level>,
         timeout: Option<Duration>,
-    ) -> Result<Start> {
+    ) -> Result<OpContext> {
         let shared = self.client.shared();
         shared.check_open()?;
         let (level, timeout_ms) = (level.or(shared.config.level), self.timeout_ms(timeout));
@@ -391,7 +392,7 @@ impl Bucket {
         entries: impl Iterator<Item = (Bytes, Option<Bytes>)>,
         options: &WriteOptions,
         timeout: &Result<Option<Duration>>,
-    ) -> (Scatter, u64) {
+    ) -> (BatchWrite, u64) {
         let shared = self.client.shared();
         let now = shared.clock.now();
         let mut core = shared.core();
@@ -408,7 +409,7 @@ impl Bucket {
             let start = start.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
             self.write_operation(&start, value, options).map(Box::new)
         });
-        (Scatter::new(writes), deadline_ms)
+        (BatchWrite::new(writes), deadline_ms)
     }
 }
 

@@ -2,14 +2,15 @@
 
 use super::strong::refuse_read_level;
 use super::{Bucket, Read, siblings};
-use crate::core::scan::part::Part;
-use crate::core::scan::{PageLimits, ScanDone, ScanOperation};
-use crate::core::session::of_majority;
-use crate::error::{Error, Result};
+use crate::driver::run::run;
+use crate::net::host::Host;
 use crate::options::ReadOptions;
-use crate::run::run;
 use crate::scan::{Scan, ScanEntry, ScanOptions};
 use crate::statistics::add;
+use annulet_coordinator::scan::part::Part;
+use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation};
+use annulet_coordinator::session::of_majority;
+use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::view::View;
 use bytes::Bytes;

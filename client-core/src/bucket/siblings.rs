@@ -1,16 +1,16 @@
 //! Operations in buckets that keep concurrent writes.
 
 use super::{Bucket, expires_at_ms_of, refuse_stale};
-use crate::core::client::Start;
-use crate::core::session::By;
-use crate::core::siblings::delete::{self, SiblingsDelete};
-use crate::core::siblings::put::SiblingsPut;
-use crate::core::siblings::read::{SiblingsDone, SiblingsRead};
-use crate::core::siblings::resolve::Resolution;
-use crate::error::{Error, Outcome, Result};
+use crate::driver::run::run;
 use crate::options::{Context, Entry, ReadOptions, WriteOptions, Written};
-use crate::run::run;
 use crate::scan::ScanEntry;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::session::By;
+use annulet_coordinator::siblings::delete::{self, SiblingsDelete};
+use annulet_coordinator::siblings::put::SiblingsPut;
+use annulet_coordinator::siblings::read::{SiblingsDone, SiblingsRead};
+use annulet_coordinator::siblings::resolve::Resolution;
+use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::merges::Merge;
@@ -99,7 +99,7 @@ impl Bucket {
     }
 
     /// Notes in the session what a delete has merged away.
-    fn note_context(&self, start: &Start, context: &Bytes) {
+    fn note_context(&self, start: &OpContext, context: &Bytes) {
         let seen = Siblings::unseal(start.bucket().number, &start.key, context);
         if let Ok(seen) = seen {
             self.note(start, By::Write, || Known::Siblings(seen));
@@ -109,7 +109,7 @@ impl Bucket {
     /// A get or an exists that was begun.
     pub(super) async fn read_siblings(
         &self,
-        start: Start,
+        start: OpContext,
         options: &ReadOptions,
         head_only: bool,
     ) -> Result<SiblingsDone> {
@@ -129,7 +129,7 @@ impl Bucket {
     /// A put or a delete that was begun.
     pub(super) async fn write_siblings(
         &self,
-        start: Start,
+        start: OpContext,
         value: Option<Bytes>,
         options: &WriteOptions,
     ) -> Result<Written> {
@@ -158,7 +158,7 @@ impl Bucket {
         })
     }
 
-    async fn delete_siblings(&self, start: Start, context: Option<Bytes>) -> Result<Written> {
+    async fn delete_siblings(&self, start: OpContext, context: Option<Bytes>) -> Result<Written> {
         let shared = self.client.shared();
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.write", bucket = %self.name, level = %start.level);

@@ -1,15 +1,15 @@
 //! Operations on a strong bucket: conditional writes, and what became of a write.
 
 use super::{Bucket, Live, Read, expires_at_ms_of};
-use crate::core::client::Start;
-use crate::core::session::By;
-use crate::core::strong::{Resolved, StrongDone, StrongOperation, Task};
-use crate::error::{Error, ErrorKind, Outcome, Result};
-use crate::op_id::OpId;
+use crate::driver::key_lock::KeyLock;
+use crate::driver::run::run;
 use crate::options::{ReadOptions, WriteOptions, Written};
-use crate::run::run;
 use crate::statistics::add;
-use crate::turns::Turn;
+use annulet_coordinator::OpId;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::session::By;
+use annulet_coordinator::strong::{Resolved, StrongDone, StrongOperation, Task};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::{Change, Condition};
 use annulet_protocol::session::Known;
@@ -252,7 +252,7 @@ impl Bucket {
     /// A read of a strong bucket. `floor`: what its session has seen of the key.
     pub(super) async fn read_strong(
         &self,
-        start: Start,
+        start: OpContext,
         options: &ReadOptions,
         head_only: bool,
         floor: Option<Known>,
@@ -281,7 +281,7 @@ impl Bucket {
     }
 
     /// Whether any one owner may be asked: it may lack what the session has forgotten of the key.
-    pub(super) fn may_be_stale(&self, start: &Start) -> bool {
+    pub(super) fn may_be_stale(&self, start: &OpContext) -> bool {
         let session = self.session.as_ref();
         session.is_none_or(|session| session.may_be_stale(start.hash))
     }
@@ -289,7 +289,7 @@ impl Bucket {
     /// A write of a strong bucket.
     pub(super) async fn write_strong(
         &self,
-        start: Start,
+        start: OpContext,
         value: Option<Bytes>,
         condition: Condition,
         options: &WriteOptions,
@@ -317,7 +317,7 @@ impl Bucket {
     /// A touch in a strong bucket.
     pub(super) async fn touch_strong(
         &self,
-        start: Start,
+        start: OpContext,
         options: &WriteOptions,
     ) -> Result<Option<Written>> {
         refuse_level(options)?;
@@ -339,14 +339,14 @@ impl Bucket {
     }
 
     /// A turn to write the key.
-    async fn turn(&self, start: &Start) -> Result<Turn> {
+    async fn turn(&self, start: &OpContext) -> Result<KeyLock> {
         let shared = self.client.shared();
         let left_ms = start.budget_ms(shared.clock.mono_ms());
         let left = Duration::from_millis(left_ms.into());
         shared.writes.wait(start.hash, left).await
     }
 
-    async fn run_strong(&self, start: Start, task: Task) -> Result<StrongDone> {
+    async fn run_strong(&self, start: OpContext, task: Task) -> Result<StrongDone> {
         let deadline_ms = start.deadline_ms;
         let operation = StrongOperation::new(start, task)?;
         self.drive(operation, deadline_ms).await

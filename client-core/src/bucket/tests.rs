@@ -1,9 +1,9 @@
 //! Operations that no server answers: what they have noted and how long they take.
 
 use super::*;
-use crate::core::testing::{BUCKET, KEY, Rig, core};
-use crate::core::touch::{TouchDone, TouchOperation};
 use crate::testing::Silent;
+use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
+use annulet_coordinator::testing::{BUCKET, KEY, Rig, core};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
@@ -72,7 +72,7 @@ async fn a_session_that_is_handed_on_moves_the_clock() {
 }
 
 /// A touch that is about to begin at level `one`.
-async fn touching(silent: &Silent, bucket: &Bucket) -> (TouchOperation, Start, Start) {
+async fn touching(silent: &Silent, bucket: &Bucket) -> (TouchOperation, OpContext, OpContext) {
     let call = bucket.call(Bytes::from_static(KEY), Some(Level::One), None);
     let start = bucket.begin_call(Side::Write, call).await.expect("sound");
     assert_eq!(start.hash, silent.hash());
@@ -122,7 +122,7 @@ async fn what_a_touch_has_found_is_seen_in_its_session() {
 
 #[tokio::test]
 async fn a_delete_by_somebody_who_has_seen_nothing_asks_nobody_to_remove_anything() {
-    let mut view = View::clone(&crate::core::testing::view(1));
+    let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Siblings;
     let silent = Silent::of(view).await;
     let options = WriteOptions {
@@ -149,7 +149,7 @@ fn overflowed(silent: &Silent, known: Known) -> crate::session::Session {
 #[tokio::test]
 async fn what_a_session_has_forgotten_is_read_at_quorum() {
     for mode in [Mode::Lww, Mode::Siblings] {
-        let mut view = View::clone(&crate::core::testing::view(1));
+        let mut view = View::clone(&annulet_coordinator::testing::view(1));
         view.buckets[0].mode = mode;
         let silent = Silent::of(view).await;
         let bucket = overflowed(&silent, version(Stamp(5))).bucket("b");
@@ -170,7 +170,7 @@ async fn what_a_session_has_forgotten_is_read_at_quorum() {
 
 #[tokio::test]
 async fn what_a_session_has_forgotten_is_not_read_of_any_one_owner() {
-    let mut view = View::clone(&crate::core::testing::view(1));
+    let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Strong;
     let silent = Silent::of(view).await;
     let session = overflowed(&silent, Known::Register(Ballot::default()));
@@ -254,7 +254,7 @@ async fn a_full_session_makes_room_though_the_owners_of_one_key_are_away() {
 async fn a_timeout_is_for_all_keys_of_a_multi_call_together() {
     // More keys than are worked on at a time, and two values for one key.
     for (mode, entries, keys) in [(Mode::Lww, 1_025, 1_025), (Mode::Siblings, 2, 1)] {
-        let mut view = View::clone(&crate::core::testing::view(1));
+        let mut view = View::clone(&annulet_coordinator::testing::view(1));
         view.buckets[0].mode = mode;
         let silent = Silent::of(view).await;
         let options = WriteOptions {
@@ -275,7 +275,7 @@ async fn a_timeout_is_for_all_keys_of_a_multi_call_together() {
 
 #[tokio::test]
 async fn an_update_replaces_nothing_that_it_has_not_read() {
-    let mut view = View::clone(&crate::core::testing::view(1));
+    let mut view = View::clone(&annulet_coordinator::testing::view(1));
     view.buckets[0].mode = Mode::Strong;
     let silent = Silent::of(view).await;
     let (bucket, options) = (silent.bucket(), WriteOptions::default());
@@ -297,7 +297,7 @@ async fn a_touch_needs_a_time_to_live_from_its_caller_or_its_bucket() {
             (None, Ttl::Never, ErrorKind::Timeout),
             (Some(1_000), Ttl::Bucket, ErrorKind::Timeout),
         ] {
-            let mut view = View::clone(&crate::core::testing::view(1));
+            let mut view = View::clone(&annulet_coordinator::testing::view(1));
             (view.buckets[0].mode, view.buckets[0].ttl_ms) = (mode, ttl_ms);
             let silent = Silent::of(view).await;
             let options = WriteOptions {

@@ -1,13 +1,13 @@
 //! A new time to live for a value that stays as it is.
 
 use super::{Bucket, expires_at_ms_of};
-use crate::core::client::Start;
-use crate::core::session::By;
-use crate::core::touch::{TouchDone, TouchOperation};
-use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::driver::run::run;
 use crate::options::{Ttl, WriteOptions, Written};
-use crate::run::run;
 use crate::statistics::add;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
+use annulet_coordinator::session::By;
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
@@ -123,9 +123,9 @@ impl Bucket {
     /// A touch of what its session has seen at least, and what its read begins with.
     pub(super) fn touching(
         &self,
-        start: &Start,
+        start: &OpContext,
         at_ms: Option<u64>,
-    ) -> Result<(TouchOperation, Start)> {
+    ) -> Result<(TouchOperation, OpContext)> {
         let (reading, floor) = self.in_order(start.reading());
         let touch = TouchOperation::touch(reading.clone(), start.clone(), at_ms)?;
         let touch = match floor {
@@ -136,7 +136,11 @@ impl Bucket {
     }
 
     /// Notes in the session what a touch has found, or left with so many owners as its level says.
-    pub(super) fn note_touched(&self, (reading, start): (&Start, &Start), done: &TouchDone) {
+    pub(super) fn note_touched(
+        &self,
+        (reading, start): (&OpContext, &OpContext),
+        done: &TouchDone,
+    ) {
         let newest = done.superseded.max(done.touched);
         match (newest, done.seen) {
             (Some(newest), _) => self.note(start, By::Write, || Known::Version(newest)),

@@ -2,10 +2,10 @@
 
 use super::Bucket;
 use super::strong::{parse, refuse_level};
-use crate::core::strong::update::{Step, Update as Loop};
-use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::driver::key_lock::{KeyLock, Lent};
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
-use crate::turns::{Lent, Turn};
+use annulet_coordinator::strong::update::{Step, Update as Loop};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::register::Condition;
@@ -286,7 +286,7 @@ impl Update {
     }
 
     /// The turn, if it did not take too long since; else the next one.
-    async fn turn(&mut self) -> Result<Turn> {
+    async fn turn(&mut self) -> Result<KeyLock> {
         if let Some(turn) = self.turn.take().and_then(|lent| lent.take()) {
             return Ok(turn);
         }
@@ -295,7 +295,7 @@ impl Update {
         turn.map_err(|error| error.with_outcome(Outcome::NotApplied))
     }
 
-    fn lend(&mut self, turn: Turn) {
+    fn lend(&mut self, turn: KeyLock) {
         self.turn = Some(turn.lend(&self.bucket.client.shared().runtime));
     }
 

@@ -1,14 +1,14 @@
 //! A bucket, as a handle of other languages.
 
+use super::auto_batch::{Get, Put};
 use super::client::Owned;
-use super::given::{ReadOptions, ScanOptions, WriteOptions};
+use super::options::{ReadOptions, ScanOptions, WriteOptions};
 use super::steps::{Merging, Scan, Update};
-use super::turn::{Get, Put};
 use crate::bucket::{self, Got};
-use crate::core::strong::Resolved;
-use crate::error::{Outcome, Result};
-use crate::op_id::OpId;
 use crate::options::{self, Entry, Written};
+use annulet_coordinator::OpId;
+use annulet_coordinator::strong::Resolved;
+use annulet_coordinator::{Outcome, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -1,13 +1,13 @@
 //! A client and its sessions, as handles of other languages.
 
 use super::bucket::Bucket;
-use super::given::{BucketChanges, BucketOptions, BucketPolicy, ConnectOptions};
+use super::options::{BucketChanges, BucketOptions, BucketPolicy, ConnectOptions};
 use super::process::{not_ours, process};
 use crate::client::{self, CONNECT_MAX, Prepared};
 use crate::config::Config;
-use crate::error::{Error, ErrorKind, Result};
 use crate::session;
 use crate::statistics::Statistics;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

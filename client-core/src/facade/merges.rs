@@ -3,8 +3,8 @@
 //! same key, together with the entry's context.
 
 use super::process::process;
-use crate::error::{Error, Result};
 use crate::system;
+use annulet_coordinator::{Error, Result};
 use annulet_protocol::siblings::merges::{Counter, Set, Writers};
 use bytes::Bytes;
 use std::sync::{Mutex, PoisonError};
@@ -72,7 +72,7 @@ fn counter(value: Option<&[u8]>) -> Result<Counter> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorKind;
+    use annulet_coordinator::ErrorKind;
 
     #[test]
     fn what_was_counted_and_collected_is_read_again() {

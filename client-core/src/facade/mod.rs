@@ -20,28 +20,28 @@
 //! - [`VALUE_BYTES_MAX`]: no longer value needs to be copied, since no cluster takes it
 //! - errors: [`crate::Error`], whose kind, message, outcome and name of a write are plain already
 
+mod auto_batch;
 mod bucket;
 mod client;
 mod completions;
-mod given;
 mod merges;
+mod options;
 mod process;
 mod runtime;
 mod steps;
-mod turn;
 
 pub use crate::bucket::Got;
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
+pub use auto_batch::{Get, Put};
 pub use bucket::Bucket;
 pub use client::{Client, Session};
 pub use completions::Completions;
-pub use given::{
+pub use merges::{counter_add, counter_total, set_elements, set_of};
+pub use options::{
     BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, ReadOptions, ScanOptions,
     WriteOptions, op_id,
 };
-pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};
-pub use turn::{Get, Put};

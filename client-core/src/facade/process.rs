@@ -1,7 +1,7 @@
 //! Which process this is. Whatever is handed to another language knows the one that it belongs to,
 //! and looks on every call; the system's own number takes a system call each time.
 
-use crate::error::{Error, ErrorKind};
+use annulet_coordinator::{Error, ErrorKind};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// One more than the forks between the process that began to count them and this one; 0: nobody

@@ -4,10 +4,10 @@
 //! whatever belonged to the parent's is left alone, since any lock of it may have been held by a
 //! thread that is not there.
 
+use super::auto_batch::{AutoBatch, Place, Tell};
 use super::completions::Completions;
 use super::process::{not_ours, process};
-use super::turn::{Place, Tell, Turn};
-use crate::error::{Error, ErrorKind, Result};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
@@ -44,7 +44,7 @@ struct Owned {
     /// Operations that were begun by threads that do not drive it. To wake the one that does for
     /// each costs more than most of them do: it is woken for the first, and takes all that are
     /// there.
-    begun: Arc<Completions<Turn>>,
+    begun: Arc<Completions<AutoBatch>>,
     /// Operations that run and whose callers do not drive it.
     under_way: AtomicUsize,
     /// Its own thread drives it, or would if nobody else did.
@@ -105,7 +105,7 @@ impl Owned {
 
         let is_waiting = Arc::new(Notify::new());
         let (wake, asks) = (Arc::clone(&is_waiting), ask.clone());
-        let begun = Arc::new(Completions::<Turn>::new(move || {
+        let begun = Arc::new(Completions::<AutoBatch>::new(move || {
             wake.notify_one();
             // Perhaps nobody drives it. If that was said already, it was not heard yet.
             let _ = asks.try_send(());
@@ -200,8 +200,8 @@ impl Drop for UnderWay {
 }
 
 /// Lets operations run that other threads began.
-async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<Turn>>) {
-    let mut taken = Turn::default();
+async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<AutoBatch>>) {
+    let mut taken = AutoBatch::default();
     loop {
         is_waiting.notified().await;
         taken = begun.take(taken);
@@ -227,7 +227,7 @@ pub struct Call {
 #[derive(Clone, Debug)]
 pub(super) enum Runs {
     Alone(AbortHandle),
-    /// With others of its [`Turn`].
+    /// With others of its [`AutoBatch`].
     Together(Place),
 }
 
@@ -277,7 +277,7 @@ pub fn begin<T: Send + 'static>(
 
 /// The same of a call that `join` lets go with others.
 pub(super) fn begin_together<T>(
-    join: impl FnOnce(&mut Turn, Tell<T>) -> Place,
+    join: impl FnOnce(&mut AutoBatch, Tell<T>) -> Place,
     done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Result<Call> {
     let owned = current()?;

@@ -10,8 +10,8 @@
 
 use super::silence::{Signs, UnderWay, silence};
 use super::socket::Socket;
-use crate::core::SendFailure;
-use crate::error::{Error, ErrorKind};
+use annulet_coordinator::SendFailure;
+use annulet_coordinator::{Error, ErrorKind};
 use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;

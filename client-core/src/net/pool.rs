@@ -1,60 +1,60 @@
-//! All servers' lanes, and a cap on the connections that are open.
+//! All servers' channels, and a cap on the connections that are open.
 
+use super::channel::NodeChannel;
 use super::connection::Connection;
-use super::lane::Lane;
-use crate::core::ByNode;
-use crate::core::policy::waiting::Class;
-use crate::shared::Shared;
+use super::host::{ConnectionSlot, Host};
+use annulet_coordinator::ByNode;
+use annulet_coordinator::policy::admission::Class;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-/// How often idle connections are looked for.
-const SWEEP: Duration = Duration::from_secs(5);
 /// Where all connections are busy that there may be, another one waits for one to become idle: so
 /// long between two looks, and for so many looks.
 const BUSY_LOOK: Duration = Duration::from_millis(5);
 const BUSY_LOOKS: usize = 4;
 
-/// Held for as long as a connection is open or being opened: how many hold one is how many there
-/// are.
-pub(crate) type Place = Arc<()>;
-
 /// One server as a client knows it.
 #[derive(Debug)]
 struct Server {
     address: String,
-    lanes: [Arc<Lane>; Class::ALL.len()],
+    channels: [Arc<NodeChannel>; Class::ALL.len()],
 }
 
-/// Every server's lanes; connections are opened when a lane first sends.
+/// Every server's channels; connections are opened when a channel first sends.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     servers: RwLock<ByNode<Server>>,
-    places: Place,
-    /// Held by who waits for a place.
+    slots: ConnectionSlot,
+    /// Held by who waits for a slot.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Pool {
-    /// The lane of this class to this member. `None` if the view has no such member.
-    pub(crate) fn lane(&self, shared: &Shared, node: NodeId, class: Class) -> Option<Arc<Lane>> {
+    /// The channel of this class to this member. `None` if the view has no such member.
+    pub(crate) fn channel(
+        &self,
+        host: &Arc<impl Host>,
+        node: NodeId,
+        class: Class,
+    ) -> Option<Arc<NodeChannel>> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(server) = servers.get(&node) {
-            return Some(Arc::clone(&server.lanes[class as usize]));
+            return Some(Arc::clone(&server.channels[class as usize]));
         }
         drop(servers);
-        let address = shared.view().member(node)?.address.clone();
-        let lanes = Class::ALL.map(|class| Arc::new(Lane::new(node, address.clone(), class)));
+        let address = host.view().member(node)?.address.clone();
+        let channels =
+            Class::ALL.map(|class| Arc::new(NodeChannel::new(node, address.clone(), class)));
         let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
-        let server = servers.entry(node).or_insert(Server { address, lanes });
-        Some(Arc::clone(&server.lanes[class as usize]))
+        let server = servers.entry(node).or_insert(Server { address, channels });
+        Some(Arc::clone(&server.channels[class as usize]))
     }
 
-    /// Forgets servers that left or moved. Their lanes end with the messages they hold.
-    pub(crate) fn keep_members(&self, shared: &Shared) {
-        let view = shared.view();
+    /// Forgets servers that left or moved. Their channels end with the messages they hold.
+    pub(crate) fn keep_members(&self, view: &View) {
         let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
         servers.retain(|node, server| {
             view.member(*node)
@@ -62,12 +62,12 @@ impl Pool {
         });
     }
 
-    /// Every lane.
-    pub(crate) fn lanes(&self) -> Vec<Arc<Lane>> {
+    /// Every channel.
+    pub(crate) fn channels(&self) -> Vec<Arc<NodeChannel>> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         servers
             .values()
-            .flat_map(|server| server.lanes.iter().cloned())
+            .flat_map(|server| server.channels.iter().cloned())
             .collect()
     }
 
@@ -75,104 +75,71 @@ impl Pool {
     pub(crate) fn connections(&self) -> HashMap<String, Connection> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         let open = servers.values().filter_map(|server| {
-            let mut lanes = server.lanes.iter().filter(|lane| lane.is_open());
-            let connection = lanes.find_map(|lane| lane.connection())?;
+            let mut channels = server.channels.iter().filter(|channel| channel.is_open());
+            let connection = channels.find_map(|channel| channel.connection())?;
             Some((server.address.clone(), connection))
         });
         open.collect()
     }
 
-    /// A place for another connection. At the cap, idle ones make room for it. While all are busy
+    /// A slot for another connection. At the cap, idle ones make room for it. While all are busy
     /// it is given nevertheless, since requests would fail without, but only to one after the
     /// other: else there would soon be more sockets than the process may open.
-    pub(crate) async fn place(&self, shared: &Shared) -> Place {
+    pub(crate) async fn slot(&self, host: &Arc<impl Host>) -> ConnectionSlot {
         let _one_at_a_time = self.turn.lock().await;
         for _ in 0..BUSY_LOOKS {
-            if self.has_room(shared) {
+            if self.has_room(host) {
                 break;
             }
             tokio::time::sleep(BUSY_LOOK).await;
         }
-        Arc::clone(&self.places)
+        Arc::clone(&self.slots)
     }
 
     /// Whether another connection may be opened, if need be after idle ones were closed: several at
-    /// once, so that not every connection takes a look at all lanes.
-    fn has_room(&self, shared: &Shared) -> bool {
-        let most = shared.config.connections_max;
+    /// once, so that not every connection takes a look at all channels.
+    fn has_room(&self, host: &Arc<impl Host>) -> bool {
+        let most = host.config().connections_max;
         if self.count() >= most {
-            self.close_idle(shared, most - most.div_ceil(8));
+            self.close_idle(host, most - most.div_ceil(8));
         }
         self.count() < most
     }
 
     /// Connections that are open or being opened.
     fn count(&self) -> usize {
-        // One place is the pool's own.
-        Arc::strong_count(&self.places) - 1
+        // One slot is the pool's own.
+        Arc::strong_count(&self.slots) - 1
     }
 
     /// Closes connections that are idle, and the least recently used ones over the cap.
-    pub(crate) fn sweep(&self, shared: &Shared) {
-        self.close_idle(shared, shared.config.connections_max);
+    pub(crate) fn sweep(&self, host: &Arc<impl Host>) {
+        self.close_idle(host, host.config().connections_max);
     }
 
     /// Closes connections that nobody has used for long, and of the others the least recently used
     /// ones until there are only so many. Those of a closed client are idle as soon as nothing is
     /// sent over them.
-    fn close_idle(&self, shared: &Shared, most: usize) {
-        let now_ms = shared.clock.mono_ms();
+    fn close_idle(&self, host: &Arc<impl Host>, most: usize) {
+        let now_ms = host.clock().mono_ms();
         let mut open: Vec<_> = self
-            .lanes()
+            .channels()
             .into_iter()
-            .filter(|lane| lane.is_open())
+            .filter(|channel| channel.is_open())
             .collect();
         // Each is asked once: they are used meanwhile, and sorting may panic if the order changes.
-        open.sort_by_cached_key(|lane| lane.used_ms());
+        open.sort_by_cached_key(|channel| channel.used_ms());
         let mut over = self.count().saturating_sub(most);
-        let idle_after = match shared.is_closed() {
+        let idle_after = match host.is_closed() {
             true => Duration::ZERO,
-            false => shared.config.idle_after,
+            false => host.config().idle_after,
         };
-        for lane in open {
-            let is_due = over > 0 || is_idle(lane.used_ms(), now_ms, idle_after);
-            if is_due && lane.close_if_idle() {
+        for channel in open {
+            let is_due = over > 0 || is_idle(channel.used_ms(), now_ms, idle_after);
+            if is_due && channel.close_if_idle() {
                 over = over.saturating_sub(1);
-                crate::statistics::add(&shared.counters.connections_closed, 1);
+                crate::statistics::add(&host.counters().connections_closed, 1);
             }
-        }
-    }
-
-    /// Sweeps now and then for as long as somebody holds the client, closed or not: what was busy
-    /// when it was closed is idle later.
-    pub(crate) fn keep_swept(shared: &Arc<Shared>) {
-        let sweeper = Sweeper(Arc::downgrade(shared));
-        shared.runtime.spawn(sweeper.work());
-    }
-}
-
-/// Works for as long as its client and the runtime that this works on.
-struct Sweeper(Weak<Shared>);
-
-impl Sweeper {
-    async fn work(self) {
-        loop {
-            tokio::time::sleep(SWEEP).await;
-            match self.0.upgrade() {
-                Some(shared) => shared.pool.sweep(&shared),
-                None => return,
-            }
-        }
-    }
-}
-
-impl Drop for Sweeper {
-    /// If there still is a client, it has lost its runtime: nothing would be sent or answered.
-    fn drop(&mut self) {
-        if let Some(shared) = self.0.upgrade() {
-            shared.close(
-                "the tokio runtime has ended that this client was connected on: connect a new one",
-            );
         }
     }
 }
@@ -186,9 +153,9 @@ fn is_idle(used_ms: u64, now_ms: u64, after: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorKind;
     use crate::scan::ScanOptions;
     use crate::testing::Silent;
+    use annulet_coordinator::ErrorKind;
     use tokio::runtime::{Builder, Runtime};
 
     #[test]

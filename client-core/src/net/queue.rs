@@ -1,13 +1,13 @@
-//! What waits in a lane, and what of it may go together.
+//! What waits in a channel, and what of it may go together.
 //!
 //! A server that is asked about an epoch or a bucket of which it has not heard looks for newer
 //! epochs before it answers. That takes long where it is cut off from those who have them, and
 //! nothing else is to wait for it: what may make the server look is *ahead* of it, shares no
 //! request with the rest, and is under way in one request at a time.
 
-use super::lane::Pending;
-use crate::core::Send;
-use crate::core::gather::KEYS_MAX;
+use super::target::Pending;
+use annulet_coordinator::Outgoing;
+use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_protocol::message::Operation;
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ pub(super) struct Queue {
     ahead: Line,
     is_ahead_under_way: bool,
     known: Known,
-    /// Tasks that are sending from this lane.
+    /// Tasks that are sending from this channel.
     pub(super) workers: usize,
 }
 
@@ -75,7 +75,7 @@ struct Known {
 
 impl Known {
     /// Whether a message may make the server look for newer epochs.
-    fn is_behind(self, send: &Send) -> bool {
+    fn is_behind(self, send: &Outgoing) -> bool {
         // Whoever has the whole view has its buckets.
         let lacks_some = self.epoch > 0 && send.view > self.epoch;
         lacks_some && (send.epoch > self.epoch || send.bucket > self.bucket)
@@ -105,7 +105,7 @@ impl Queue {
 
     /// Whether there is no room for a message, if `most` of each kind may wait: what is held back
     /// takes none from the rest.
-    pub(super) fn is_full_for(&self, send: &Send, most: usize) -> bool {
+    pub(super) fn is_full_for(&self, send: &Outgoing, most: usize) -> bool {
         let waiting = match self.known.is_behind(send) {
             true => &self.ahead,
             false => &self.ready,

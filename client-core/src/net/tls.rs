@@ -1,7 +1,7 @@
 //! The client's side of TLS.
 
-use crate::error::{Error, ErrorKind, Result};
 use crate::profile::Profile;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use rustls::client::Resumption;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;

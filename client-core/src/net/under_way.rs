@@ -1,9 +1,8 @@
 //! Requests on the way, and which of their answers are still of use. One whose answers are all of
 //! no use is given up: its stream is reset, and the server need not work on it.
 
-use super::lane::Sent;
-use crate::core::Attempt;
-use crate::run::Target;
+use super::target::{Sent, Target};
+use annulet_coordinator::Attempt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 

@@ -2,15 +2,15 @@
 //! already asks for what follows it, and takes the whole if that cannot be had.
 
 use super::connection::{Connection, Frames};
-use crate::core::SendFailure;
-use crate::core::client::Now;
-use crate::error::{Error, ErrorKind, Result};
 use crate::files;
 use crate::system::Clock;
+use annulet_coordinator::SendFailure;
+use annulet_coordinator::client::Now;
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::codec;
-use annulet_protocol::epoch::{EpochRecord, Point};
+use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
-use annulet_ring::chain;
+use annulet_ring::metadata;
 use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -163,7 +163,7 @@ async fn follow(
 ) -> Option<View> {
     let mut view = known.clone();
     for _ in 0..DELTAS_MAX {
-        let Point {
+        let EpochId {
             generation,
             number,
             hash,
@@ -177,7 +177,7 @@ async fn follow(
         }
         for bytes in &deltas.records {
             let record = EpochRecord::decode(bytes).ok()?;
-            view = chain::apply(&view, &record).ok()?;
+            view = metadata::apply(&view, &record).ok()?;
         }
         if view.ordinal() >= deltas.newest.ordinal() {
             return Some(view);
@@ -191,7 +191,7 @@ async fn follow(
 }
 
 /// Whether an epoch is near enough to be gone to from a view.
-fn is_near(view: &View, newest: Point) -> bool {
+fn is_near(view: &View, newest: EpochId) -> bool {
     newest.number.saturating_sub(view.epoch) <= STEPS_MAX
 }
 
@@ -260,7 +260,7 @@ mod tests {
         // Nothing takes the place of a folder.
         let path = folder.path().join("view.cache");
         std::fs::create_dir(&path).unwrap();
-        save(&path, &crate::core::testing::view(1));
+        save(&path, &annulet_coordinator::testing::view(1));
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
@@ -269,21 +269,21 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("view.cache");
         // Epoch 2 comes and goes between two looks, and nothing comes after 3.
-        let mut views = [3, 3].into_iter().map(crate::core::testing::view);
+        let mut views = [3, 3].into_iter().map(annulet_coordinator::testing::view);
         let mut written = Vec::new();
         let newest = || {
             written.push(load(&path).map(|view| view.epoch));
             std::fs::remove_file(&path).ok();
             views.next()
         };
-        let first = crate::core::testing::view(1);
+        let first = annulet_coordinator::testing::view(1);
         keep_saved(path.clone(), first, Duration::ZERO, newest).await;
         assert_eq!(written, [Some(1), Some(3), None]);
     }
 
     #[test]
     fn a_client_finds_other_servers_of_a_cached_view_than_its_first_ones() {
-        let one = crate::core::testing::view(1).members[0].clone();
+        let one = annulet_coordinator::testing::view(1).members[0].clone();
         let member = |number: u64| Member {
             address: number.to_string(),
             ..one.clone()
@@ -304,9 +304,9 @@ mod tests {
 
     #[test]
     fn who_was_away_for_many_epochs_takes_the_whole_view() {
-        let view = crate::core::testing::view(2);
+        let view = annulet_coordinator::testing::view(2);
         let is_near = |number| {
-            let newest = Point {
+            let newest = EpochId {
                 number,
                 ..view.point()
             };
@@ -354,7 +354,7 @@ mod tests {
             let mut body = answer
                 .send_response(Response::new(()), false)
                 .expect("it is open");
-            let view = codec::encode(&*crate::core::testing::view(1));
+            let view = codec::encode(&*annulet_coordinator::testing::view(1));
             for part in view.chunks(view.len().div_ceil(10)) {
                 tokio::time::sleep(limit / 8).await;
                 let part = Bytes::copy_from_slice(part);

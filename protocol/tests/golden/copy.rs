@@ -2,10 +2,10 @@
 //! must understand each other.
 
 use annulet_protocol::codec::{decode_reply, decode_request, encode};
-use annulet_protocol::copy::{Copied, CopiedEntry, CopyArc};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -18,9 +18,9 @@ use annulet_protocol::message::{
     Absent, Answer, Failure, FailureKind, Hint, Lacking, Load, Operation, Read, Refusal,
     RefusalKind, Reply, Request, RequestOf, Source, Touch, Write, Written,
 };
+use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::record::{Expiry, Head, Origin, Record, Version};
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
-use annulet_protocol::table::{RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -6,16 +6,16 @@ use annulet_protocol::codec::{
     DecodeError, decode_bucket_reply, decode_bucket_request, decode_chain_reply,
     decode_chain_request, decode_deltas, decode_view, encode,
 };
-use annulet_protocol::epoch::{
-    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Decided, DeleteBucket, Deltas,
-    EpochRecord, Granted, ListChange, ListPlace, MemberChange, MemberGone, MemberSettings,
-    NextList, Offer, Point, Prepare, Promised, SetBucket, Step,
-};
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{EPOCHS_MAX, REQUEST_OVERHEAD_BYTES};
-use annulet_protocol::table::{Joint, RegionTable, Table};
+use annulet_protocol::metadata::{
+    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
+    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Decided, DeleteBucket, Deltas, EpochId,
+    EpochRecord, Granted, ListChange, ListPlace, MemberChange, MemberGone, MemberSettings,
+    NextList, Offer, Prepare, Promised, SetBucket, Step,
+};
+use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
 use serde::Serialize;
@@ -94,7 +94,7 @@ fn grown() -> EpochRecord {
     }
 }
 
-fn point() -> Point {
+fn point() -> EpochId {
     record().point()
 }
 
@@ -410,7 +410,7 @@ fn what_is_over_a_limit_is_refused() {
     let deltas = Deltas {
         cluster: CLUSTER,
         node: NodeId(9),
-        newest: Point::default(),
+        newest: EpochId::default(),
         first: 0,
         fork: true,
         records,

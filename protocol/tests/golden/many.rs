@@ -1,10 +1,10 @@
 //! Bytes of reads and writes of many keys and of their answers, pinned.
 
+use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{DecodeError, decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::limits::OPERATIONS_MAX;
-use annulet_protocol::many::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::message::{
     Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request, Written,
 };

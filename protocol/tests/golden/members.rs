@@ -3,12 +3,12 @@
 use annulet_protocol::codec::{
     decode_chain_reply, decode_chain_request, decode_member_reply, decode_member_request, encode,
 };
-use annulet_protocol::epoch::{
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, ListPlace,
-};
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
+};
+use annulet_protocol::metadata::{
+    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, ListPlace,
 };
 use annulet_protocol::view::{Member, MemberState};
 

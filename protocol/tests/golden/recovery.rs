@@ -5,11 +5,13 @@ use annulet_protocol::codec::{
     DecodeError, decode_chain_reply, decode_chain_request, decode_recover_reply,
     decode_recover_request, encode,
 };
-use annulet_protocol::epoch::{ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Offer, Point};
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::limits::{EPOCHS_MAX, KEEPERS_MAX};
-use annulet_protocol::recovery::{
-    Anew, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+use annulet_protocol::metadata::recovery::{
+    ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+};
+use annulet_protocol::metadata::{
+    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, EpochId, Offer,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -17,9 +19,9 @@ use std::fmt::Debug;
 
 const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 
-fn point(generation: u64) -> Point {
+fn point(generation: u64) -> EpochId {
     let hash = "5ef2c981213182ad76bd50c2e6028604".parse().unwrap();
-    Point {
+    EpochId {
         generation,
         number: 7,
         hash,
@@ -158,7 +160,7 @@ fn what_an_operator_asks_and_is_told() {
         "83a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a87265636f76657279 \
              c410ababababababababababababababababa770726f63656564c3",
     );
-    let anew = || Anew {
+    let anew = || ForcedReconfiguration {
         epoch: point(2),
         keepers: vec![NodeId(1), NodeId(2)],
     };
@@ -226,7 +228,7 @@ fn what_is_over_a_limit_is_refused() {
     let over = decode_chain_reply(&encode(&many));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");
     let keepers = vec![NodeId(1); KEEPERS_MAX + 1];
-    let anew = Anew {
+    let anew = ForcedReconfiguration {
         epoch: point(1),
         keepers: keepers.clone(),
     };

@@ -1,13 +1,13 @@
 //! What a batch has decided so far. Later mutations of the batch see what earlier ones changed.
 
 use super::Decided;
-use crate::hints::{Kept, Tally};
-use crate::holdings::Holding;
-use crate::layout::register::{self, StoredRegister};
-use crate::layout::siblings::{self as siblings_layout, Apart, Marks};
-use crate::layout::{self, Stored, StoredValue};
-use crate::spread;
-use crate::store::{Batch, Change, Family, Span, Store, StoreError};
+use crate::hints::store::{StoredHint, Tally};
+use crate::rebalance::ownership::OwnershipChange;
+use crate::repair::siblings;
+use crate::storage::layout::register::{self, StoredRegister};
+use crate::storage::layout::siblings::{self as siblings_layout, Apart, Marks};
+use crate::storage::layout::{self, Stored, StoredValue};
+use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::SIBLINGS_WARNED;
@@ -28,7 +28,7 @@ pub(super) struct Draft {
     pub(super) needs_sync: bool,
     pub(super) damaged: Vec<Bytes>,
     crowded: Vec<u32>,
-    ready: Vec<Holding>,
+    ready: Vec<OwnershipChange>,
     batch: Batch,
     /// Storage keys at which something was minted, with the last stamp.
     minted: BTreeMap<Bytes, Stamp>,
@@ -39,7 +39,7 @@ pub(super) struct Draft {
     /// Acceptors as the batch leaves them.
     registers: BTreeMap<Bytes, register::Stored>,
     /// Kept records as the batch leaves them; `None`: removed.
-    kept: BTreeMap<Bytes, Option<Kept>>,
+    kept: BTreeMap<Bytes, Option<StoredHint>>,
     /// The tally as the batch leaves it, once it was asked for.
     tally: Option<Tally>,
     tally_changed: bool,
@@ -141,7 +141,7 @@ impl Draft {
     }
 
     /// The kept record as the batch left it, if it changed it.
-    pub(super) fn kept(&self, key: &Bytes) -> Option<Option<&Kept>> {
+    pub(super) fn kept(&self, key: &Bytes) -> Option<Option<&StoredHint>> {
         self.kept.get(key).map(Option::as_ref)
     }
 
@@ -203,7 +203,7 @@ impl Draft {
     pub(super) fn note_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
         self.batch.push(match left.is_empty() {
             true => Change::Delete(Family::Notes, note.clone()),
-            false => Change::Put(Family::Notes, note.clone(), spread::encode(left)),
+            false => Change::Put(Family::Notes, note.clone(), siblings::encode(left)),
         });
     }
 
@@ -224,7 +224,12 @@ impl Draft {
 
     /// What was gained is empty by now, or is by this batch: then so is whatever else lies in its
     /// arc of what is `unready`. `empty`: nothing at all lies in that arc.
-    pub(super) fn make_ready(&mut self, holding: &Holding, empty: bool, unready: &[Holding]) {
+    pub(super) fn make_ready(
+        &mut self,
+        holding: &OwnershipChange,
+        empty: bool,
+        unready: &[OwnershipChange],
+    ) {
         if holding.is_whole() && !empty {
             let Span { from, until, .. } = holding.span(0, 0);
             for family in [Family::Records, Family::Values] {
@@ -295,8 +300,8 @@ impl Draft {
         &mut self,
         store: &impl Store,
         key: &Bytes,
-        before: Option<&Kept>,
-        after: Option<Kept>,
+        before: Option<&StoredHint>,
+        after: Option<StoredHint>,
     ) -> Result<(), StoreError> {
         let tally = self.tally(store)?;
         if let Some(before) = before {
@@ -327,7 +332,7 @@ impl Draft {
     /// What is to be done. `note`: the key of the note about what was minted.
     pub(super) fn finish(mut self, note: Bytes) -> Decided {
         if !self.minted.is_empty() {
-            let minted = spread::encode(&self.minted);
+            let minted = siblings::encode(&self.minted);
             self.batch.push(Change::Put(Family::Notes, note, minted));
         }
         if let (Some(tally), true) = (&self.tally, self.tally_changed) {

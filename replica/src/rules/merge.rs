@@ -2,9 +2,9 @@
 
 use super::draft::Draft;
 use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, refusal};
-use crate::layout::{Stored, StoredValue};
-use crate::restore::Copy;
-use crate::store::StoreError;
+use crate::repair::corruption::Copy;
+use crate::storage::StoreError;
+use crate::storage::layout::{Stored, StoredValue};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{

@@ -1,12 +1,12 @@
 //! What a replica is told to change, by others and by itself.
 
-use crate::holdings::Holding;
-use crate::restore::Copy;
-use crate::store::Family;
+use crate::rebalance::ownership::OwnershipChange;
+use crate::repair::corruption::Copy;
+use crate::storage::Family;
 use annulet_protocol::clock::Stamp;
-use annulet_protocol::copy::{CopiedEntry, CopyArc};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Hint, Operation, Read, Touch, Write};
+use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
 use annulet_protocol::record::Head;
 use annulet_protocol::register::message::{Accept, Learn, Prepare, ReadRegister};
 use annulet_protocol::scan::Scan;
@@ -104,7 +104,7 @@ pub enum Task {
         /// Those that had expired by then, in milliseconds since the Unix epoch.
         until_ms: u64,
     },
-    /// All owners have what a note of [`crate::spread`] was about, but for some.
+    /// All owners have what a note of [`crate::repair::siblings`] was about, but for some.
     Spread {
         /// Key of the note.
         key: Bytes,
@@ -129,7 +129,7 @@ pub enum Task {
     /// as a whole, which goes at once.
     Ready {
         /// What was gained.
-        holding: Holding,
+        holding: OwnershipChange,
         /// Key of its note.
         note: Bytes,
         /// Nothing at all lies in its arc, so nothing has to go.
@@ -138,7 +138,7 @@ pub enum Task {
     /// Those who own what was lost miss nothing of what was here of it.
     Handed {
         /// What was lost.
-        holding: Holding,
+        holding: OwnershipChange,
         /// Key of its note.
         note: Bytes,
         /// The epoch that set the lists under which it was looked at.

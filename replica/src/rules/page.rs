@@ -1,16 +1,16 @@
 //! Arcs, read in pages.
 
 use super::{Moment, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings, strong};
-use crate::holdings::Holding;
-use crate::layout::{Stored, StoredValue};
-use crate::store::{Family, Slice, Span, Store, StoreError};
+use crate::rebalance::ownership::OwnershipChange;
+use crate::storage::layout::{Stored, StoredValue};
+use crate::storage::{Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::scan::{Page, PageEntry, Scan};
 use annulet_protocol::view::View;
-use annulet_ring::owners::Owners;
+use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 
 /// Most entries looked at for one page, those of other buckets among them: what is over is left to
@@ -39,11 +39,11 @@ impl Replica {
             let why = "the arc is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        if !Owners::of(moment.view, bucket, scan.from).contains(self.node) {
+        if !ReplicaSet::of(moment.view, bucket, scan.from).contains(self.node) {
             let why = format!("server {} does not own this arc", self.node);
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        let unready = |holding: &Holding| holding.covers(bucket, scan.from);
+        let unready = |holding: &OwnershipChange| holding.covers(bucket, scan.from);
         if moment.unready.iter().any(unready) {
             let why = "this server is to own the arc, and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));

@@ -10,9 +10,9 @@
 
 use super::draft::{Draft, Held};
 use super::{AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, Replica, Task, bad, refusal};
-use crate::hints::{Kept, KeptRecord};
-use crate::layout::siblings::{self as layout, Marks};
-use crate::store::{Family, Store, StoreError};
+use crate::hints::store::{HintRecord, StoredHint};
+use crate::storage::layout::siblings::{self as layout, Marks};
+use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::merged_bytes_max;
 use annulet_protocol::hash::parse_storage_key;
@@ -312,12 +312,12 @@ impl Replica {
         &self,
         moment: Moment<'_>,
         (admitted, place): (&Admitted<'_>, Place<'_>),
-        current: Option<&Kept>,
-    ) -> Result<(Kept, Answer), Refusal> {
+        current: Option<&StoredHint>,
+    ) -> Result<(StoredHint, Answer), Refusal> {
         let brought = admitted.brought.clone().unwrap_or_default();
         let (mut record, tenure) = match current.map(|kept| &kept.record) {
-            Some(KeptRecord::Siblings { record, tenure }) => (record.clone(), *tenure),
-            Some(KeptRecord::Lww(_)) => {
+            Some(HintRecord::Siblings { record, tenure }) => (record.clone(), *tenure),
+            Some(HintRecord::Lww(_)) => {
                 let why = format!("`{}` keeps another kind of record", place.bucket.name);
                 return Err(Refusal::new(RefusalKind::Damaged, why));
             }
@@ -347,8 +347,8 @@ impl Replica {
             }
             _ => return Err(Refusal::new(RefusalKind::Other, "nothing to keep")),
         };
-        let record = KeptRecord::Siblings { record, tenure };
-        let mut kept = Kept::join(current, record, owners, moment);
+        let record = HintRecord::Siblings { record, tenure };
+        let mut kept = StoredHint::join(current, record, owners, moment);
         let changed = current.is_some_and(|before| before.record != kept.record);
         if kept.aside || changed {
             // What was too old is handed over with what is new: a base tells what is over.
@@ -446,7 +446,7 @@ pub(super) fn answer_read(
     store: &impl Store,
     read: &Read,
     storage_key: &Bytes,
-    (entry, kept): (Result<Option<Bytes>, StoreError>, Option<Kept>),
+    (entry, kept): (Result<Option<Bytes>, StoreError>, Option<StoredHint>),
 ) -> Answer {
     let answered = entry.and_then(|entry| {
         let bare_will_do = read.head_only && kept.is_none();
@@ -455,7 +455,7 @@ pub(super) fn answer_read(
             return Ok((stored.record.bare(), true));
         }
         let mut record = load_again(store, storage_key, entry)?;
-        if let Some(KeptRecord::Siblings { record: kept, .. }) = kept.map(|kept| kept.record) {
+        if let Some(HintRecord::Siblings { record: kept, .. }) = kept.map(|kept| kept.record) {
             record = record.merge(&kept);
         }
         let most = read.value_bytes_max.map(|most| most as usize);

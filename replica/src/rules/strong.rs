@@ -9,9 +9,9 @@ use super::{
     AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, ReadAnswers, Replica, is_damage, refusal,
 };
 use crate::acceptor::{Accepted, Acceptor, Rejection};
-use crate::layout::register::{self, Stored, StoredRegister};
-use crate::layout::{INLINE_VALUE_BYTES_MAX, StoredValue};
-use crate::store::{Family, Store, StoreError};
+use crate::storage::layout::register::{self, Stored, StoredRegister};
+use crate::storage::layout::{INLINE_VALUE_BYTES_MAX, StoredValue};
+use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;

@@ -11,13 +11,13 @@
 //! ```
 
 use super::*;
-use crate::memory::MemoryStore;
-use crate::store::Change;
+use crate::storage::Change;
+use crate::storage::memory::MemoryStore;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, OpId};
 use annulet_protocol::message::{Hint, Source, Touch, Written};
+use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::record::{Kind, Origin, Version};
-use annulet_protocol::table::{Joint, RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip};
 
 mod arcs;
@@ -40,7 +40,7 @@ const STRONG: u32 = 6;
 struct Rig {
     replica: Replica,
     store: MemoryStore,
-    gate: Gate,
+    gate: DurabilityBarrier,
     view: View,
     now_ms: u64,
     stamp: Stamp,
@@ -53,7 +53,7 @@ impl Rig {
         Self {
             replica: Replica::new(NodeId(1), Incarnation([1; 16])),
             store: MemoryStore::default(),
-            gate: Gate::default(),
+            gate: DurabilityBarrier::default(),
             view: view(),
             now_ms: NOW_MS,
             stamp: Stamp::at(NOW_MS),
@@ -228,7 +228,8 @@ fn each_reason_to_refuse_is_told_apart() {
     let mut rig = Rig::new();
     let foreign = (0..99).map(|n| format!("key {n}")).find(|key| {
         let bucket = rig.view.bucket(NARROW).expect("it is there");
-        !Owners::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes())).contains(NodeId(1))
+        !ReplicaSet::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes()))
+            .contains(NodeId(1))
     });
     let foreign = foreign.expect("half of all keys");
     let long = "k".repeat(KEY_BYTES_MAX + 1);
@@ -296,7 +297,8 @@ fn who_is_to_own_a_key_answers_for_it() {
     let mut rig = Rig::new();
     let key = (0..99).map(|n| format!("key {n}")).find(|key| {
         let bucket = rig.view.bucket(NARROW).expect("it is there");
-        !Owners::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes())).contains(NodeId(1))
+        !ReplicaSet::of(&rig.view, bucket, rig.view.hash(NARROW, key.as_bytes()))
+            .contains(NodeId(1))
     });
     let key = key.expect("half of all keys");
     let write = [put(NARROW, &key, NOW_MS, text("v"))];

@@ -1,16 +1,16 @@
 //! A cluster that grows, shrinks and is changed, by nothing but the records that follow its views.
 
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::epoch::{EpochRecord, MemberChange, MemberSettings};
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
-use annulet_protocol::table::Joint;
+use annulet_protocol::metadata::{EpochRecord, MemberChange, MemberSettings};
+use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
-use annulet_ring::chain::apply;
-use annulet_ring::chain::course::{self, Missing};
 use annulet_ring::cluster::Plan;
-use annulet_ring::planner::{
-    Candidate, Limits, PlanError, Present, Wish, partitions_for, rebalance,
+use annulet_ring::metadata::apply;
+use annulet_ring::placement::planner::{
+    Candidate, Limits, PlanError, Present, TableSpec, partitions_for, rebalance,
 };
+use annulet_ring::rebalance::reconcile::{self, Missing};
 use proptest::prelude::*;
 
 const LIMITS: Limits = Limits {
@@ -144,7 +144,7 @@ impl Cluster {
             list.collect::<Vec<_>>()
         });
         let buckets = &self.view.buckets;
-        let mut awaited = course::awaited(&self.view, joint).into_iter();
+        let mut awaited = reconcile::awaited(&self.view, joint).into_iter();
         awaited.all(|node| self.is_there(node))
             && lists.all(|list| buckets.iter().all(|b| is_told(&list, b.replicas.into())))
     }
@@ -213,7 +213,7 @@ impl Cluster {
                 .filter(|p| !(*p as usize + round).is_multiple_of(3))
                 .collect();
             let change = ChangeId([round as u8; 16]);
-            let mut handed = course::emptied(&self.view);
+            let mut handed = reconcile::emptied(&self.view);
             handed.retain(|node| !self.lost.contains(node) && self.hands_over != Some(*node));
             let mut lost = self.lost.clone();
             lost.sort_unstable();
@@ -226,7 +226,7 @@ impl Cluster {
                 filling: self.filling.as_slice(),
             };
             let done = (&done[..], &handed[..]);
-            let record = course::follow(&self.view, change, done, missing, LIMITS)?;
+            let record = reconcile::follow(&self.view, change, done, missing, LIMITS)?;
             match record {
                 Some(record) => self.go_on(&record),
                 None if self.view.table.joint.is_empty() => return Ok(round),
@@ -259,7 +259,7 @@ impl Cluster {
             owners: table.places().collect(),
         });
         let present: Vec<_> = present.collect();
-        let wish = Wish {
+        let wish = TableSpec {
             partitions: view.table.partitions,
             list_length: length,
         };
@@ -277,7 +277,10 @@ impl Cluster {
             _ => 5,
         };
         assert_eq!(view.tip.keepers.len(), keepers);
-        assert!(!course::lacks_keepers(view), "they are spread over places");
+        assert!(
+            !reconcile::lacks_keepers(view),
+            "they are spread over places"
+        );
     }
 }
 
@@ -357,7 +360,7 @@ fn who_leaves_is_a_member_until_it_has_handed_over_or_is_lost() {
         cluster.ask(&Wanted::Leave(1));
         cluster.settle(10_000).unwrap();
         assert!(cluster.view.table.joint.is_empty());
-        assert_eq!(course::emptied(&cluster.view), [leaves]);
+        assert_eq!(reconcile::emptied(&cluster.view), [leaves]);
         assert_eq!(cluster.view.members.len(), 4, "it may have what nobody has");
         match is_lost {
             true => cluster.lost = vec![leaves],
@@ -399,7 +402,7 @@ fn a_move_to_somebody_who_leaves_is_aborted() {
         .position(|m| m.id != NodeId(1_000));
     cluster.ask(&Wanted::Leave(newcomer.unwrap()));
     let nothing: (&[u32], &[NodeId]) = (&[], &[]);
-    let record = course::follow(
+    let record = reconcile::follow(
         &cluster.view,
         ChangeId::default(),
         nothing,
@@ -598,7 +601,7 @@ fn what_does_not_move_waits_for_who_is_away() {
     }
     let away = cluster.active()[0].id;
     let waiting = |cluster: &Cluster| {
-        let waiting = course::waiting(&cluster.view, &[away]).unwrap();
+        let waiting = reconcile::waiting(&cluster.view, &[away]).unwrap();
         Vec::from_iter(waiting)
     };
     assert_eq!(waiting(&cluster), [], "nothing is to move");
@@ -609,7 +612,7 @@ fn what_does_not_move_waits_for_who_is_away() {
         panic!("{:?}", waiting(&cluster));
     };
     assert!(node == away && moves > 0, "{moves} moves wait for {node}");
-    assert!(course::waiting(&cluster.view, &[]).unwrap().is_empty());
+    assert!(reconcile::waiting(&cluster.view, &[]).unwrap().is_empty());
     cluster.away = None;
     cluster.settle(10_000).unwrap();
     cluster.check_settled();
@@ -657,7 +660,7 @@ fn moves_wait_for_who_is_away_and_alone_has_what_they_copy() {
     cluster.away = Some(away);
     cluster.settle(100).unwrap();
     assert_eq!(cluster.view.table.joint.len(), begun, "no more of them");
-    let waiting = course::waiting(&cluster.view, &[away]).unwrap();
+    let waiting = reconcile::waiting(&cluster.view, &[away]).unwrap();
     let [(node, moves)] = Vec::from_iter(waiting)[..] else {
         panic!("nobody is waited for")
     };

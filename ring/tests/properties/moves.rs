@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rebalance::fewest;
 use crate::support::{any_members, mixed, moved, node, present, some, wish};
-use annulet_ring::planner::{
-    Candidate, Limits, MAX_LIST_LENGTH, Move, Present, RegionPlan, Standing, Wish, build, moves,
-    partitions_for, rebalance,
+use annulet_ring::placement::planner::{
+    Candidate, Limits, MAX_LIST_LENGTH, Move, NodeStatus, Present, RegionPlan, TableSpec, build,
+    moves, partitions_for, rebalance,
 };
 use proptest::prelude::*;
 
@@ -111,13 +111,13 @@ fn planned(plans: &[RegionPlan]) -> BTreeMap<String, Vec<Vec<u32>>> {
 fn carry_out(
     mut present: Vec<Present>,
     (everybody, members): (&[Candidate], &[Option<Candidate>]),
-    wish: &Wish,
+    wish: &TableSpec,
     mut over: impl FnMut(usize) -> usize,
 ) -> (Vec<Present>, usize) {
     let zone = |member: u32| &everybody[member as usize].zone;
     let standing = |member: u32| match members[member as usize] {
-        Some(_) => Standing::Stays,
-        None => Standing::Leaves,
+        Some(_) => NodeStatus::Stays,
+        None => NodeStatus::Leaves,
     };
     let replicas = BTreeSet::from([1, 3]);
     let mut under_way: Vec<Move> = Vec::new();
@@ -245,9 +245,9 @@ proptest! {
     ) {
         let zone = |member: u32| member % zones;
         let standing = |member: u32| match (planned.contains(&member), is_lost) {
-            (true, _) => Standing::Stays,
-            (false, true) => Standing::Lost,
-            (false, false) => Standing::Leaves,
+            (true, _) => NodeStatus::Stays,
+            (false, true) => NodeStatus::Lost,
+            (false, false) => NodeStatus::Leaves,
         };
         let plan = RegionPlan {
             region: "here".into(),
@@ -324,8 +324,8 @@ fn lists_that_are_too_short_come_first_then_those_of_who_leaves() {
             limits(total),
             &BTreeSet::from([3]),
             |m| match m {
-                3 => Standing::Leaves,
-                _ => Standing::Stays,
+                3 => NodeStatus::Leaves,
+                _ => NodeStatus::Stays,
             },
             |member| member,
         );
@@ -368,7 +368,7 @@ fn what_only_a_lost_member_had_begins_last_and_takes_nobodys_turn() {
         let replicas = BTreeSet::from([replicas]);
         let standing = |member| match member {
             0 => gone,
-            _ => Standing::Stays,
+            _ => NodeStatus::Stays,
         };
         let zone = |member: u32| member;
         let moves = moves(
@@ -377,11 +377,15 @@ fn what_only_a_lost_member_had_begins_last_and_takes_nobodys_turn() {
         let moves = moves.into_iter().map(|one| one.partition);
         moves.collect::<Vec<_>>()
     };
-    let lost = Standing::Lost;
+    let lost = NodeStatus::Lost;
     assert_eq!(planned(3, lost, &[], 3), [0, 1, 2], "two of three are left");
     assert_eq!(planned(1, lost, &[], 3), [1, 0, 2]);
-    assert_eq!(planned(1, Standing::GivenUp, &[], 3), [0, 1, 2]);
-    assert_eq!(planned(1, Standing::Away, &[], 3), [1], "it may come back");
+    assert_eq!(planned(1, NodeStatus::GivenUp, &[], 3), [0, 1, 2]);
+    assert_eq!(
+        planned(1, NodeStatus::Away, &[], 3),
+        [1],
+        "it may come back"
+    );
     // The first one stands still, and another one moves all the same.
     assert_eq!(planned(1, lost, &[0], 1), [1]);
     assert_eq!(planned(3, lost, &[0], 1), [0; 0], "the first one moves");
@@ -405,8 +409,8 @@ fn a_member_that_is_away_holds_up_only_what_it_owns() {
         let after: Vec<_> = lists.iter().map(|lists| lists.after(&under_way)).collect();
         let plan = rebalance(&after, &members, &wish).unwrap();
         let standing = |member| match member {
-            0 if is_away => Standing::Away,
-            _ => Standing::Stays,
+            0 if is_away => NodeStatus::Away,
+            _ => NodeStatus::Stays,
         };
         let replicas = BTreeSet::from([3]);
         let zone = |member: u32| member;

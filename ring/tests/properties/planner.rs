@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use crate::support::{
     any_members, check_lists, check_shares, loads, members, node, wish, zones_of,
 };
-use annulet_ring::planner::{
-    Candidate, MAX_LIST_LENGTH, MAX_PARTITIONS, PlanError, RegionPlan, Wish, build, zone_limit,
+use annulet_ring::placement::planner::{
+    Candidate, MAX_LIST_LENGTH, MAX_PARTITIONS, PlanError, RegionPlan, TableSpec, build, zone_limit,
 };
 use proptest::prelude::*;
 
 /// Builds, checks everything that holds for every table, and returns the plans.
-fn built(candidates: &[Candidate], wish: &Wish) -> Vec<RegionPlan> {
+fn built(candidates: &[Candidate], wish: &TableSpec) -> Vec<RegionPlan> {
     let plans = build(candidates, wish).expect("valid input has a table");
     let names: BTreeSet<&str> = candidates
         .iter()
@@ -32,13 +32,13 @@ fn built(candidates: &[Candidate], wish: &Wish) -> Vec<RegionPlan> {
 }
 
 /// Builds a table of a single region.
-fn built_one(candidates: &[Candidate], wish: &Wish) -> RegionPlan {
+fn built_one(candidates: &[Candidate], wish: &TableSpec) -> RegionPlan {
     let mut plans = built(candidates, wish);
     assert_eq!(plans.len(), 1);
     plans.remove(0)
 }
 
-fn check_region(candidates: &[Candidate], wish: &Wish, plan: &RegionPlan) {
+fn check_region(candidates: &[Candidate], wish: &TableSpec, plan: &RegionPlan) {
     let zones = zones_of(candidates, &plan.region);
     let size: usize = zones.iter().map(Vec::len).sum();
     assert_eq!(plan.length, size.min(wish.list_length));

@@ -5,8 +5,8 @@ use crate::support::{
     any_members, check_lists, check_shares, limit_of, loads, members, mixed, moved, node, present,
     some, wish, zones_of,
 };
-use annulet_ring::planner::{
-    Candidate, MAX_LIST_LENGTH, PlanError, RegionPlan, Wish, build, rebalance,
+use annulet_ring::placement::planner::{
+    Candidate, MAX_LIST_LENGTH, PlanError, RegionPlan, TableSpec, build, rebalance,
 };
 use proptest::prelude::*;
 
@@ -30,7 +30,7 @@ fn among_staying(plan: &RegionPlan, indices: &[usize]) -> RegionPlan {
 }
 
 /// Plans the next table and checks what holds for every one.
-fn next(before: &[RegionPlan], members: &[Option<Candidate>], wish: &Wish) -> Vec<RegionPlan> {
+fn next(before: &[RegionPlan], members: &[Option<Candidate>], wish: &TableSpec) -> Vec<RegionPlan> {
     let plans = rebalance(&present(before), members, wish).expect("valid input has a table");
     let (candidates, indices) = staying(members);
     for plan in &plans {
@@ -276,7 +276,7 @@ fn reordered(before: &RegionPlan, after: &RegionPlan) -> usize {
 /// lists that only change their order.
 fn change(
     candidates: &[Candidate],
-    wish: &Wish,
+    wish: &TableSpec,
     change: impl FnOnce(&mut Vec<Option<Candidate>>),
 ) -> (usize, usize, usize) {
     let before = &build(candidates, wish).unwrap()[0];

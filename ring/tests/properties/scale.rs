@@ -3,8 +3,8 @@
 
 use crate::support::large::{Join, fullest, moved, present, server, view, wish};
 use annulet_protocol::codec::encode;
-use annulet_ring::chain::apply;
-use annulet_ring::planner::{build, rebalance};
+use annulet_ring::metadata::apply;
+use annulet_ring::placement::planner::{build, rebalance};
 
 const SERVERS: u32 = 10_000;
 

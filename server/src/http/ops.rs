@@ -4,19 +4,19 @@ use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, held, overloaded, refusal};
 use crate::clock;
-use crate::epochs::follow;
+use crate::metadata::follow;
 use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
+use annulet_protocol::batch;
 use annulet_protocol::codec;
 use annulet_protocol::limits::{BUDGET_MS_MAX, REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
-use annulet_protocol::many;
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
 };
 use annulet_protocol::register::message::Promise;
-use annulet_replica::copy::PAGE_BYTES;
-use annulet_replica::copy::throttle::Kind;
-use annulet_replica::layout::INLINE_VALUE_BYTES_MAX;
+use annulet_replica::rebalance::stream::PAGE_BYTES;
+use annulet_replica::rebalance::throttle::Kind;
+use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ pub(super) async fn answer(
     let mut request = codec::decode_request(&body, value_bytes_max)?;
     // Its content was copied out; only what is needed stays in memory while the lanes work.
     drop(body);
-    let folds = many::unfold(&mut request.operations);
+    let folds = batch::unfold(&mut request.operations);
     if !is_peer {
         refuse_pages(&request.operations)?;
     }

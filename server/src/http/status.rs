@@ -2,31 +2,31 @@
 
 use super::State;
 use super::respond::{self, Refused, Response, refusal};
-use crate::upkeep::{self, stop};
+use crate::background::{self, safe_to_stop};
 use annulet_protocol::codec;
 use annulet_protocol::message::FailureKind;
-use annulet_replica::store::StoreError;
+use annulet_replica::storage::StoreError;
 use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
 
 /// What is kept for servers that are away.
 pub(super) async fn hints(state: &Arc<State>) -> Result<Response, Refused> {
-    let report = upkeep::report(state).await;
+    let report = background::report(state).await;
     let report = report.map_err(|error| unread("what is kept for others", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
 /// How much is held, and how far copies are.
 pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
-    let report = upkeep::status(state).await;
+    let report = background::status(state).await;
     let report = report.map_err(|error| unread("what is held", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
 /// Whether this server can be stopped. A status says it, so that a script need not read the answer.
 pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused> {
-    let reply = stop::ask(state).await;
+    let reply = safe_to_stop::ask(state).await;
     let reply = reply.map_err(|error| unread("what is unfinished", &error))?;
     let status = match reply.reasons.is_empty() {
         true => StatusCode::OK,

@@ -1,12 +1,12 @@
 //! The first greetings after the start: one of the others may know that the data which this server
 //! has is not what its member had. Who must have answered before this server does is said by
-//! [`marks::may_answer`].
+//! [`may_answer`].
 
-use super::{GREETING, Peer, known, sample, say_hello};
+use super::{GREETING, Peer, incarnation, sample, say_hello};
 use crate::clock;
 use crate::http::State;
 use crate::tls::Tls;
-use annulet_replica::marks::{self, Greetings};
+use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -27,11 +27,11 @@ pub(crate) async fn run(state: &Arc<State>, tls: &Arc<Tls>) {
         // The others are greeted on and on, so who knows better still ends this server.
         false => {
             let greetings = round(state, tls).await;
-            greetings.is_some_and(marks::ages_at_start)
+            greetings.is_some_and(ages_at_start)
         }
     };
     // Before anything is answered: what is acknowledged from now on is lacking in older copies.
-    let failed = ages && known::age(state).await.is_err();
+    let failed = ages && incarnation::age(state).await.is_err();
     if ages && !failed {
         // The others hear of it first: such a copy may be put back a moment later.
         let _ = timeout(TOLD, super::round(state, tls)).await;
@@ -72,7 +72,7 @@ async fn round(state: &Arc<State>, tls: &Arc<Tls>) -> Option<Greetings> {
     }
     loop {
         let waited_ms = clock::since(began).as_millis() as u64;
-        let may = marks::may_answer(is_new, greetings, waited_ms);
+        let may = may_answer(is_new, greetings, waited_ms);
         if may || greetings.awaited == 0 {
             return (may && state.epochs.ended().is_none()).then_some(greetings);
         }

@@ -1,8 +1,8 @@
 //! Answers that wait until what they rest on is durable.
 
 use annulet_protocol::hash::KeyHash;
-use annulet_replica::gate::{Gate, SyncPoint};
 use annulet_replica::rules::Decided;
+use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
@@ -16,7 +16,7 @@ pub(super) struct Lobby(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    gate: Gate,
+    gate: DurabilityBarrier,
     waiting: Vec<(SyncPoint, oneshot::Sender<()>)>,
     closed: bool,
 }

@@ -1,7 +1,7 @@
 //! A request's operations by lane.
 
-use annulet_protocol::copy::CopyArc;
 use annulet_protocol::message::{Answer, Operation, Read, Refusal, RefusalKind, Source, Written};
+use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::register::Log;
 use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::scan::Scan;

@@ -4,15 +4,15 @@ use super::warnings::Warnings;
 use super::{Shared, refuse_all, run_lane, too_late};
 use crate::budget::Share;
 use crate::clock;
-use crate::served::ServedView;
-use crate::store::wrap::Plain;
+use crate::metadata::served::ServedView;
+use crate::storage::wrap::Plain;
 use annulet_protocol::clock::HybridClock;
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
-use annulet_replica::holdings::Holding;
+use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::rules::Mutation;
-use annulet_replica::store::{Batch, Store, StoreError};
+use annulet_replica::storage::{Batch, Store, StoreError};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -36,7 +36,7 @@ pub(super) enum Job {
 pub(super) struct Install {
     pub(super) batch: Batch,
     pub(super) view: Option<Arc<ServedView>>,
-    pub(super) gained: Vec<Holding>,
+    pub(super) gained: Vec<OwnershipChange>,
     pub(super) reply: oneshot::Sender<()>,
 }
 

@@ -3,18 +3,18 @@
 
 use super::*;
 use crate::pipeline::Failed;
-use crate::store::Entry;
+use crate::storage::Entry;
 use crate::support::{
     Authority, CLUSTER, PATIENCE, Running, alone, eventually, get, hello, put, request,
 };
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
-use annulet_protocol::epoch::{BucketCommand, ChainQuestion, Offer};
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::FailureKind;
-use annulet_replica::memory::MemoryStore;
-use annulet_replica::store::{Batch, Family, Slice, Span, Store, StoreError};
-use annulet_ring::chain;
+use annulet_protocol::metadata::{BucketCommand, ChainQuestion, Offer};
+use annulet_replica::storage::memory::MemoryStore;
+use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
+use annulet_ring::metadata;
 use bytes::Bytes;
 use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::{Receiver, channel};
@@ -121,13 +121,13 @@ async fn an_epoch_that_could_not_be_stored_is_no_fork() {
     let server = over(&store, alone(folder.path(), &Authority::new())).await;
     let state = &server.state;
     let create = BucketCommand::Create(Bucket::new(0, "carts"));
-    let record = chain::propose(&state.view(), ChangeId::default(), &create).unwrap();
+    let record = metadata::propose(&state.view(), ChangeId::default(), &create).unwrap();
     let point = record.point();
     let offer = Offer::new(vec![record.encode()], point, point);
     store.break_down();
     // Two servers tell of it, while the disk is about to fail.
     for _ in 0..2 {
-        let answer = epochs::answer(state, ChainQuestion::Offer(offer.clone())).await;
+        let answer = crate::metadata::answer(state, ChainQuestion::Offer(offer.clone())).await;
         assert_eq!(answer, Err(Failed));
     }
     state.pipeline.failure().await;

@@ -1,12 +1,12 @@
 //! A server refuses a data folder that is not certainly its own and whole.
 
+use crate::background::open;
 use crate::support::{Authority, CLUSTER, NODE, Running, alone, member, now_ms, write_files};
-use crate::upkeep::open;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::siblings::message::Mint;
 use annulet_protocol::siblings::{Siblings, Write};
-use annulet_replica::store::{Change, Family, Store};
+use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::error::FolderError;
 use annulet_server::{Config, Server, ServerError};
 use bytes::Bytes;

@@ -5,9 +5,9 @@ use crate::support::{
     Authority, CLUSTER, Caller, NODE, PATIENCE, Running, VALUE_BYTES_MAX, alone, connect,
     eventually, get, hello, now_ms, put, request, value,
 };
+use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::codec;
 use annulet_protocol::ids::ClusterId;
-use annulet_protocol::many::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind};
 use annulet_server::Config;
 use bytes::Bytes;

@@ -6,7 +6,7 @@ use crate::support::{Caller, PATIENCE, eventually, get, hello, put, request, val
 use annulet_protocol::codec;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::message::{Hello, KnownStore, StoreMark};
-use annulet_replica::marks::Objection;
+use annulet_replica::metadata::incarnation::Objection;
 use annulet_server::{Config, ServerError};
 use std::path::Path;
 use tokio::sync::Mutex;

@@ -1,14 +1,14 @@
 //! Servers in this process, over real connections and folders.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod background;
 mod certificates;
 mod connections;
-mod epochs;
 mod folder;
 mod greetings;
 mod https;
 mod lost_data;
 mod members;
-mod store;
+mod metadata;
+mod storage;
 mod support;
-mod upkeep;

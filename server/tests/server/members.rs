@@ -3,14 +3,14 @@
 use crate::support::many::Many;
 use crate::support::{CLUSTER, Caller, PATIENCE, eventually, listener, request};
 use annulet_protocol::codec;
-use annulet_protocol::copy::CopyArc;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetMember,
 };
 use annulet_protocol::message::{Answer, FailureKind, Operation, RefusalKind, Request};
-use annulet_protocol::recovery::{RecoverOutcome, RecoverRequest};
+use annulet_protocol::metadata::recovery::{RecoverOutcome, RecoverRequest};
+use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::view::{Member, MemberState, View};
 use tokio::sync::Mutex;
 

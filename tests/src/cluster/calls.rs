@@ -4,7 +4,7 @@ use super::PATIENCE;
 use annulet::{Bucket, Level, ReadOptions, WriteOptions};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
-use annulet_ring::owners::Owners;
+use annulet_ring::placement::replicas::ReplicaSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -61,10 +61,10 @@ pub fn lists(view: &View, bucket: &Bucket, key: &str) -> Vec<Vec<usize>> {
         .collect()
 }
 
-fn owners_of(view: &View, bucket: &Bucket, key: &str) -> Owners {
+fn owners_of(view: &View, bucket: &Bucket, key: &str) -> ReplicaSet {
     let bucket = view.bucket_named(bucket.name()).expect("a bucket");
     let hash = view.hash(bucket.number, key.as_bytes());
-    Owners::of(view, bucket, hash)
+    ReplicaSet::of(view, bucket, hash)
 }
 
 fn index(NodeId(id): NodeId) -> usize {

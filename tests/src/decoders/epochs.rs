@@ -6,10 +6,10 @@ use annulet_protocol::codec::{
     decode_chain_request, decode_deltas, decode_member_reply, decode_member_request,
     decode_recover_reply, decode_recover_request,
 };
-use annulet_protocol::epoch::{ChainAnswer, ChainQuestion, EpochRecord};
 use annulet_protocol::limits::{
     BUCKET_CHANGES_MAX, EPOCH_BYTES_MAX, EPOCHS_MAX, KEEPERS_MAX, MEMBERS_MAX,
 };
+use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord};
 
 pub(super) fn record(bytes: &[u8]) -> bool {
     let Ok(record) = EpochRecord::decode(bytes) else {

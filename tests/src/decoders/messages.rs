@@ -1,22 +1,22 @@
 //! Checks of the messages' decoders.
 
 use annulet_protocol::ballot::Ballot;
+use annulet_protocol::batch::{FoundMany, WrittenMany};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::codec::{
     DecodeError, decode_failure, decode_hello, decode_hints, decode_reply, decode_request,
     decode_view, encode, request_bytes_max,
 };
-use annulet_protocol::copy::CopiedEntry;
 use annulet_protocol::limits::{OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
-use annulet_protocol::many::{FoundMany, WrittenMany};
 use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::rebalance::CopiedEntry;
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::register::{self, Change, LOG_MAX, Log, Register, Turn};
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::merges::{Counter, Set};
 use annulet_protocol::siblings::message::{Found, Minted};
-use annulet_replica::copy::brought::Brought;
+use annulet_replica::rebalance::entry::StreamedEntry;
 use serde::Serialize;
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -128,7 +128,7 @@ fn answer_bytes(answer: &Answer) -> usize {
         Answer::Copied(page) => {
             let entry_bytes = |entry: &CopiedEntry| {
                 for mode in [Mode::Lww, Mode::Siblings, Mode::Strong] {
-                    let _ = Brought::read(mode, entry);
+                    let _ = StreamedEntry::read(mode, entry);
                 }
                 let value = entry.value.as_ref().map_or(0, |value| value.len());
                 entry.key.len() + entry.entry.len() + value

@@ -9,10 +9,10 @@ use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::limits::OWNERS_MAX;
 use annulet_protocol::record::{Head, Kind, Record, Version};
 use annulet_protocol::register::{Entry, LOG_MAX, Log};
-use annulet_replica::hints::{Kept, KeptRecord, Tally};
-use annulet_replica::layout::register;
-use annulet_replica::layout::siblings as siblings_layout;
-use annulet_replica::layout::{self, INLINE_VALUE_BYTES_MAX, Stored, StoredValue};
+use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
+use annulet_replica::storage::layout::register;
+use annulet_replica::storage::layout::siblings as siblings_layout;
+use annulet_replica::storage::layout::{self, INLINE_VALUE_BYTES_MAX, Stored, StoredValue};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -192,15 +192,15 @@ pub(super) fn log(bytes: &[u8]) -> bool {
 }
 
 pub(super) fn kept(bytes: &[u8]) -> bool {
-    let as_it_is = Kept::decode(Bytes::copy_from_slice(bytes));
+    let as_it_is = StoredHint::decode(Bytes::copy_from_slice(bytes));
     assert!(as_it_is.is_err() || is_sealed(bytes), "damage went unseen");
-    let Ok(kept) = Kept::decode(sealed(&with_inner_checksum(bytes))) else {
+    let Ok(kept) = StoredHint::decode(sealed(&with_inner_checksum(bytes))) else {
         return false;
     };
     assert!(kept.owners.len() <= OWNERS_MAX);
     let values = match &kept.record {
-        KeptRecord::Lww(record) => record.value.len(),
-        KeptRecord::Siblings { record, .. } => record.value_bytes(),
+        HintRecord::Lww(record) => record.value.len(),
+        HintRecord::Siblings { record, .. } => record.value_bytes(),
     };
     assert!(kept.owners.len() * 8 + values <= bytes.len());
     assert_eq!(kept.notes(b"key").count(), kept.owners.len());
@@ -212,10 +212,14 @@ pub(super) fn kept(bytes: &[u8]) -> bool {
     let record = KEPT_HEAD_BYTES + 8 * kept.owners.len();
     assert_eq!(again[..record], bytes[..record], "written otherwise");
     let record = |bytes: &[u8]| bytes[record..bytes.len() - CHECKSUM_BYTES].to_vec();
-    if let KeptRecord::Lww(of) = &kept.record {
+    if let HintRecord::Lww(of) = &kept.record {
         check_same_bytes(&record(bytes), &record(&again), &of.head);
     }
-    assert_eq!(Kept::decode(again), Ok(kept), "written and read again");
+    assert_eq!(
+        StoredHint::decode(again),
+        Ok(kept),
+        "written and read again"
+    );
     true
 }
 

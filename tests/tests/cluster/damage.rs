@@ -2,8 +2,8 @@
 //! comes back.
 
 use annulet::{Bucket, Client, Level};
-use annulet_server::store::Engine;
-use annulet_server::store::rocks::{RocksStore, Sizes};
+use annulet_server::storage::Engine;
+use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_at};
 use annulet_tests::cluster::{Cluster, Options, wire};
 use bytes::Bytes;

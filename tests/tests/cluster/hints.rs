@@ -11,7 +11,7 @@ async fn waiting(client: &Client) -> u64 {
     let reports = client.hints().await.into_iter();
     let reports = reports.filter_map(|hints| hints.report.ok());
     let waiting =
-        |report: annulet::HintsReport| report.waiting.iter().map(|w| w.count).sum::<u64>();
+        |report: annulet::admin::HintsReport| report.waiting.iter().map(|w| w.count).sum::<u64>();
     reports.map(waiting).sum()
 }
 

@@ -1,7 +1,8 @@
 //! A disk is lost for good, and with it what buckets of one and two replicas had there: moves wait
 //! until somebody accepts the loss, then all goes on with what is left.
 
-use annulet::{BucketOptions, Client, Level, MemberState, Mode, NodeId, View};
+use annulet::admin::{MemberState, NodeId, View};
+use annulet::{BucketOptions, Client, Level, Mode};
 use annulet_tests::cluster::calls::{MOVES, owners, read_at, until, until_within};
 use annulet_tests::cluster::{Cluster, binary};
 use std::process::{Command, Stdio};

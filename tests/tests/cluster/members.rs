@@ -2,8 +2,10 @@
 
 mod load;
 
-use annulet::{BucketOptions, Client, ErrorKind, Forecast, Level, MemberChanges, Mode, NodeId};
-use annulet::{Profile, View};
+use annulet::Profile;
+use annulet::admin::View;
+use annulet::admin::{MemberChanges, NodeId, RebalancePlan};
+use annulet::{BucketOptions, Client, ErrorKind, Level, Mode};
 use annulet_history::Outcome;
 use annulet_tests::cluster::calls::{MOVES, read_at, until_within, write_at};
 use annulet_tests::cluster::checks::Checks;
@@ -47,7 +49,7 @@ fn owned(view: &View) -> BTreeMap<NodeId, usize> {
 
 /// Whether nothing moves, and nothing is left to: that may wait for a server that is away.
 fn is_still(view: &View) -> bool {
-    let left = Forecast::of(view, &[], &BTreeMap::new());
+    let left = RebalancePlan::of(view, &[], &BTreeMap::new());
     left.is_ok_and(|left| left.is_still())
 }
 

@@ -1,7 +1,8 @@
 //! What real servers say before, while and after members change: what would move, how far it is,
 //! and who can be stopped.
 
-use annulet::{Client, ErrorKind, Holder, NodeId, RingChange, StopReasonKind};
+use annulet::admin::{NodeId, PlanNode, RingChange, StopReasonKind};
+use annulet::{Client, ErrorKind};
 use annulet_tests::cluster::calls::{MOVES, until_within};
 use annulet_tests::cluster::{Cluster, annulet, wire};
 use std::collections::BTreeSet;
@@ -54,7 +55,7 @@ async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
     let to_it = plan
         .transfers
         .iter()
-        .filter(|one| one.to == Holder::Member(larger));
+        .filter(|one| one.to == PlanNode::Member(larger));
     assert_eq!(to_it.map(|one| one.replicas).sum::<u64>(), plan.moving);
     assert_eq!(plan.zones[0].shared, 0, "each server has a zone of its own");
     assert!(
@@ -64,7 +65,7 @@ async fn what_was_planned_is_what_moves_and_its_progress_is_told() {
 
     let at = cluster.address(0);
     let mut members = plan.members.iter();
-    let wanted = members.find(|m| m.holder == Holder::Member(larger));
+    let wanted = members.find(|m| m.holder == PlanNode::Member(larger));
     let wanted = wanted.unwrap().replicas;
     annulet(&[
         "cluster",

@@ -1,7 +1,8 @@
 //! All servers are restarted, one after the other, while clients work: no operation fails, and
 //! nothing that was acknowledged is lost.
 
-use annulet::{Bucket, Client, Config, Error, NodeId, Profile, WriteOptions};
+use annulet::admin::NodeId;
+use annulet::{Bucket, Client, Config, Error, Profile, WriteOptions};
 use annulet_tests::cluster::calls::until;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;

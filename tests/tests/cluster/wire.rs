@@ -1,9 +1,9 @@
 //! Raw bytes to a real server process, written down here by hand and apart from our client and
 //! codec: what is asked wrongly gets its documented answer, and the server lives on.
 
+use annulet_simulator::versions::later;
 use annulet_tests::cluster::wire::{ask, connect, http, say, tls};
 use annulet_tests::cluster::{CLUSTER, Cluster, connect_tcp};
-use annulet_tests::versions::later;
 use std::sync::Arc;
 
 /// Longest value, as `VALUE_BYTES_DEFAULT` documents it.

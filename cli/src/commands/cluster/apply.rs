@@ -5,7 +5,8 @@ use super::status;
 use crate::commands::node;
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{Client, Member, MemberChanges, NodeId, Progress, View};
+use annulet::Client;
+use annulet::admin::{Member, MemberChanges, NodeId, Progress, View};
 use clap::Args;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -328,7 +329,7 @@ fn is_over(view: &View, progress: &Progress) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet::MemberState;
+    use annulet::admin::MemberState;
 
     fn view() -> View {
         let member = |id: u64, state| Member {
@@ -351,7 +352,7 @@ mod tests {
             seed: 0,
             epoch: 1,
             value_bytes_max: 1,
-            table: annulet_protocol::table::Table::default(),
+            table: annulet_protocol::placement::Table::default(),
             buckets: Vec::new(),
             tip: annulet_protocol::view::Tip::default(),
         }

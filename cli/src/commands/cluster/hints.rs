@@ -2,7 +2,8 @@
 
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{Client, HintsReport, View};
+use annulet::Client;
+use annulet::admin::{HintsReport, View};
 use annulet_protocol::hints::HintAside;
 use annulet_protocol::ids::NodeId;
 use indicatif::BinaryBytes;

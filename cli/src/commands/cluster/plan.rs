@@ -3,7 +3,10 @@
 use crate::commands::node;
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{Client, Forecast, Holder, IdleCause, Newcomer, NodeId, RingChange, View};
+use annulet::Client;
+use annulet::admin::{
+    JoiningNode, NodeId, PlanNode, RebalancePlan, RingChange, UnusableCause, View,
+};
 use annulet_protocol::limits::REPLICAS_MAX;
 use clap::Args;
 use clap::builder::RangedI64ValueParser;
@@ -96,7 +99,7 @@ impl PlanArgs {
     }
 }
 
-fn newcomer(view: &View, join: &Join) -> Result<Newcomer, Failure> {
+fn newcomer(view: &View, join: &Join) -> Result<JoiningNode, Failure> {
     let regions: Vec<_> = view
         .table
         .regions
@@ -113,7 +116,7 @@ fn newcomer(view: &View, join: &Join) -> Result<Newcomer, Failure> {
             )));
         }
     };
-    Ok(Newcomer {
+    Ok(JoiningNode {
         capacity: join.capacity,
         zone: join.zone.clone(),
         region,
@@ -140,10 +143,10 @@ pub(super) async fn troubles(client: &Client) -> BTreeMap<NodeId, String> {
 }
 
 /// A server's address, or which of those to come it is.
-fn place(view: &View, holder: Holder) -> String {
+fn place(view: &View, holder: PlanNode) -> String {
     match holder {
-        Holder::Newcomer(number) => format!("new server {}", number + 1),
-        Holder::Member(id) => match view.member(id) {
+        PlanNode::Newcomer(number) => format!("new server {}", number + 1),
+        PlanNode::Member(id) => match view.member(id) {
             Some(member) => member.address.clone(),
             None => id.to_string(),
         },
@@ -151,14 +154,14 @@ fn place(view: &View, holder: Holder) -> String {
 }
 
 /// The id of a member; a server to come has none yet.
-fn id(holder: Holder) -> Option<String> {
+fn id(holder: PlanNode) -> Option<String> {
     match holder {
-        Holder::Member(id) => Some(NodeId::to_string(&id)),
-        Holder::Newcomer(_) => None,
+        PlanNode::Member(id) => Some(NodeId::to_string(&id)),
+        PlanNode::Newcomer(_) => None,
     }
 }
 
-pub(super) fn to_json(view: &View, forecast: &Forecast) -> Value {
+pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
     let transfers = forecast.transfers.iter().map(|one| {
         json!({
             "from": one.from.map(|from| place(view, from)),
@@ -217,10 +220,10 @@ pub(super) fn to_json(view: &View, forecast: &Forecast) -> Value {
     })
 }
 
-fn why_idle(cause: IdleCause) -> &'static str {
+fn why_idle(cause: UnusableCause) -> &'static str {
     match cause {
-        IdleCause::InEveryList => "it is an owner of every partition already",
-        IdleCause::ZoneInEveryList => {
+        UnusableCause::InEveryList => "it is an owner of every partition already",
+        UnusableCause::ZoneInEveryList => {
             "its zone has a copy of every partition already, and copies are kept in different zones"
         }
     }
@@ -228,7 +231,7 @@ fn why_idle(cause: IdleCause) -> &'static str {
 
 pub(super) fn text(
     view: &View,
-    forecast: &Forecast,
+    forecast: &RebalancePlan,
     troubles: &BTreeMap<NodeId, String>,
 ) -> Result<(), Failure> {
     for line in summary(forecast) {
@@ -248,11 +251,15 @@ pub(super) fn text(
 }
 
 /// Servers that are to get more, and what may keep it from them.
-fn hindered(view: &View, forecast: &Forecast, troubles: &BTreeMap<NodeId, String>) -> Vec<String> {
+fn hindered(
+    view: &View,
+    forecast: &RebalancePlan,
+    troubles: &BTreeMap<NodeId, String>,
+) -> Vec<String> {
     let members = forecast.members.iter();
     let get_more = members.filter(|member| member.replicas > member.replicas_before);
     let hindered = get_more.filter_map(|member| {
-        let Holder::Member(id) = member.holder else {
+        let PlanNode::Member(id) = member.holder else {
             return None;
         };
         let why = troubles.get(&id)?;
@@ -262,7 +269,7 @@ fn hindered(view: &View, forecast: &Forecast, troubles: &BTreeMap<NodeId, String
 }
 
 /// How much moves.
-fn summary(forecast: &Forecast) -> Vec<String> {
+fn summary(forecast: &RebalancePlan) -> Vec<String> {
     if forecast.is_still() {
         return vec!["nothing moves".into()];
     }
@@ -302,7 +309,7 @@ fn summary(forecast: &Forecast) -> Vec<String> {
     lines
 }
 
-fn transfers(view: &View, forecast: &Forecast) -> Vec<Vec<String>> {
+fn transfers(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
     let heading = ["FROM", "TO", "PARTITIONS", "ABOUT"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(forecast.transfers.iter().map(|one| {
@@ -319,7 +326,7 @@ fn transfers(view: &View, forecast: &Forecast) -> Vec<Vec<String>> {
     rows
 }
 
-fn members(view: &View, forecast: &Forecast) -> Vec<Vec<String>> {
+fn members(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
     let heading = ["SERVER", "CAPACITY", "ZONE", "SHARE NOW", "THEN"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(forecast.members.iter().map(|member| {
@@ -351,7 +358,7 @@ fn share(share: f64, is_there: bool) -> String {
 }
 
 /// What the tables have no room for.
-fn remarks(view: &View, forecast: &Forecast) -> Vec<String> {
+fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
     let names_zones = forecast
         .members
         .iter()
@@ -434,7 +441,7 @@ mod tests {
     #[test]
     fn shorter_lists_are_not_taken_for_fewer_servers() {
         let shorter = [RingChange::ListLength(3)];
-        let forecast = Forecast::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
+        let forecast = RebalancePlan::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
         let expected = "256 copies go, and nobody gets them: partitions get fewer owners";
         assert_eq!(summary(&forecast)[1], expected);
     }
@@ -443,7 +450,7 @@ mod tests {
     fn it_is_said_what_keeps_a_server_from_getting_more() {
         let view = view(3);
         let larger = [RingChange::Capacity(NodeId(1), 9)];
-        let forecast = Forecast::of(&view, &larger, &BTreeMap::new()).unwrap();
+        let forecast = RebalancePlan::of(&view, &larger, &BTreeMap::new()).unwrap();
         let troubles = [1, 2].map(|id| (NodeId(id), String::from("its disk is filling up")));
         let said = hindered(&view, &forecast, &BTreeMap::from(troubles));
         assert_eq!(said, ["may wait: kv-1:7400: its disk is filling up"]);
@@ -451,7 +458,7 @@ mod tests {
 
     /// These four servers, in the order of their ids, each in a rack of its own, and what would
     /// move there.
-    fn planned(servers: [u64; 4], changes: &[RingChange]) -> (View, Forecast) {
+    fn planned(servers: [u64; 4], changes: &[RingChange]) -> (View, RebalancePlan) {
         let member = |(id, server): (u64, u64)| MemberEntry {
             id: NodeId(id),
             address: format!("kv-{server}:7400"),
@@ -464,7 +471,7 @@ mod tests {
         let view = file.view().unwrap();
         // 6.81 MiB each.
         let stored = view.members.iter().map(|member| (member.id, 7_140_803));
-        let forecast = Forecast::of(&view, changes, &stored.collect()).unwrap();
+        let forecast = RebalancePlan::of(&view, changes, &stored.collect()).unwrap();
         (view, forecast)
     }
 

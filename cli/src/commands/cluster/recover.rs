@@ -7,9 +7,10 @@ use crate::args::Common;
 use crate::confirm::confirmed;
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{
-    Anew, Client, Error, ErrorKind, MemberFound, NodeId, RecoverOutcome, RecoverReply, View,
+use annulet::admin::{
+    ForcedReconfiguration, MemberFound, NodeId, RecoverOutcome, RecoverReply, View,
 };
+use annulet::{Client, Error, ErrorKind};
 use clap::Args;
 use loss::Loss;
 use serde_json::{Value, json};
@@ -104,7 +105,7 @@ fn show(reply: &RecoverReply, view: &View, json: bool) -> Result<Exit, Failure> 
 fn ended(reply: &RecoverReply) -> Result<Exit, Failure> {
     let failed = |kind, why: &str| Failure::from(Error::new(kind, why));
     match &reply.outcome {
-        RecoverOutcome::Done(Anew { epoch, .. }) => {
+        RecoverOutcome::Done(ForcedReconfiguration { epoch, .. }) => {
             output::line(&format!(
                 "recovered: epoch {} begins generation {}; let those that are lost leave by \
                  `annulet node leave`",
@@ -172,7 +173,7 @@ fn note(found: &MemberFound) -> String {
 }
 
 /// What will be done, and what it means.
-fn intent(reply: &RecoverReply, anew: &Anew, view: &View) -> Result<(), Failure> {
+fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Result<(), Failure> {
     let answers = |id: &NodeId| {
         let mut members = reply.members.iter();
         members.any(|found| found.id == *id && found.newest.is_some())
@@ -213,7 +214,7 @@ fn intent(reply: &RecoverReply, anew: &Anew, view: &View) -> Result<(), Failure>
 }
 
 fn to_json(reply: &RecoverReply, view: &View) -> Value {
-    let point = |point: &annulet::Point| {
+    let point = |point: &annulet::admin::EpochId| {
         json!({
             "generation": point.generation,
             "number": point.number,
@@ -232,7 +233,7 @@ fn to_json(reply: &RecoverReply, view: &View) -> Value {
             "why": found.why,
         })
     });
-    let anew = |anew: &Anew| json!({ "epoch": point(&anew.epoch), "keepers": ids(&anew.keepers) });
+    let anew = |anew: &ForcedReconfiguration| json!({ "epoch": point(&anew.epoch), "keepers": ids(&anew.keepers) });
     let (result, next, why) = match &reply.outcome {
         RecoverOutcome::Possible(next) => ("possible", Some(anew(next)), None),
         RecoverOutcome::Done(next) => ("done", Some(anew(next)), None),

@@ -6,9 +6,8 @@ mod unavailable;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
-use annulet::{
-    BucketPolicy, Client, Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View,
-};
+use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
+use annulet::{BucketPolicy, Client};
 use clap::Args;
 use held_up::HeldUp;
 use indicatif::BinaryBytes;
@@ -426,7 +425,7 @@ mod tests {
     use super::super::guide::expect_shown;
     use super::*;
     use annulet_protocol::ids::ClusterId;
-    use annulet_protocol::table::Joint;
+    use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     #[test]

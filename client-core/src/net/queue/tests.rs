@@ -1,12 +1,12 @@
 //! One queue, whose messages were made under a view of epoch 9.
 
 use super::*;
-use crate::core::client::{Core, Now};
-use crate::core::{Attempt, Response};
-use crate::run::{Out, Target};
+use crate::net::target::{Out, Target};
+use annulet_coordinator::client::{Core, Now};
+use annulet_coordinator::{Attempt, Response};
+use annulet_protocol::batch::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::many::{Keys, ReadMany, Records, WriteMany};
 use annulet_protocol::message::Read;
 use annulet_protocol::siblings::message::Spread;
 use annulet_protocol::view::View;
@@ -46,7 +46,7 @@ fn message(number: u32, epoch: u64, bucket: u32) -> Pending {
         number,
         ..Attempt::default()
     };
-    let send = Send {
+    let send = Outgoing {
         node: NodeId(1),
         attempt,
         epoch,
@@ -215,7 +215,7 @@ fn a_bucket_that_the_server_may_not_have_heard_of_is_ahead() {
     assert!(!is_ahead(&mut queue, 4), "it has the whole view");
 }
 
-/// Two workers of a lane.
+/// Two workers of a channel.
 #[derive(Default)]
 struct Work {
     queue: Queue,
@@ -304,7 +304,10 @@ fn batches_of_many(most: usize) -> Vec<usize> {
 
 #[test]
 fn no_more_writes_pile_up_for_a_server_if_they_share_their_messages() {
-    let (mut queue, record) = (queue(VIEW, 1), crate::core::testing::record(0, None));
+    let (mut queue, record) = (
+        queue(VIEW, 1),
+        annulet_coordinator::testing::record(0, None),
+    );
     let records = Records::new(std::iter::repeat_n((&b"k"[..], &record), MOST));
     let mut many = message(0, 0, 1);
     many.send.operation = Operation::WriteMany(WriteMany {

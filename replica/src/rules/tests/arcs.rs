@@ -127,7 +127,7 @@ fn arcs_that_cannot_be_are_refused() {
     let owned = |partition| {
         let hash = KeyHash::arc(partition, 2).0;
         let bucket = rig.view.bucket(NARROW).unwrap();
-        Owners::of(&rig.view, bucket, hash).contains(NodeId(1))
+        ReplicaSet::of(&rig.view, bucket, hash).contains(NodeId(1))
     };
     let foreign = if owned(0) { 1 } else { 0 };
     let (from, until) = (KeyHash(0), KeyHash(u64::MAX));

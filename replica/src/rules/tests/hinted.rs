@@ -2,9 +2,9 @@
 //! key has one owner, so the other server keeps hints for it.
 
 use super::*;
-use crate::copy::handover;
-use crate::courier::Courier;
-use crate::hints::{Kept, Tally, Waiting, waiting_for};
+use crate::hints::replay::Replayer;
+use crate::hints::store::{StoredHint, Tally, Waiting, waiting_for};
+use crate::rebalance::drain;
 
 /// A key of bucket 4 that server 2 owns.
 fn foreign(rig: &Rig) -> String {
@@ -16,7 +16,7 @@ fn key_of(rig: &Rig, owner: NodeId, n: usize) -> String {
     let bucket = rig.view.bucket(NARROW).unwrap();
     let owned = |key: &String| {
         let hash = rig.view.hash(NARROW, key.as_bytes());
-        Owners::of(&rig.view, bucket, hash).contains(owner)
+        ReplicaSet::of(&rig.view, bucket, hash).contains(owner)
     };
     (0..)
         .map(|n| format!("key {n}"))
@@ -45,13 +45,13 @@ fn hint(key: &str, stamp_ms: u64, value: Option<Bytes>) -> Hint {
 #[test]
 fn a_server_that_keeps_something_for_others_is_not_done() {
     let mut rig = Rig::new();
-    assert_eq!(handover::is_over(&rig.store), Ok(true));
+    assert_eq!(drain::is_over(&rig.store), Ok(true));
     let key = foreign(&rig);
     assert_eq!(rig.keep(&hint(&key, NOW_MS, text("v"))), WRITTEN);
-    assert_eq!(handover::is_over(&rig.store), Ok(false));
+    assert_eq!(drain::is_over(&rig.store), Ok(false));
     let key = rig.storage_key(NARROW, &key);
     rig.mutate(Mutation::Task(Task::Discard { key }));
-    assert_eq!(handover::is_over(&rig.store), Ok(true));
+    assert_eq!(drain::is_over(&rig.store), Ok(true));
 }
 
 #[test]
@@ -80,9 +80,12 @@ impl Rig {
         self.mutate(Mutation::Hint(hint.clone()))
     }
 
-    fn kept(&self, key: &str) -> Option<Kept> {
+    fn kept(&self, key: &str) -> Option<StoredHint> {
         let key = self.storage_key(NARROW, key);
-        hints::read(&self.store, &[key]).pop().unwrap().unwrap()
+        crate::hints::store::read(&self.store, &[key])
+            .pop()
+            .unwrap()
+            .unwrap()
     }
 
     fn tally(&self) -> Tally {
@@ -101,7 +104,7 @@ impl Rig {
     }
 
     /// Lets the courier do what it can, with an owner that answers like this.
-    fn deliver(&mut self, courier: &mut Courier, answer: &Answer) -> Vec<Write> {
+    fn deliver(&mut self, courier: &mut Replayer, answer: &Answer) -> Vec<Write> {
         let mut sent = Vec::new();
         for owner in courier.due(&self.tally(), self.now_ms) {
             let parcel = courier.parcel(&self.store, &self.view, NodeId(1), owner);
@@ -130,7 +133,7 @@ impl Rig {
 #[test]
 fn a_hint_is_kept_until_its_owner_has_it() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     let hint = hint(&key, NOW_MS, text("v"));
     assert_eq!(rig.keep(&hint), WRITTEN);
@@ -179,7 +182,7 @@ fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
         }
         assert_eq!(
             rig.kept(&key).unwrap().record,
-            KeptRecord::Lww(new.record.clone())
+            HintRecord::Lww(new.record.clone())
         );
         assert_eq!(rig.tally().waiting, [(NodeId(2), 1)].into());
         assert_eq!(
@@ -193,7 +196,7 @@ fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
     rig.mutate_all(EPOCH, &both);
     assert_eq!(
         rig.kept(&key).unwrap().record,
-        KeptRecord::Lww(new.record.clone())
+        HintRecord::Lww(new.record.clone())
     );
     assert_eq!(rig.tally().waiting, [(NodeId(2), 1)].into());
 }
@@ -201,7 +204,7 @@ fn of_two_hints_the_fresher_is_kept_for_all_who_wait() {
 #[test]
 fn a_fresher_hint_that_comes_during_a_delivery_stays() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("old")));
     let parcel = courier
@@ -214,7 +217,7 @@ fn a_fresher_hint_that_comes_during_a_delivery_stays() {
     }
     assert_eq!(
         rig.kept(&key).map(|kept| kept.record),
-        Some(KeptRecord::Lww(newer.record.clone()))
+        Some(HintRecord::Lww(newer.record.clone()))
     );
 }
 
@@ -287,7 +290,7 @@ fn hints_take_no_more_room_than_they_may() {
 #[test]
 fn what_is_set_aside_is_listed_and_not_handed_over() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     let old = hint(&key, NOW_MS, text("v"));
     rig.keep(&old);
@@ -297,7 +300,10 @@ fn what_is_set_aside_is_listed_and_not_handed_over() {
     };
     rig.mutate(Mutation::Task(aside));
     assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
-    assert_eq!(hints::set_aside(&rig.store, 9).unwrap(), [storage_key]);
+    assert_eq!(
+        crate::hints::store::set_aside(&rig.store, 9).unwrap(),
+        [storage_key]
+    );
     let tally = rig.tally();
     assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
     assert_eq!(
@@ -318,7 +324,7 @@ fn what_is_set_aside_is_listed_and_not_handed_over() {
 #[test]
 fn hints_go_to_those_who_took_the_owners_place() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     let hint = hint(&key, NOW_MS, text("v"));
     rig.keep(&hint);
@@ -333,7 +339,7 @@ fn hints_go_to_those_who_took_the_owners_place() {
 fn what_others_own_by_now_does_not_wait_for_an_owner_that_is_gone() {
     let mut rig = Rig::new();
     rig.view.table.halve();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     for n in 0..40 {
         rig.keep(&hint(&key_of(&rig, NodeId(2), n), NOW_MS, text("v")));
     }
@@ -364,7 +370,7 @@ fn what_others_own_by_now_does_not_wait_for_an_owner_that_is_gone() {
 fn of_long_values_that_this_server_takes_itself_few_are_in_memory_at_once() {
     let mut rig = Rig::new();
     rig.view.value_bytes_max = 2 << 20;
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let value = Bytes::from(vec![7; 1 << 20]);
     for n in 0..6 {
         let key = key_of(&rig, NodeId(2), n);
@@ -381,7 +387,7 @@ fn of_long_values_that_this_server_takes_itself_few_are_in_memory_at_once() {
 #[test]
 fn hints_of_a_bucket_that_is_gone_are_discarded_and_those_of_one_to_come_are_not() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("v")));
     let bucket = rig.view.bucket(NARROW).unwrap().clone();
@@ -404,7 +410,7 @@ fn hints_of_a_bucket_that_is_gone_are_discarded_and_those_of_one_to_come_are_not
 #[test]
 fn many_hints_go_in_parcels_and_in_order() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let keys: Vec<_> = (0..300).map(|n| key_of(&rig, NodeId(2), n)).collect();
     let all: Vec<_> = keys
         .iter()
@@ -429,7 +435,7 @@ fn many_hints_go_in_parcels_and_in_order() {
 #[test]
 fn an_owner_that_cannot_be_reached_is_tried_less_and_less_often() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     rig.keep(&hint(&foreign(&rig), NOW_MS, text("v")));
     let mut tries = Vec::new();
     for _ in 0..300_000 / 100 {
@@ -451,11 +457,11 @@ fn an_owner_that_cannot_be_reached_is_tried_less_and_less_often() {
 #[test]
 fn a_record_that_an_owner_cannot_take_does_not_keep_others_back() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let names: Vec<String> = (0..2_000).map(|number| number.to_string()).collect();
     let is_foreign = |name: &&String| {
         let hash = rig.view.hash(NARROW, name.as_bytes());
-        !Owners::of(&rig.view, rig.view.bucket(NARROW).unwrap(), hash).contains(NodeId(1))
+        !ReplicaSet::of(&rig.view, rig.view.bucket(NARROW).unwrap(), hash).contains(NodeId(1))
     };
     let foreign: Vec<_> = names.iter().filter(is_foreign).take(40).cloned().collect();
     for name in &foreign {
@@ -505,7 +511,7 @@ fn write_of(operation: annulet_protocol::message::Operation) -> Option<Write> {
 #[test]
 fn who_was_tried_last_is_tried_last() {
     let rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let tally = Tally {
         waiting: (1..=20).map(|id| (NodeId(id), 1)).collect(),
         ..Tally::default()
@@ -520,7 +526,7 @@ fn who_was_tried_last_is_tried_last() {
 
 #[test]
 fn others_go_on_while_a_parcel_is_packed() {
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let tally = Tally {
         waiting: [(NodeId(2), 1), (NodeId(3), 1)].into(),
         ..Tally::default()
@@ -535,7 +541,7 @@ fn others_go_on_while_a_parcel_is_packed() {
 #[test]
 fn a_hint_stays_if_its_keeper_became_the_owner_and_is_none_any_more() {
     let mut rig = Rig::new();
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let key = foreign(&rig);
     rig.keep(&hint(&key, NOW_MS, text("v")));
     let before = rig.view.clone();

@@ -1,11 +1,11 @@
 //! Concurrent values at one server, and on their way to another.
 
 use super::*;
-use crate::courier::Courier;
-use crate::hints::Tally;
-use crate::restore::Restorer;
-use crate::store::{Slice, Span};
-use crate::sweep::{EXPIRED_KEPT_MS, Sweep};
+use crate::hints::replay::Replayer;
+use crate::hints::store::Tally;
+use crate::repair::corruption::CorruptionRepair;
+use crate::repair::sweep::{EXPIRED_KEPT_MS, Sweep};
+use crate::storage::{Slice, Span};
 use annulet_protocol::limits::{GRACE_MS, SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::Operation;
 use annulet_protocol::siblings::message::{Merge, Mint};
@@ -287,7 +287,7 @@ impl Rig {
     /// Puts it together from what another owner says of it.
     fn restore_record(&mut self, said: Answer) {
         let key = self.storage_key(SIBLINGS, "k");
-        let mut restorer = Restorer::new(0);
+        let mut restorer = CorruptionRepair::new(0);
         restorer.note(key, NOW_MS);
         let inquiry = restorer
             .due(&self.view, NodeId(1), NOW_MS)
@@ -442,7 +442,7 @@ fn a_record_is_kept_for_owners_with_values_minted_in_their_place() {
     assert_eq!(shown.unwrap(), both);
 
     // It is handed over, and what came in the meantime waits for the next time.
-    let mut courier = Courier::default();
+    let mut courier = Replayer::default();
     let parcel = courier
         .parcel(&rig.store, &rig.view, NodeId(1), NodeId(2))
         .unwrap();

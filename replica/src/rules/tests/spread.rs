@@ -2,15 +2,15 @@
 
 use super::siblings::{mint, mint_in};
 use super::*;
-use crate::spread::confirmed::Confirmed;
-use crate::spread::{Round, Spreader};
-use crate::store::Span;
+use crate::repair::siblings::confirmed::Confirmed;
+use crate::repair::siblings::{Round, SiblingRepair};
+use crate::storage::Span;
 use annulet_protocol::message::Operation;
 use annulet_protocol::siblings::message::Spread;
 
 const WRITTEN: Answer = Answer::Written(Written { superseded: None });
 
-fn round(rig: &Rig, spreader: &mut Spreader) -> (Round, Vec<Task>) {
+fn round(rig: &Rig, spreader: &mut SiblingRepair) -> (Round, Vec<Task>) {
     let round = spreader.round(&rig.store, &rig.view, NodeId(1), rig.now_ms, |_| false);
     round.expect("a store in memory does not fail")
 }
@@ -53,7 +53,7 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
     let nothing = Siblings::default();
     let mut other = Rig::new();
     other.replica = Replica::new(NodeId(2), Incarnation([9; 16]));
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let client_has_ms = spreader.client_has_ms;
     rig.minted(&mint(1, &nothing));
     assert!(
@@ -67,7 +67,7 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
         let (mut asked, tasks) = match step {
             1 => round(&rig, &mut spreader),
             _ => {
-                spreader = Spreader::default();
+                spreader = SiblingRepair::default();
                 let (mut first, _) = round(&rig, &mut spreader);
                 first.take(NodeId(2), &[Answer::Lacking(Default::default())]);
                 let (tasks, next) = first.end();
@@ -92,7 +92,7 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
     }
     assert_eq!(other.record(), rig.record());
     assert_eq!(notes(&rig), 1, "of the second");
-    spreader = Spreader::default();
+    spreader = SiblingRepair::default();
     rig.now_ms += client_has_ms;
     let (mut asked, _) = round(&rig, &mut spreader);
     asked.take(NodeId(2), &[WRITTEN]);
@@ -104,7 +104,7 @@ fn what_only_the_minter_has_is_sent_on_by_it() {
 fn what_a_client_left_behind_is_sent_on_well_within_a_minute() {
     // `docs/consistency.md` promises a minute to whoever reads the other owners after that.
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let minted_ms = rig.now_ms;
     rig.mint_all(&["k"]);
     while round(&rig, &mut spreader).0.is_empty() {
@@ -127,7 +127,7 @@ fn three_owners() -> View {
 
 /// One round in which server 3 has everything and server 2 is away: who was asked, and of which
 /// keys server 3.
-fn without_the_second(rig: &mut Rig, spreader: &mut Spreader) -> (Vec<u64>, Vec<String>) {
+fn without_the_second(rig: &mut Rig, spreader: &mut SiblingRepair) -> (Vec<u64>, Vec<String>) {
     let (mut asked, tasks) = round(rig, spreader);
     rig.note(tasks);
     let owners = asked.questions().map(|(owner, _)| owner.0).collect();
@@ -144,7 +144,7 @@ fn without_the_second(rig: &mut Rig, spreader: &mut Spreader) -> (Vec<u64>, Vec<
 fn what_is_new_is_not_held_up_by_all_that_an_owner_lacks_that_is_away() {
     let mut rig = Rig::new();
     rig.view = three_owners();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let names: Vec<_> = (0..5_000).map(|number| number.to_string()).collect();
     for some in names.chunks(500) {
         rig.mint_all(&some.iter().map(String::as_str).collect::<Vec<_>>());
@@ -172,7 +172,7 @@ fn what_is_new_is_not_held_up_by_all_that_an_owner_lacks_that_is_away() {
 fn who_failed_for_a_moment_is_soon_asked_about_what_was_new_then() {
     let mut rig = Rig::new();
     rig.view = three_owners();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let has_ms = spreader.client_has_ms;
     let names: Vec<_> = (0..5_000).map(|number| number.to_string()).collect();
     rig.mint_all(&names.iter().map(String::as_str).collect::<Vec<_>>());
@@ -198,7 +198,7 @@ fn who_failed_for_a_moment_is_soon_asked_about_what_was_new_then() {
 
 /// One look, as a server does it, where the other owner gives these answers one after the other.
 /// Says whether the next look should come soon.
-fn look(rig: &mut Rig, spreader: &mut Spreader, answers: &[Answer]) -> bool {
+fn look(rig: &mut Rig, spreader: &mut SiblingRepair, answers: &[Answer]) -> bool {
     let (mut asked, tasks) = round(rig, spreader);
     rig.note(tasks);
     for answer in answers {
@@ -217,7 +217,7 @@ fn look(rig: &mut Rig, spreader: &mut Spreader, answers: &[Answer]) -> bool {
 #[test]
 fn what_an_owner_lacks_that_was_away_for_long_is_sent_on_without_pauses() {
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let names: Vec<_> = (0..4_000).map(|number| number.to_string()).collect();
     rig.mint_all(&names.iter().map(String::as_str).collect::<Vec<_>>());
     rig.now_ms += 3_600_000;
@@ -238,7 +238,7 @@ fn what_an_owner_lacks_that_was_away_for_long_is_sent_on_without_pauses() {
 #[test]
 fn a_note_is_about_a_batch_and_keeps_what_is_left_of_it() {
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     rig.mint_all(&["b", "a", "c", "a"]);
     rig.mint_all(&["c"]);
     assert_eq!(notes(&rig), 2);
@@ -273,7 +273,7 @@ fn a_pass_takes_as_many_rounds_as_it_needs_and_passes_over_who_does_not_answer()
 
 fn check_pass(batch: usize) {
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let names: Vec<_> = (0..2_500).map(|number| format!("{number:04}")).collect();
     for some in names.chunks(batch) {
         rig.mint_all(&some.iter().map(String::as_str).collect::<Vec<_>>());
@@ -298,7 +298,7 @@ fn what_clients_vouched_for_does_not_fill_a_round() {
         rig.mint_all(&[&number.to_string()]);
     }
     assert_eq!(notes(&rig), 3_000, "each put was a batch of its own");
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     rig.now_ms += 2 * spreader.client_has_ms;
     let (store, view, now_ms) = (&rig.store, &rig.view, rig.now_ms);
     let round = spreader.round(store, view, NodeId(1), now_ms, |note| {
@@ -314,7 +314,7 @@ fn what_clients_vouched_for_does_not_fill_a_round() {
 #[test]
 fn what_was_minted_by_a_clock_that_was_ahead_is_sent_on_all_the_same() {
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     let now_ms = rig.now_ms;
     rig.now_ms += 60_000;
     rig.mint_all(&["ahead"]);
@@ -328,7 +328,7 @@ fn what_was_minted_by_a_clock_that_was_ahead_is_sent_on_all_the_same() {
 #[test]
 fn what_is_gone_leaves_its_note() {
     let mut rig = Rig::new();
-    let mut spreader = Spreader::default();
+    let mut spreader = SiblingRepair::default();
     rig.mint_all(&["gone", "k"]);
     let hash = rig.view.hash(SIBLINGS, b"gone");
     let key = storage_key(hash, SIBLINGS, b"gone");
@@ -338,7 +338,7 @@ fn what_is_gone_leaves_its_note() {
     assert_eq!(keys(&asked), ["k"]);
     assert_eq!(tasks.len(), 1, "the other one is not waited for");
     rig.note(tasks);
-    let mut later = Spreader::default();
+    let mut later = SiblingRepair::default();
     assert_eq!(keys(&round(&rig, &mut later).0), ["k"]);
 }
 
@@ -357,7 +357,7 @@ fn what_a_client_says_that_all_have_is_not_asked_for() {
     ];
     for (epoch, incarnation, less, settled) in cases {
         let mut rig = Rig::new();
-        let mut spreader = Spreader::default();
+        let mut spreader = SiblingRepair::default();
         rig.mint_all(&["a", "k"]);
         let stamp = rig.record().newest();
         let stamp = Stamp(stamp.0 - less);

@@ -410,7 +410,7 @@ fn a_damaged_register_answers_nothing_any_more() {
         assert_eq!(refused(&rig.mutate(mutation)), kind);
     }
     // Nobody else can say what was promised here: it is never asked for.
-    let mut restorer = crate::restore::Restorer::new(0);
+    let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     restorer.note(key.clone(), 0);
     assert_eq!(restorer.due(&rig.view, NodeId(1), NOW_MS), None);
     assert_eq!(restorer.count(), 1, "and stays known");
@@ -420,7 +420,7 @@ fn a_damaged_register_answers_nothing_any_more() {
 #[test]
 fn damaged_registers_keep_no_other_record_from_coming_back() {
     let rig = Rig::strong();
-    let mut restorer = crate::restore::Restorer::new(0);
+    let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     // As many as are remembered, and more.
     for number in 0..10_100 {
         restorer.note(rig.storage_key(STRONG, &number.to_string()), 0);
@@ -444,7 +444,7 @@ fn a_register_that_can_be_read_again_is_known_as_damaged_no_more() {
         rig.store.damage(Family::Values, &keys[0], bit);
     };
     flip();
-    let mut restorer = crate::restore::Restorer::new(0);
+    let mut restorer = crate::repair::corruption::CorruptionRepair::new(0);
     for key in &keys {
         restorer.note(key.clone(), 0);
     }
@@ -463,7 +463,7 @@ fn a_look_at_everything_leaves_registers_alone() {
     let mut rig = Rig::strong();
     rig.mutate(accept(5, None));
     let look = |rig: &Rig| {
-        let mut sweep = crate::sweep::Sweep::new(0);
+        let mut sweep = crate::repair::sweep::Sweep::new(0);
         sweep.step(&rig.store, &rig.view, u64::MAX).expect("reads")
     };
     let found = look(&rig);

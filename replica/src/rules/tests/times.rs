@@ -1,8 +1,8 @@
 //! Expiry: touched, swept, and what is left of a record whose time is over. And what is damaged.
 
 use super::*;
-use crate::restore::Restorer;
-use crate::sweep::Sweep;
+use crate::repair::corruption::CorruptionRepair;
+use crate::repair::sweep::Sweep;
 use annulet_protocol::message::Lacking;
 use annulet_protocol::record::Expiry;
 
@@ -247,7 +247,7 @@ fn hints_that_are_too_old_are_set_aside() {
     assert_eq!(rig.sweep(), 0);
     rig.now_ms += 1;
     assert_eq!(rig.sweep(), 1);
-    let tally = hints::Tally::of(&rig.store).unwrap();
+    let tally = crate::hints::store::Tally::of(&rig.store).unwrap();
     assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
     assert_eq!(rig.sweep(), 0, "once");
 }
@@ -269,7 +269,7 @@ fn a_full_disk_takes_deletes_repairs_and_touches_only() {
 }
 
 /// What the other owner says of a damaged record, and what is stored then.
-fn restored(rig: &mut Rig, restorer: &mut Restorer, answer: Answer) -> Option<Answer> {
+fn restored(rig: &mut Rig, restorer: &mut CorruptionRepair, answer: Answer) -> Option<Answer> {
     let key = rig.storage_key(GROUP, "k");
     assert!(restorer.note(key.clone(), rig.now_ms));
     assert!(!restorer.note(key, rig.now_ms), "once");
@@ -308,7 +308,7 @@ fn what_is_damaged_comes_back_from_the_other_owners() {
             rig.write(&put(GROUP, "k", NOW_MS, value.clone()));
             let key = rig.storage_key(GROUP, "k");
             rig.store.damage(family, &key, |bytes| bytes[5] ^= 1);
-            let answer = restored(&mut rig, &mut Restorer::default(), answer);
+            let answer = restored(&mut rig, &mut CorruptionRepair::default(), answer);
             assert_eq!(answer, expected, "{family:?}");
         }
     }
@@ -322,19 +322,19 @@ fn a_damaged_record_that_nobody_else_has_is_gone() {
     rig.store
         .damage(Family::Records, &key, |bytes| bytes[5] ^= 1);
     let absent = Answer::Absent(Absent::default());
-    let answer = restored(&mut rig, &mut Restorer::default(), absent.clone());
+    let answer = restored(&mut rig, &mut CorruptionRepair::default(), absent.clone());
     assert_eq!(answer, Some(absent));
 }
 
 #[test]
 fn an_owner_that_is_alone_cannot_be_told_what_it_has_lost_and_goes_on_with_the_rest() {
     let mut rig = Rig::new();
-    let mut restorer = Restorer::default();
+    let mut restorer = CorruptionRepair::default();
     let hash = |key: &str| rig.view.hash(NARROW, key.as_bytes());
     let bucket = rig.view.bucket(NARROW).unwrap();
     let key = (0..)
         .map(|n| format!("key {n}"))
-        .find(|key| Owners::of(&rig.view, bucket, hash(key)).contains(NodeId(1)));
+        .find(|key| ReplicaSet::of(&rig.view, bucket, hash(key)).contains(NodeId(1)));
     restorer.note(rig.storage_key(NARROW, &key.unwrap()), 0);
     let other = rig.storage_key(GROUP, "k");
     restorer.note(other.clone(), 1);
@@ -347,7 +347,7 @@ fn an_owner_that_is_alone_cannot_be_told_what_it_has_lost_and_goes_on_with_the_r
 #[test]
 fn what_is_asked_for_in_vain_keeps_no_other_record_damaged() {
     let rig = Rig::new();
-    let mut restorer = Restorer::new(0);
+    let mut restorer = CorruptionRepair::new(0);
     for key in 0..12 {
         restorer.note(rig.storage_key(GROUP, &key.to_string()), 0);
     }

@@ -3,12 +3,14 @@
 //! Servers of capacities 1, 1, 2 and 4 in 12 zones, lists of three.
 
 use annulet_protocol::bucket::Bucket;
-use annulet_protocol::epoch::{EpochRecord, MemberChange, MemberSettings};
 use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
+use annulet_protocol::metadata::{EpochRecord, MemberChange, MemberSettings};
 use annulet_protocol::view::{Member, MemberState, View};
-use annulet_ring::chain::course::{self, Missing};
 use annulet_ring::cluster::Plan;
-use annulet_ring::planner::{Candidate, Limits, Present, RegionPlan, Wish, partitions_for};
+use annulet_ring::placement::planner::{
+    Candidate, Limits, Present, RegionPlan, TableSpec, partitions_for,
+};
+use annulet_ring::rebalance::reconcile::{self, Missing};
 
 const ZONES: u32 = 12;
 const LENGTH: usize = 3;
@@ -27,8 +29,8 @@ pub(crate) fn server(index: u32) -> Candidate {
 }
 
 /// What is asked of the planner for so many servers.
-pub(crate) fn wish(count: u32) -> Wish {
-    Wish {
+pub(crate) fn wish(count: u32) -> TableSpec {
+    TableSpec {
         partitions: partitions_for(count as usize, LENGTH),
         list_length: LENGTH,
     }
@@ -108,7 +110,7 @@ fn member(index: u32, state: MemberState) -> Member {
 
 /// The first view of so many servers.
 pub(crate) fn view(count: u32) -> View {
-    let Wish {
+    let TableSpec {
         partitions,
         list_length,
     } = wish(count);
@@ -168,6 +170,6 @@ impl Join {
             absent: view.members.ids(),
             ..Missing::default()
         };
-        course::follow(view, ChangeId::default(), (&done, &[]), missing, LIMITS).unwrap()
+        reconcile::follow(view, ChangeId::default(), (&done, &[]), missing, LIMITS).unwrap()
     }
 }

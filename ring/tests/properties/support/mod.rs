@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use annulet_ring::planner::{Candidate, Present, RegionPlan, Wish, zone_limit};
+use annulet_ring::placement::planner::{Candidate, Present, RegionPlan, TableSpec, zone_limit};
 use proptest::prelude::*;
 
 pub(crate) mod cheapest;
@@ -16,8 +16,8 @@ pub(crate) fn node(capacity: u32, zone: &str) -> Candidate {
     }
 }
 
-pub(crate) fn wish(partitions: u32, list_length: usize) -> Wish {
-    Wish {
+pub(crate) fn wish(partitions: u32, list_length: usize) -> TableSpec {
+    TableSpec {
         partitions,
         list_length,
     }
@@ -82,7 +82,7 @@ pub(crate) fn check_lists(candidates: &[Candidate], plan: &RegionPlan, zones: &[
 /// unused against both.
 pub(crate) fn check_shares(
     candidates: &[Candidate],
-    wish: &Wish,
+    wish: &TableSpec,
     plan: &RegionPlan,
     zones: &[Vec<usize>],
 ) {

@@ -5,19 +5,19 @@ use super::messages::{changed, crowded, without_names};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
-use annulet_protocol::epoch::{
-    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, Decided,
-    DeleteBucket, Deltas, EpochRecord, Granted, ListChange, ListPlace, MemberChange, MemberGone,
-    MemberSettings, NextList, Offer, Point, Prepare, Promised, SetBucket, Step,
-};
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
-use annulet_protocol::recovery::{
-    Anew, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+use annulet_protocol::metadata::recovery::{
+    ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
+};
+use annulet_protocol::metadata::{
+    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
+    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, Decided,
+    DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListChange, ListPlace, MemberChange,
+    MemberGone, MemberSettings, NextList, Offer, Prepare, Promised, SetBucket, Step,
 };
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::view::{Member, MemberState};
@@ -131,7 +131,7 @@ pub(super) fn add(seeds: &mut Seeds) {
 
 fn add_questions(seeds: &mut Seeds) {
     let (of, ballot, record) = (record().point(), ballot(), record().encode());
-    let anew = Point {
+    let anew = EpochId {
         generation: 2,
         ..of
     };
@@ -398,7 +398,7 @@ fn add_recoveries(seeds: &mut Seeds) {
         forks: true,
         why: why.into(),
     };
-    let anew = Anew {
+    let anew = ForcedReconfiguration {
         epoch: record().point(),
         keepers: vec![NodeId(1)],
     };

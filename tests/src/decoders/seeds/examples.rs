@@ -2,7 +2,6 @@
 
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
-use annulet_protocol::copy::{Copied, CopiedEntry, CopyArc};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
@@ -11,13 +10,14 @@ use annulet_protocol::message::{
     Answer, DiskState, Failure, FailureKind, Hello, Hint, KnownStore, Load, Operation, Read, Reply,
     Request, Source, StoreMark, Write,
 };
+use annulet_protocol::placement::{RegionTable, Table};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
 use annulet_protocol::record::{Expiry, Origin, Record};
 use annulet_protocol::scan::{PageEntry, PageKey, Scan};
 use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
 use annulet_protocol::siblings::{self, Actor, Siblings};
-use annulet_protocol::table::{RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
-use annulet_replica::layout;
+use annulet_replica::storage::layout;
 use bytes::Bytes;
 
 const CLUSTER: ClusterId = ClusterId([0xc1; 16]);

@@ -6,17 +6,17 @@ use super::examples::{
     mint, minted, page_entry, page_key, read_anywhere, record, region, reply, report, request,
     scan, spread, view, write, write_gone,
 };
+use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::encode;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::DEPTH_MAX;
-use annulet_protocol::many::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::message::{
     Absent, Answer, Lacking, Operation, Read, Refusal, RefusalKind, Source, Touch, Written,
 };
+use annulet_protocol::placement::{Joint, Table};
 use annulet_protocol::scan::Page;
-use annulet_protocol::table::{Joint, Table};
 use annulet_protocol::view::{Members, View};
 use serde::Serialize;
 

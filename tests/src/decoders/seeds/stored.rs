@@ -8,9 +8,9 @@ use annulet_protocol::limits::OWNERS_MAX;
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::siblings::merges::{Counter, Set};
 use annulet_protocol::siblings::{self, Actor, Siblings};
-use annulet_replica::hints::{Kept, KeptRecord, Tally};
-use annulet_replica::layout;
-use annulet_replica::layout::siblings as siblings_layout;
+use annulet_replica::hints::store::{HintRecord, StoredHint, Tally};
+use annulet_replica::storage::layout;
+use annulet_replica::storage::layout::siblings as siblings_layout;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -87,12 +87,12 @@ fn add_values(seeds: &mut Seeds) {
 }
 
 fn add_kept(seeds: &mut Seeds, value: Record, other_client: Record) {
-    let kept = |owners: &[u64], aside, record| Kept {
+    let kept = |owners: &[u64], aside, record| StoredHint {
         since_ms: 1_000,
         epoch: 7,
         aside,
         owners: owners.iter().copied().map(NodeId).collect(),
-        record: KeptRecord::Lww(record),
+        record: HintRecord::Lww(record),
     };
     let all: Vec<u64> = (0..=OWNERS_MAX as u64).collect();
     let too_many = kept(&all, false, record(None, None)).encode();
@@ -222,12 +222,12 @@ fn add_stored_siblings(seeds: &mut Seeds, first: &Siblings, two: Siblings) {
         "plain",
         siblings_layout::encode_whole(first, plain),
     );
-    let kept = Kept {
+    let kept = StoredHint {
         since_ms: 1_000,
         epoch: 7,
         aside: false,
         owners: vec![NodeId(2)],
-        record: KeptRecord::Siblings {
+        record: HintRecord::Siblings {
             record: two,
             tenure: Stamp(3),
         },

@@ -11,7 +11,7 @@ use annulet_protocol::register::message::{
 };
 use annulet_protocol::register::{Change, Condition, LOG_MAX, NewValue, Register, Turn};
 use annulet_replica::acceptor::{self, Acceptor};
-use annulet_replica::layout::register::{self, StoredRegister};
+use annulet_replica::storage::layout::register::{self, StoredRegister};
 use bytes::Bytes;
 
 fn ballot(number: u64) -> Ballot {

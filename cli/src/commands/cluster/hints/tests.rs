@@ -2,8 +2,8 @@ use super::*;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::hints::HintsWaiting;
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::placement::Table;
 use annulet_protocol::record::Version;
-use annulet_protocol::table::Table;
 use annulet_protocol::view::{Member as ViewMember, MemberState, Tip};
 
 fn view() -> View {

@@ -4,7 +4,8 @@
 use crate::commands::node;
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::{BucketLoss, Client, ErrorKind, Member, MemberState, View};
+use annulet::admin::{BucketLoss, Member, MemberState, View};
+use annulet::{Client, ErrorKind};
 use serde_json::{Value, json};
 
 /// Partitions of a bucket that are named; `--json` names all.

@@ -5,7 +5,8 @@
 use super::super::recover::loss;
 use crate::failure::Failure;
 use crate::output;
-use annulet::{BucketLoss, Client, MemberState, MemberStatus, NodeId, View};
+use annulet::Client;
+use annulet::admin::{BucketLoss, MemberState, MemberStatus, NodeId, View};
 use serde_json::{Value, json};
 
 /// See the module.

@@ -3,9 +3,10 @@
 
 use crate::failure::Failure;
 use crate::output;
-use annulet::{BucketPolicy, Level, Mode, NodeId, View};
+use annulet::admin::{NodeId, View};
+use annulet::{BucketPolicy, Level, Mode};
 use annulet_protocol::hash::KeyHash;
-use annulet_ring::owners::Owners;
+use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{Quorum, Side};
 use serde_json::{Value, json};
 
@@ -154,12 +155,12 @@ impl Asked {
         let partitions = view.table.partitions;
         let lacks = |at: &u32| {
             let (first, _) = KeyHash::arc(*at, partitions);
-            !self.has_quorum(&Owners::of(view, bucket, first), silent)
+            !self.has_quorum(&ReplicaSet::of(view, bucket, first), silent)
         };
         (0..partitions).filter(lacks).count()
     }
 
-    fn has_quorum(&self, owners: &Owners, silent: &[NodeId]) -> bool {
+    fn has_quorum(&self, owners: &ReplicaSet, silent: &[NodeId]) -> bool {
         self.levels.iter().all(|(level, side)| {
             // Where no owner answers, any other server will do.
             if *level == Level::Available {
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
     use crate::commands::cluster::guide::expect_shown;
     use annulet_protocol::ids::ClusterId;
-    use annulet_protocol::table::Joint;
+    use annulet_protocol::placement::Joint;
     use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 
     /// A server in each of these regions, from id 1.

@@ -1,0 +1,69 @@
+//! Cluster administration: the types of the [`Client`](crate::Client) calls that inspect and change
+//! a cluster. Applications that only read and write data need none of them.
+//!
+//! | Task | Calls | Types |
+//! |---|---|---|
+//! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
+//! | Change or decommission a node | [`set_member`], [`remove_member`] | [`MemberChanges`] |
+//! | Preview a rebalance | [`plan`] | [`RingChange`], [`RebalancePlan`] |
+//! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
+//! | Check before a restart | [`safe_to_stop`] | [`StopReply`] |
+//! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
+//!
+//! These types are also available at the crate root, where their paths are deprecated. Nine have
+//! another name there:
+//!
+//! | Deprecated | Use |
+//! |---|---|
+//! | `Anew` | [`ForcedReconfiguration`] |
+//! | `Forecast` | [`RebalancePlan`] |
+//! | `Holder` | [`PlanNode`] |
+//! | `Idle` | [`UnusableCapacity`] |
+//! | `IdleCause` | [`UnusableCause`] |
+//! | `MemberForecast` | [`MemberPlan`] |
+//! | `Newcomer` | [`JoiningNode`] |
+//! | `OwnerProgress` | [`ReplicaProgress`] |
+//! | `Point` | [`EpochId`] |
+//!
+//! [`members`]: crate::Client::members
+//! [`view`]: crate::Client::view
+//! [`set_member`]: crate::Client::set_member
+//! [`remove_member`]: crate::Client::remove_member
+//! [`plan`]: crate::Client::plan
+//! [`safe_to_stop`]: crate::Client::safe_to_stop
+//! [`recover`]: crate::Client::recover
+
+pub(crate) mod buckets;
+mod changes;
+mod members;
+mod plan;
+mod recover;
+
+pub use crate::client::{MemberHints, MemberStatus};
+#[doc(inline)]
+pub use annulet_protocol::hints::HintsReport;
+#[doc(inline)]
+pub use annulet_protocol::ids::{Incarnation, NodeId};
+#[doc(inline)]
+pub use annulet_protocol::metadata::EpochId;
+#[doc(inline)]
+pub use annulet_protocol::metadata::recovery::{
+    ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply,
+};
+#[doc(inline)]
+pub use annulet_protocol::placement::Joint;
+#[doc(inline)]
+pub use annulet_protocol::status::{
+    CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
+};
+#[doc(inline)]
+pub use annulet_protocol::view::{Member, MemberState, View};
+#[doc(inline)]
+pub use annulet_ring::placement::loss::BucketLoss;
+#[doc(inline)]
+pub use annulet_ring::rebalance::plan::{
+    JoiningNode, MemberPlan, PlanNode, RebalancePlan, RegionZones, RingChange, Transfer,
+    UnusableCapacity, UnusableCause,
+};
+pub use members::MemberChanges;
+pub use plan::{MoveProgress, Progress, ReplicaProgress};

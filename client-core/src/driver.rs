@@ -1,0 +1,5 @@
+//! HEADER
+
+pub(crate) mod key_lock;
+pub(crate) mod run;
+pub(crate) mod shared;

@@ -1,0 +1,278 @@
+//! Turns of what one client does with one key of a strong bucket.
+//!
+//! Two rounds that are under way at a time outbid each other, and of two updates that have read the
+//! same value one begins anew. One after the other, each needs as little as it can. So they queue
+//! up in the client that makes them; clients compete with each other by rounds.
+//!
+//! Only time is at stake: rounds and conditions keep their promises whoever has the turn. So nobody
+//! waits for long for one that has stopped: the others go on beside it, in a queue of their own.
+
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::hash::KeyHash;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// How long a turn may last while others wait. None does but where the owners cannot be reached, or
+/// where the application does not go on with what it has begun.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+/// How long whoever has read a value may think about the new one before others go on. It may have
+/// been given up, too: other languages drop what nobody needs any more when they get to it.
+const THINKING_MAX: Duration = Duration::from_millis(20);
+
+/// The queues of the keys that somebody does something with. Keys of one hash share a queue, which
+/// harms nobody.
+#[derive(Debug, Default)]
+pub(crate) struct KeyLocks {
+    queues: Mutex<HashMap<KeyHash, Wanted>>,
+}
+
+/// A queue, and how many have or want a turn in it.
+#[derive(Debug, Default)]
+struct Wanted {
+    queue: Arc<Queue>,
+    by: usize,
+}
+
+#[derive(Debug)]
+struct Queue {
+    /// There is one turn at a time, in the order in which they came. Closed once somebody has
+    /// stopped in it: then those who wait go to another queue.
+    turn: Arc<Semaphore>,
+    /// Turns that are over.
+    ended: AtomicU64,
+}
+
+/// A turn, which is over when it is dropped.
+#[derive(Debug)]
+pub(crate) struct KeyLock {
+    turns: Arc<KeyLocks>,
+    hash: KeyHash,
+    queue: Arc<Queue>,
+    /// `None`: it is still to come.
+    held: Option<OwnedSemaphorePermit>,
+}
+
+/// A turn of somebody who thinks, see [`KeyLock::lend`].
+#[derive(Debug)]
+pub(crate) struct Lent(Arc<Mutex<Option<KeyLock>>>);
+
+impl KeyLocks {
+    /// Waits for a turn, for three quarters of the time that is left: whoever comes too late to do
+    /// anything would only keep the next one waiting until that is late, too.
+    ///
+    /// # Errors
+    /// `Timeout`, without an outcome: whoever waits may want to learn of another write.
+    pub(crate) async fn wait(self: &Arc<Self>, hash: KeyHash, left: Duration) -> Result<KeyLock> {
+        let turn = tokio::time::timeout(left * 3 / 4, self.next(hash)).await;
+        turn.map_err(|_| {
+            let why = "most of the time was over while other writes of the key by this client \
+                       were under way: allow more time";
+            Error::new(ErrorKind::Timeout, why)
+        })
+    }
+
+    async fn next(self: &Arc<Self>, hash: KeyHash) -> KeyLock {
+        loop {
+            let mut turn = self.queue_up(hash);
+            turn.held = turn.queue.next().await;
+            if turn.held.is_some() {
+                return turn;
+            }
+        }
+    }
+
+    fn queue_up(self: &Arc<Self>, hash: KeyHash) -> KeyLock {
+        let mut queues = self.queues();
+        let wanted = queues.entry(hash).or_default();
+        if wanted.queue.turn.is_closed() {
+            *wanted = Wanted::default();
+        }
+        wanted.by += 1;
+        KeyLock {
+            turns: Arc::clone(self),
+            hash,
+            queue: Arc::clone(&wanted.queue),
+            held: None,
+        }
+    }
+
+    /// A panic elsewhere does not tear the map, so a poisoned lock is still good.
+    fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, Wanted>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Default for Queue {
+    fn default() -> Self {
+        Self {
+            turn: Arc::new(Semaphore::new(1)),
+            ended: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Queue {
+    /// The next turn; `None`: somebody has stopped in the one before.
+    async fn next(&self) -> Option<OwnedSemaphorePermit> {
+        let mut next = std::pin::pin!(Arc::clone(&self.turn).acquire_owned());
+        loop {
+            let ended = self.ended.load(Ordering::Relaxed);
+            match tokio::time::timeout(TURN_MAX, &mut next).await {
+                Ok(turn) => return turn.ok(),
+                Err(_) if self.ended.load(Ordering::Relaxed) == ended => {
+                    self.turn.close();
+                    return None;
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+impl KeyLock {
+    /// Keeps the turn while the application decides what to do, but not for long.
+    pub(crate) fn lend(self, runtime: &Handle) -> Lent {
+        let lent = Arc::new(Mutex::new(Some(self)));
+        let watched = Lent(Arc::clone(&lent));
+        runtime.spawn(async move {
+            tokio::time::sleep(THINKING_MAX).await;
+            drop(watched);
+        });
+        Lent(lent)
+    }
+}
+
+impl Lent {
+    /// The turn, unless it took too long.
+    pub(crate) fn take(&self) -> Option<KeyLock> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// Whichever is dropped first, the one that is kept or the one that is watched.
+impl Drop for Lent {
+    fn drop(&mut self) {
+        drop(self.take());
+    }
+}
+
+impl Drop for KeyLock {
+    fn drop(&mut self) {
+        if self.held.take().is_some() {
+            self.queue.ended.fetch_add(1, Ordering::Relaxed);
+        }
+        let mut queues = self.turns.queues();
+        if let Entry::Occupied(mut entry) = queues.entry(self.hash)
+            && Arc::ptr_eq(&entry.get().queue, &self.queue)
+        {
+            entry.get_mut().by -= 1;
+            if entry.get().by == 0 {
+                entry.remove();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::task::JoinSet;
+
+    const KEY: KeyHash = KeyHash(7);
+
+    #[tokio::test]
+    async fn each_has_its_turn_in_the_order_in_which_they_came() {
+        let turns = Arc::new(KeyLocks::default());
+        let order = Arc::new(Mutex::new(Vec::new()));
+        let mut tasks = JoinSet::new();
+        for number in 0..32 {
+            let (turns, order) = (Arc::clone(&turns), Arc::clone(&order));
+            tasks.spawn(async move {
+                let turn = turns.next(KEY).await;
+                order.lock().unwrap().push(number);
+                tokio::task::yield_now().await;
+                order.lock().unwrap().push(number);
+                drop(turn);
+            });
+        }
+        tasks.join_all().await;
+        let expected: Vec<_> = (0..32).flat_map(|number| [number; 2]).collect();
+        assert_eq!(*order.lock().unwrap(), expected);
+        assert!(turns.queues().is_empty());
+    }
+
+    #[tokio::test]
+    async fn who_comes_too_late_to_do_anything_gives_its_turn_up() {
+        let turns = Arc::new(KeyLocks::default());
+        let _held = turns.next(KEY).await;
+        let left = Duration::from_millis(200);
+        let waiting = tokio::time::timeout(left * 9 / 10, turns.wait(KEY, left));
+        let waiting = waiting.await.expect("some time is left");
+        let late = waiting.expect_err("somebody has the turn");
+        assert_eq!((late.kind(), late.outcome()), (ErrorKind::Timeout, None));
+    }
+
+    #[tokio::test]
+    async fn other_keys_do_not_wait_and_who_gives_up_waiting_leaves_nothing() {
+        let turns = Arc::new(KeyLocks::default());
+        let one = turns.next(KEY).await;
+        let other = turns.next(KeyHash(8)).await;
+        let waiting = tokio::spawn({
+            let turns = Arc::clone(&turns);
+            async move { drop(turns.next(KEY).await) }
+        });
+        while turns.queues()[&KEY].by < 2 {
+            tokio::task::yield_now().await;
+        }
+        waiting.abort();
+        assert!(waiting.await.is_err());
+        drop((one, other));
+        assert!(turns.queues().is_empty());
+    }
+
+    #[tokio::test]
+    async fn whoever_stops_holds_others_up_once_and_not_for_long() {
+        let turns = Arc::new(KeyLocks::default());
+        let stopped = turns.next(KEY).await;
+        let together = Arc::new(AtomicU64::new(0));
+        let mut tasks = JoinSet::new();
+        for _ in 0..8 {
+            let (turns, together) = (Arc::clone(&turns), Arc::clone(&together));
+            tasks.spawn(async move {
+                let turn = turns.next(KEY).await;
+                let others = together.fetch_add(1, Ordering::Relaxed);
+                tokio::task::yield_now().await;
+                together.fetch_sub(1, Ordering::Relaxed);
+                drop(turn);
+                others
+            });
+        }
+        assert_eq!(tasks.join_all().await, [0; 8], "one after the other");
+        assert!(turns.queues().is_empty(), "the first one has no part in it");
+        let next = turns.next(KEY).await;
+        drop(stopped);
+        assert_eq!(turns.queues()[&KEY].by, 1);
+        drop(next);
+    }
+
+    #[tokio::test]
+    async fn whoever_thinks_too_long_loses_the_turn() {
+        let turns = Arc::new(KeyLocks::default());
+        let lent = turns.next(KEY).await.lend(&Handle::current());
+        let back = lent.take().expect("it was quick");
+        let lent = back.lend(&Handle::current());
+        let is_over = || lent.0.lock().unwrap().is_none();
+        while !is_over() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!(turns.queues().is_empty());
+        drop(turns.next(KEY).await.lend(&Handle::current()));
+        assert!(turns.queues().is_empty(), "it was given up");
+    }
+}

@@ -1,0 +1,526 @@
+//! Runs coordinators: each operation is a cell that answers, timers and views come to, and that
+//! says what it wants done.
+
+use crate::driver::shared::Shared;
+use crate::net::host::Host;
+use crate::net::target::{Out, Pending, Sleeper, Target};
+use annulet_coordinator::batch::Parts;
+use annulet_coordinator::client::{Core, Now};
+use annulet_coordinator::{Attempt, Coordinator, Effect, Effects, Response};
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
+use futures_util::{FutureExt, Stream, StreamExt};
+use std::future::{pending, ready};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use tokio::sync::oneshot;
+use tracing::{Instrument, Span};
+
+struct Cell<C: Coordinator> {
+    state: Mutex<State<C>>,
+    deadline_ms: u64,
+}
+
+/// What a caller that waits is told.
+enum Told<T> {
+    /// The result.
+    Done(Result<T>),
+    /// Its timer is to end sooner; the rest comes from here.
+    Sooner(oneshot::Receiver<Told<T>>),
+}
+
+struct State<C: Coordinator> {
+    machine: C,
+    /// `None`: nobody waits any more.
+    done: Option<oneshot::Sender<Told<C::Done>>>,
+    /// The earliest wake-up that is under way. None is earlier than 0: the caller is about to set
+    /// its timer.
+    armed_ms: u64,
+    /// Whether something keeps the operation until then, messages under way apart: its caller, or
+    /// who wakes it.
+    is_kept: bool,
+}
+
+impl<C> Cell<C>
+where
+    C: Coordinator + Send + 'static,
+    C::Done: Send,
+{
+    /// A coordinator that panicked is not called again, so a poisoned lock is still good.
+    fn lock(&self) -> MutexGuard<'_, State<C>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes what a call of the coordinator gave back.
+    fn settle(
+        self: &Arc<Self>,
+        state: &mut State<C>,
+        effects: Effects<C::Done>,
+        out: &mut Vec<Out>,
+    ) {
+        for effect in effects {
+            match effect {
+                Effect::Send(send) => {
+                    let target = Arc::clone(self) as Arc<dyn Target>;
+                    out.push(Out::Send(Pending { send, target }));
+                }
+                Effect::Cancel(node, attempt) => {
+                    let target = Arc::clone(self) as Arc<dyn Target>;
+                    out.push(Out::Cancel(node, attempt, target));
+                }
+                Effect::NeedView(epoch) => {
+                    out.push(Out::NeedView(epoch, Arc::clone(self) as Arc<dyn Target>));
+                }
+                Effect::Complete(result) => {
+                    if let Some(done) = state.done.take() {
+                        // Nobody waits any more: the result is nobody's business.
+                        let _ = done.send(Told::Done(result));
+                    }
+                }
+            }
+        }
+        // At the deadline a caller that waits wakes it, and a channel gives up what nobody answered.
+        let Some(wake_ms) = state.machine.next_wake_ms() else {
+            return;
+        };
+        let idle = !state.is_kept && state.machine.is_idle();
+        if wake_ms < self.deadline_ms && (wake_ms < state.armed_ms || idle) {
+            state.armed_ms = wake_ms;
+            if let Some(before) = state.done.take() {
+                let (done, rest) = oneshot::channel();
+                state.done = Some(done);
+                let _ = before.send(Told::Sooner(rest));
+                return;
+            }
+            state.is_kept |= idle;
+            let target = Arc::clone(self) as Arc<dyn Target>;
+            let sleeper = match idle {
+                true => Sleeper::Idle(target),
+                false => Sleeper::Kept(Arc::downgrade(&target)),
+            };
+            out.push(Out::Wake(wake_ms, sleeper));
+        }
+    }
+}
+
+impl<C> Target for Cell<C>
+where
+    C: Coordinator + Send + 'static,
+    C::Done: Send,
+{
+    fn respond(
+        self: Arc<Self>,
+        core: &mut Core,
+        now: Now,
+        from: (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+        out: &mut Vec<Out>,
+    ) {
+        let mut state = self.lock();
+        // A channel gives up soon after the deadline. On a busy machine that may come before the
+        // caller's timer, and is to change nothing of what the caller is told.
+        if response.is_err() && state.done.is_some() && now.mono_ms >= self.deadline_ms {
+            let effects = state.machine.handle_timer(core, now);
+            self.settle(&mut state, effects, out);
+        }
+        let effects = state
+            .machine
+            .handle_response(core, now, from, epoch, response);
+        self.settle(&mut state, effects, out);
+    }
+
+    /// It only waits for longer: when it is woken, it says until when.
+    fn arrives(&self, now: Now, from: (NodeId, Attempt), bytes: usize) {
+        self.lock().machine.handle_arrival(now, from, bytes);
+    }
+
+    fn view(self: Arc<Self>, core: &mut Core, now: Now, view: &Arc<View>, out: &mut Vec<Out>) {
+        let mut state = self.lock();
+        let effects = state.machine.handle_view(core, now, view);
+        self.settle(&mut state, effects, out);
+    }
+
+    fn wake(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
+        let mut state = self.lock();
+        state.is_kept = state.done.is_some();
+        state.armed_ms = if state.is_kept { 0 } else { u64::MAX };
+        let effects = state.machine.handle_timer(core, now);
+        self.settle(&mut state, effects, out);
+    }
+
+    fn hurry(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
+        let mut state = self.lock();
+        let effects = state.machine.hurry(core, now);
+        self.settle(&mut state, effects, out);
+    }
+
+    fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool {
+        now_ms < self.deadline_ms && self.lock().machine.awaits(node, attempt)
+    }
+}
+
+/// Runs an operation to its result. What it has left to do then goes on in the background. If the
+/// returned future is dropped, the operation is cancelled: nobody waits for what it asked, and what
+/// it wrote was written.
+///
+/// The operation is begun here and not by the first poll: what is awaited is a handle of it, and
+/// not itself, which is large and would be moved with every future around it.
+pub(crate) fn run<C>(
+    span: Span,
+    shared: &Arc<Shared>,
+    machine: C,
+    deadline_ms: u64,
+) -> impl Future<Output = Result<C::Done>> + Send + use<C>
+where
+    C: Coordinator + Send + 'static,
+    C::Done: Send,
+{
+    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    wait(attended, result).instrument(span)
+}
+
+/// The same of an operation whose parts tell their own callers, and are cancelled as their numbers
+/// come from `given_up`.
+pub(crate) fn run_parts<C>(
+    span: Span,
+    shared: &Arc<Shared>,
+    machine: C,
+    deadline_ms: u64,
+    given_up: impl Stream<Item = usize>,
+) -> impl Future<Output = ()>
+where
+    C: Parts + Send + 'static,
+    C::Done: Send,
+{
+    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    let cell = Arc::clone(&attended.cell);
+    let parted = shared.note_parted(Arc::downgrade(&cell) as Weak<dyn Target>);
+    let cancel = given_up.for_each(move |number| {
+        let (mut state, mut out) = (cell.lock(), Vec::new());
+        let effects = state.machine.cancel_part(number);
+        cell.settle(&mut state, effects, &mut out);
+        drop(state);
+        shared.carry_out(out);
+        ready(())
+    });
+    let told = async move {
+        let _parted = parted;
+        tokio::select! {
+            biased;
+            () = cancel.then(|()| pending()) => {}
+            _ = wait(attended, result) => {}
+        }
+    };
+    told.instrument(span)
+}
+
+/// Starts an operation: who attends to it, and where its result comes.
+fn begin<C>(
+    shared: &Arc<Shared>,
+    machine: C,
+    deadline_ms: u64,
+) -> (Attended<C>, oneshot::Receiver<Told<C::Done>>)
+where
+    C: Coordinator + Send + 'static,
+    C::Done: Send,
+{
+    let (done, result) = oneshot::channel();
+    let state = State {
+        machine,
+        done: Some(done),
+        armed_ms: 0,
+        is_kept: true,
+    };
+    let attended = Attended {
+        cell: Arc::new(Cell {
+            state: Mutex::new(state),
+            deadline_ms,
+        }),
+        shared: Arc::clone(shared),
+        over: false,
+    };
+    attended.start();
+    (attended, result)
+}
+
+async fn wait<C>(
+    mut attended: Attended<C>,
+    mut result: oneshot::Receiver<Told<C::Done>>,
+) -> Result<C::Done>
+where
+    C: Coordinator + Send + 'static,
+    C::Done: Send,
+{
+    loop {
+        let wake_ms = attended.arm();
+        tokio::select! {
+            biased;
+            told = &mut result => match told {
+                Ok(Told::Sooner(rest)) => result = rest,
+                Ok(Told::Done(done)) => {
+                    attended.over = true;
+                    return done;
+                }
+                Err(_) => {
+                    attended.over = true;
+                    return Err(Error::new(ErrorKind::Internal, "an operation was lost"));
+                }
+            },
+            () = tokio::time::sleep_until(attended.shared.clock.instant(wake_ms)) => {
+                let target = Arc::clone(&attended.cell) as Arc<dyn Target>;
+                attended.shared.wake(target);
+            }
+        }
+    }
+}
+
+/// An operation whose caller waits.
+struct Attended<C: Coordinator + Send + 'static>
+where
+    C::Done: Send,
+{
+    cell: Arc<Cell<C>>,
+    shared: Arc<Shared>,
+    over: bool,
+}
+
+impl<C: Coordinator + Send + 'static> Attended<C>
+where
+    C::Done: Send,
+{
+    fn start(&self) {
+        let mut out = Vec::new();
+        {
+            let now = self.shared.clock.now();
+            let mut core = self.shared.core();
+            let mut state = self.cell.lock();
+            let effects = state.machine.start(&mut core, now);
+            self.cell.settle(&mut state, effects, &mut out);
+        }
+        self.shared.carry_out(out);
+    }
+
+    /// The caller's own timer serves as the operation's: no task is needed for it.
+    fn arm(&self) -> u64 {
+        let mut state = self.cell.lock();
+        let wake_ms = state
+            .machine
+            .next_wake_ms()
+            .unwrap_or(self.cell.deadline_ms);
+        state.armed_ms = wake_ms;
+        wake_ms
+    }
+}
+
+impl<C: Coordinator + Send + 'static> Drop for Attended<C>
+where
+    C::Done: Send,
+{
+    fn drop(&mut self) {
+        let mut out = Vec::new();
+        let mut state = self.cell.lock();
+        if self.over {
+            // From here on nobody's timer serves the operation but its own.
+            state.armed_ms = u64::MAX;
+            state.is_kept = false;
+            self.cell.settle(&mut state, Effects::new(), &mut out);
+        } else {
+            let questions = state.machine.cancel().into_iter();
+            out.extend(questions.map(|(node, attempt)| {
+                let target = Arc::clone(&self.cell) as Arc<dyn Target>;
+                Out::Cancel(node, attempt, target)
+            }));
+        }
+        drop(state);
+        self.shared.carry_out(out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::ReadOptions;
+    use crate::testing::Silent;
+    use annulet_coordinator::SendFailure;
+    use annulet_protocol::level::Level;
+    use annulet_protocol::view::Member;
+    use futures_util::stream;
+    use std::time::Duration;
+
+    /// Ends a millisecond after an answer, and else never.
+    struct Pause {
+        until_ms: Option<u64>,
+        is_over: bool,
+    }
+
+    impl Coordinator for Pause {
+        type Done = ();
+
+        fn start(&mut self, _: &mut Core, _: Now) -> Effects<()> {
+            Effects::new()
+        }
+
+        fn handle_response(
+            &mut self,
+            _: &mut Core,
+            now: Now,
+            _: (NodeId, Attempt),
+            _: Option<u64>,
+            _: Response,
+        ) -> Effects<()> {
+            self.until_ms = Some(now.mono_ms + 1);
+            Effects::new()
+        }
+
+        fn handle_view(&mut self, _: &mut Core, _: Now, _: &Arc<View>) -> Effects<()> {
+            Effects::new()
+        }
+
+        fn handle_timer(&mut self, _: &mut Core, now: Now) -> Effects<()> {
+            self.is_over = self
+                .until_ms
+                .is_some_and(|until_ms| until_ms <= now.mono_ms);
+            match self.is_over {
+                true => vec![Effect::Complete(Ok(()))],
+                false => Effects::new(),
+            }
+        }
+
+        fn next_wake_ms(&self) -> Option<u64> {
+            self.until_ms.filter(|_| !self.is_over)
+        }
+
+        fn is_finished(&self) -> bool {
+            self.is_over
+        }
+
+        fn is_idle(&self) -> bool {
+            true
+        }
+
+        fn awaits(&self, _: NodeId, _: Attempt) -> bool {
+            !self.is_over
+        }
+
+        fn hurry(&mut self, _: &mut Core, _: Now) -> Effects<()> {
+            self.is_over = true;
+            vec![Effect::Complete(Ok(()))]
+        }
+
+        fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+            self.is_over = true;
+            Vec::new()
+        }
+    }
+
+    impl Parts for Pause {
+        fn cancel_part(&mut self, _: usize) -> Effects<()> {
+            Effects::new()
+        }
+    }
+
+    #[tokio::test]
+    async fn an_operation_of_parts_is_hurried_while_somebody_still_waits_for_it() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let machine = Pause {
+            until_ms: None,
+            is_over: false,
+        };
+        let (deadline_ms, nobody) = (shared.clock.mono_ms() + 10_000, stream::empty());
+        let told = run_parts(Span::none(), shared, machine, deadline_ms, nobody);
+        silent.client.close().await;
+        assert_eq!(told.now_or_never(), Some(()));
+    }
+
+    #[tokio::test]
+    async fn a_caller_sets_its_timer_anew_when_an_answer_makes_its_operation_wait_for_less() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let (done, mut result) = oneshot::channel();
+        let machine = Pause {
+            until_ms: None,
+            is_over: false,
+        };
+        let state = State {
+            machine,
+            done: Some(done),
+            armed_ms: 0,
+            is_kept: true,
+        };
+        let cell = Arc::new(Cell {
+            state: Mutex::new(state),
+            deadline_ms: shared.clock.mono_ms() + 10_000,
+        });
+        let attended = Attended {
+            cell: Arc::clone(&cell),
+            shared: Arc::clone(shared),
+            over: false,
+        };
+        attended.start();
+        attended.arm();
+        let mut out = Vec::new();
+        let failure = Err(SendFailure::NotSent(String::new()));
+        let (now, from) = (shared.clock.now(), (NodeId(1), Attempt::default()));
+        cell.respond(&mut shared.core(), now, from, None, failure, &mut out);
+        assert!(out.is_empty(), "nobody else wakes it");
+        let Ok(Told::Sooner(rest)) = result.try_recv() else {
+            panic!("the caller was not told");
+        };
+        wait(attended, rest).await.expect("it ends by its timer");
+    }
+
+    #[tokio::test]
+    async fn a_caller_who_looks_late_is_told_that_its_time_was_over() {
+        let silent = Silent::new().await;
+        let bucket = silent.bucket();
+        let hasty = ReadOptions {
+            level: Some(Level::All),
+            timeout: Some(Duration::from_millis(200)),
+            ..ReadOptions::default()
+        };
+        let mut got = std::pin::pin!(bucket.get_with("k", &hasty));
+        assert_eq!(got.as_mut().now_or_never(), None);
+        // Its timer ends, and nobody looks at it before the channels have given up.
+        let given_up = async {
+            while silent.client.statistics().unanswered < 3 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
+        given_up.expect("each owner was asked");
+        assert_eq!(got.await.map_err(|e| e.kind()), Err(ErrorKind::Timeout));
+    }
+
+    #[tokio::test]
+    async fn what_a_caller_asked_for_who_has_gone_is_given_up() {
+        let silent = Silent::new().await;
+        let bucket = silent.bucket();
+        let patient = ReadOptions {
+            timeout: Some(Duration::from_secs(60)),
+            ..ReadOptions::default()
+        };
+        let got = bucket.get_with("k", &patient);
+        let got = tokio::time::timeout(Duration::from_millis(20), got).await;
+        assert!(got.is_err(), "nobody answers");
+        let given_up = async {
+            while silent.client.statistics().cancelled == 0 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
+        given_up.expect("nobody waits for the answers");
+        // Who always has as little patience learns all the same that nobody is there.
+        let view = silent.client.view();
+        let is_away = |member: &Member| silent.client.shared().core().peers.is_away(member.id);
+        let learned = async {
+            while !view.members.iter().any(is_away) {
+                let got = bucket.get_with("k", &patient);
+                _ = tokio::time::timeout(Duration::from_millis(20), got).await;
+            }
+        };
+        let learned = tokio::time::timeout(Duration::from_secs(10), learned).await;
+        learned.expect("a server that never answers is away");
+    }
+}

@@ -1,0 +1,694 @@
+//! What all parts of one client share.
+
+use crate::config::Config;
+use crate::driver::key_lock::KeyLocks;
+use crate::net::channel::NodeChannel;
+use crate::net::host::{ConnectionSlot, Host};
+use crate::net::pool::Pool;
+use crate::net::target::{Out, Sent, Sleeper, Target};
+use crate::net::views;
+use crate::statistics::{Counters, add};
+use crate::system::Clock;
+use annulet_coordinator::Response;
+use annulet_coordinator::client::{Core, Now};
+use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::retry::mix;
+use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::bucket::check_name;
+use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
+use annulet_protocol::metadata::number_of;
+use annulet_protocol::view::View;
+use arc_swap::ArcSwap;
+use rustls::ClientConfig;
+use smallvec::SmallVec;
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+/// How often idle connections are closed.
+const SWEEP: Duration = Duration::from_secs(5);
+/// Longest time that servers may say nothing while a newer view is looked for.
+const REFRESH_MAX: Duration = Duration::from_secs(2);
+
+/// How often a view is looked for that an operation waits for.
+const REFRESH_TRIES: u32 = 10;
+/// Time between the first two such looks, which doubles from look to look, and the longest.
+const REFRESH_AGAIN: Duration = Duration::from_millis(4);
+const REFRESH_AGAIN_MAX: Duration = Duration::from_millis(250);
+/// How often the newest view is left for the next run, if it is another one.
+const SAVE_AGAIN: Duration = Duration::from_secs(60);
+/// How often silence makes it look for a newer view.
+const LOOK_AGAIN_MS: u64 = 1_000;
+/// Seeds that are asked for a view before most servers, and how many servers come before them.
+const SEEDS_EARLY: usize = 4;
+const SERVERS_BEFORE_SEEDS: usize = 2;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) config: Config,
+    pub(crate) clock: Clock,
+    pub(crate) cluster: ClusterId,
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) runtime: Handle,
+    pub(crate) counters: Counters,
+    pub(crate) pool: Pool,
+    pub(crate) core: Mutex<Core>,
+    view: ArcSwap<View>,
+    /// Held while a view is fetched, so that one fetch serves all who need it.
+    refreshing: tokio::sync::Mutex<()>,
+    /// Who told last of a newer epoch: others may learn of it only later.
+    ahead: Mutex<Vec<String>>,
+    seeds: Vec<String>,
+    jitter: OpId,
+    drawn: AtomicU64,
+    /// Held while a view with an unknown bucket is looked for: those that were not found.
+    missed: Arc<tokio::sync::Mutex<UnknownBuckets>>,
+    /// When a server answered last, or a view was looked for since none did.
+    heard_ms: AtomicU64,
+    /// Updates, and writes, of the keys of strong buckets.
+    pub(crate) updates: Arc<KeyLocks>,
+    pub(crate) writes: Arc<KeyLocks>,
+    /// Operations that go on in the background, to be woken.
+    later: Mutex<Later>,
+    /// Why it takes no more calls, once it does not.
+    closed: OnceLock<&'static str>,
+}
+
+/// Operations whose callers have their results, and when to wake them. A timer for each would cost
+/// more than most of them do, and nobody waits: one task looks after all.
+#[derive(Debug, Default)]
+struct Later {
+    entries: Vec<(u64, Sleeper)>,
+    is_watched: bool,
+    /// Operations of which some callers may have their results while others wait, by their
+    /// addresses. Those who wait wake them.
+    parted: HashMap<usize, Sleeper>,
+}
+
+/// See [`Shared::note_parted`].
+pub(crate) struct Parted<'a> {
+    shared: &'a Shared,
+    address: usize,
+}
+
+impl Drop for Parted<'_> {
+    fn drop(&mut self) {
+        self.shared.later().parted.remove(&self.address);
+    }
+}
+
+/// Room of an empty list that is kept.
+const LATER_KEPT: usize = 1_024;
+/// Channels that are remembered while messages are handed to them.
+const CHANNELS_KNOWN: usize = 6;
+/// How often it is looked whom to wake.
+const LATER: Duration = Duration::from_millis(20);
+
+/// What a client is made from.
+pub(crate) struct Parts {
+    pub(crate) config: Config,
+    pub(crate) clock: Clock,
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) core: Core,
+    pub(crate) seeds: Vec<String>,
+    pub(crate) view_cache: Option<PathBuf>,
+    pub(crate) incarnation: Incarnation,
+}
+
+impl Shared {
+    pub(crate) fn new(parts: Parts) -> Arc<Self> {
+        let view = Arc::clone(parts.core.view());
+        let shared = Arc::new(Self {
+            config: parts.config,
+            clock: parts.clock,
+            cluster: view.cluster,
+            tls: parts.tls,
+            runtime: Handle::current(),
+            counters: Counters::default(),
+            pool: Pool::default(),
+            core: Mutex::new(parts.core),
+            view: ArcSwap::new(view),
+            refreshing: tokio::sync::Mutex::default(),
+            ahead: Mutex::default(),
+            seeds: parts.seeds,
+            jitter: OpId {
+                client: parts.incarnation,
+                ..OpId::default()
+            },
+            drawn: AtomicU64::new(0),
+            missed: Arc::default(),
+            heard_ms: AtomicU64::new(0),
+            updates: Arc::default(),
+            writes: Arc::default(),
+            later: Mutex::default(),
+            closed: OnceLock::new(),
+        });
+        if let Some(path) = parts.view_cache {
+            let held = Arc::downgrade(&shared);
+            let newest = move || held.upgrade().map(|shared| shared.view());
+            let saved = views::keep_saved(path, shared.view(), SAVE_AGAIN, newest);
+            shared.runtime.spawn(saved);
+        }
+        let sweeper = Sweeper(Arc::downgrade(&shared));
+        shared.runtime.spawn(sweeper.work());
+        shared
+    }
+
+    /// Takes no more calls, which are told why. The first reason stays.
+    pub(crate) fn close(&self, why: &'static str) {
+        let _ = self.closed.set(why);
+    }
+
+    /// # Errors
+    /// `Closed` once the client was closed, or the runtime has ended that it works on.
+    pub(crate) fn check_open(&self) -> Result<()> {
+        match self.closed.get() {
+            Some(why) => Err(Error::new(ErrorKind::Closed, *why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Why a task gave no result: it went with its runtime, or there is a fault.
+    pub(crate) fn lost(&self, what: &str) -> Error {
+        let fault = || Error::new(ErrorKind::Internal, format!("{what} was lost"));
+        self.check_open().err().unwrap_or_else(fault)
+    }
+
+    /// Nobody leaves the list torn, so a poisoned lock is still good.
+    fn ahead(&self) -> MutexGuard<'_, Vec<String>> {
+        self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells an operation that its time has come.
+    pub(crate) fn wake(self: &Arc<Self>, target: Arc<dyn Target>) {
+        let mut out = Vec::new();
+        let now = self.clock.now();
+        target.wake(&mut self.core(), now, &mut out);
+        self.carry_out(out);
+    }
+
+    /// Does what operations want done. Call it without holding a lock.
+    pub(crate) fn carry_out(self: &Arc<Self>, out: Vec<Out>) {
+        // Operations that begin together mostly send to few servers: one look for each channel.
+        let mut channels: SmallVec<[(NodeId, Class, Arc<NodeChannel>); CHANNELS_KNOWN]> =
+            SmallVec::new();
+        for out in out {
+            match out {
+                Out::Send(pending) => {
+                    let (node, class) = (pending.send.node, Class::of(&pending.send.operation));
+                    let known = channels
+                        .iter()
+                        .position(|(n, c, _)| (*n, *c) == (node, class));
+                    let channel = match known {
+                        Some(at) => Some(Arc::clone(&channels[at].2)),
+                        None => self.pool.channel(self, node, class),
+                    };
+                    if let (None, Some(channel), 0..CHANNELS_KNOWN) =
+                        (known, &channel, channels.len())
+                    {
+                        channels.push((node, class, Arc::clone(channel)));
+                    }
+                    match channel {
+                        Some(channel) => channel.push(self, pending),
+                        // The node left the view a moment ago: the newer view comes to the
+                        // operation by the refusal of another owner, or its deadline ends it.
+                        None => tracing::debug!(%node, "not a member"),
+                    }
+                }
+                Out::NeedView(epoch, target) => self.refresh_for(epoch, Some(target)),
+                Out::Cancel(node, attempt, target) => {
+                    if let Some(channel) = self.pool.channel(self, node, Class::Read) {
+                        channel.cancel(&target, attempt);
+                    }
+                }
+                Out::Wake(at_ms, sleeper) => self.wake_later(at_ms, sleeper),
+            }
+        }
+    }
+
+    /// Tells what goes on in the background that the client is about to close.
+    pub(crate) fn hurry(self: &Arc<Self>) {
+        let sleepers: Vec<_> = {
+            let later = self.later();
+            let sleepers = later.entries.iter().map(|(_, sleeper)| sleeper);
+            sleepers.chain(later.parted.values()).cloned().collect()
+        };
+        let mut out = Vec::new();
+        let now = self.clock.now();
+        for target in sleepers.into_iter().filter_map(Sleeper::target) {
+            target.hurry(&mut self.core(), now, &mut out);
+        }
+        self.carry_out(out);
+    }
+
+    /// [Hurries](Self::hurry) this operation as well, until the result is dropped: parts of it go
+    /// on in the background.
+    pub(crate) fn note_parted(&self, target: Weak<dyn Target>) -> Parted<'_> {
+        let address = target.as_ptr().addr();
+        self.later().parted.insert(address, Sleeper::Kept(target));
+        Parted {
+            shared: self,
+            address,
+        }
+    }
+
+    /// Wakes an operation at this time, or a little after it.
+    fn wake_later(self: &Arc<Self>, at_ms: u64, sleeper: Sleeper) {
+        let mut later = self.later();
+        later.entries.push((at_ms, sleeper));
+        if !std::mem::replace(&mut later.is_watched, true) {
+            drop(later);
+            let shared = Arc::clone(self);
+            self.runtime.spawn(async move { shared.watch().await });
+        }
+    }
+
+    /// Wakes whom it is time for, until nobody is left.
+    async fn watch(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LATER).await;
+            let now_ms = self.clock.mono_ms();
+            let (due, last): (Vec<_>, bool) = {
+                let mut later = self.later();
+                let due = later.entries.extract_if(.., |(at_ms, _)| *at_ms <= now_ms);
+                let due = due.collect();
+                let last = later.entries.is_empty();
+                if last {
+                    // What they want to be woken for next has a task of its own.
+                    later.is_watched = false;
+                    later.entries.shrink_to(LATER_KEPT);
+                }
+                (due, last)
+            };
+            for target in due.into_iter().filter_map(|(_, sleeper)| sleeper.target()) {
+                self.wake(target);
+            }
+            if last {
+                return;
+            }
+        }
+    }
+
+    /// A panic elsewhere does not tear the list, so a poisoned lock is still good.
+    fn later(&self) -> MutexGuard<'_, Later> {
+        self.later.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fetches a newer view in the background, and tells the operation that needs it.
+    fn refresh_for(self: &Arc<Self>, epoch: u64, target: Option<Arc<dyn Target>>) {
+        if target.is_none() && self.refreshing.try_lock().is_err() {
+            // Someone is at it already.
+            return;
+        }
+        let shared = Arc::clone(self);
+        self.runtime.spawn(async move {
+            // Few servers are asked at a time, and these may learn of it a moment later than the
+            // one that named it.
+            let tries = if target.is_some() { REFRESH_TRIES } else { 1 };
+            let mut again = REFRESH_AGAIN;
+            for left in (0..tries).rev() {
+                let Err(why) = shared.refresh(epoch).await else {
+                    break;
+                };
+                if left == 0 {
+                    tracing::warn!(%why, epoch = number_of(epoch), "no newer view");
+                } else {
+                    tokio::time::sleep(again).await;
+                    again = (again * 2).min(REFRESH_AGAIN_MAX);
+                }
+            }
+            if let Some(target) = target {
+                let mut out = Vec::new();
+                let (now, view) = (shared.clock.now(), shared.view());
+                target.view(&mut shared.core(), now, &view, &mut out);
+                shared.carry_out(out);
+            }
+        });
+    }
+
+    /// There is this bucket by now, whatever was found when it was looked for.
+    pub(crate) async fn look_again(&self, bucket: &str) {
+        self.missed.lock().await.forget(bucket);
+    }
+
+    /// Looks for a view that has this bucket, if the present one has not, and says whether there is
+    /// one. After a name that was not found it waits before it asks for that again, longer each
+    /// time: it may as well be wrong. Who comes while it is asked waits for what that finds.
+    ///
+    /// # Errors
+    /// If no bucket can have this name, or too few servers say which there are: it may be new.
+    pub(crate) async fn look_for_bucket(self: &Arc<Self>, name: &str) -> Result<bool> {
+        if self.core().has_bucket(name) {
+            // It came a moment ago, or never was what the caller lacks: trying again shows it.
+            return Ok(true);
+        }
+        check_name(name).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
+        let mut missed = Arc::clone(&self.missed).lock_owned().await;
+        if self.core().has_bucket(name) {
+            return Ok(true);
+        }
+        if let Some(told) = missed.told(name, self.clock.mono_ms()) {
+            return told.map(|()| false);
+        }
+        let (shared, wanted) = (Arc::clone(self), name.to_owned());
+        // It goes on when this caller's time is over, for the next one, who waits for it: else
+        // looks pile up where nobody answers, and newer views wait for all of them.
+        let look = self.runtime.spawn(async move {
+            let told = shared.refresh_from_keepers(&wanted).await;
+            if shared.core().has_bucket(&wanted) {
+                return Ok(true);
+            }
+            missed.note(wanted, told.clone(), shared.clock.mono_ms());
+            told.map(|()| false)
+        });
+        let lost = |_| Err(self.lost("a look for a bucket"));
+        look.await.unwrap_or_else(lost)
+    }
+
+    /// Takes the view of a keeper that has this bucket. A bucket is made when a majority of the
+    /// keepers have it: other servers may learn of it only after its maker was told.
+    ///
+    /// # Errors
+    /// If nobody has it, and fewer than a majority of the keepers say so: then it may be new.
+    async fn refresh_from_keepers(self: &Arc<Self>, bucket: &str) -> Result<()> {
+        let one_at_a_time = self.refreshing.lock().await;
+        let view = self.view();
+        let keepers = &view.tip.keepers;
+        let is_asked = |id: &NodeId| keepers.is_empty() || keepers.contains(id);
+        let asked = view.members.iter().filter(|member| is_asked(&member.id));
+        let asked: Vec<_> = asked.map(|member| member.address.clone()).collect();
+        let (told, newest) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let has_it = |from: &str, found: &View| {
+            newest.fetch_max(found.ordinal(), Ordering::Relaxed);
+            // Where there are no keepers nobody makes buckets, and every server knows all.
+            let counts = keepers.is_empty() || asked.iter().any(|keeper| keeper == from);
+            told.fetch_add(usize::from(counts), Ordering::Relaxed);
+            found.bucket_named(bucket).is_some()
+        };
+        let first = if keepers.is_empty() { &[] } else { &asked[..] };
+        let fetched = self.fetch(first, asked.clone(), has_it).await;
+        drop(one_at_a_time);
+        let newest = newest.load(Ordering::Relaxed);
+        if newest > view.ordinal() {
+            // It may have other keepers: they are asked next time.
+            self.hear_of(newest, first);
+        }
+        match fetched {
+            Err(why) if told.load(Ordering::Relaxed) <= keepers.len() / 2 => {
+                let what = format!(
+                    "this client does not know the bucket, and too few servers say whether it is \
+                     new; try again once more of them answer: {}",
+                    why.message()
+                );
+                Err(Error::new(why.kind(), what))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes sure that the view is of at least the epoch of this ordinal.
+    ///
+    /// # Errors
+    /// If no server has one.
+    pub(crate) async fn refresh(&self, epoch: u64) -> Result<()> {
+        let _one_at_a_time = self.refreshing.lock().await;
+        let view = self.view();
+        if view.ordinal() >= epoch {
+            return Ok(());
+        }
+        let addresses = view.members.iter().map(|m| m.address.clone()).collect();
+        let ahead = std::mem::take(&mut *self.ahead());
+        self.fetch(&ahead, addresses, |_, found| found.ordinal() >= epoch)
+            .await
+    }
+
+    /// Takes the first view that is wanted, of these servers and the seeds. After the `first`,
+    /// whose word it is about, come those that it is connected to: a new connection takes longer
+    /// than the answer, and all clients ask at the same time.
+    async fn fetch(
+        &self,
+        first: &[String],
+        mut addresses: Vec<String>,
+        wanted: impl Fn(&str, &View) -> bool,
+    ) -> Result<()> {
+        let view = self.view();
+        let turn = self.jitter(NodeId(view.ordinal())) % addresses.len().max(1) as u64;
+        addresses.rotate_left(turn as usize);
+        // Not last: these servers may all have gone, and only so many are asked.
+        let mut seeds = self.seeds.clone();
+        let seed = turn as usize % seeds.len().max(1);
+        seeds.rotate_left(seed);
+        addresses.retain(|address| !seeds.contains(address));
+        let late = seeds.split_off(seeds.len().min(SEEDS_EARLY));
+        let place = addresses.len().min(SERVERS_BEFORE_SEEDS);
+        addresses.splice(place..place, seeds);
+        addresses.extend(late);
+        let mut open = self.pool.connections();
+        let servers = addresses.into_iter().map(|address| {
+            let connection = open.remove(&address);
+            (address, connection)
+        });
+        let mut servers: Vec<views::Source> = servers.collect();
+        servers
+            .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
+        let wanted =
+            |from: &str, found: &View| found.cluster == self.cluster && wanted(from, found);
+        let told = views::fetch(servers, &self.tls, REFRESH_MAX, Some(view), wanted).await?;
+        add(&self.counters.views, 1);
+        let found = Arc::new(told.view);
+        if self.core().install(Arc::clone(&found)) {
+            tracing::info!(epoch = found.epoch, "new view");
+            self.view.store(found);
+            self.pool.keep_members(&self.view());
+        }
+        Ok(())
+    }
+}
+
+impl Host for Shared {
+    fn config(&self) -> &Config {
+        &self.config
+    }
+
+    fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    fn tls(&self) -> &Arc<ClientConfig> {
+        &self.tls
+    }
+
+    fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    async fn connection_slot(self: &Arc<Self>) -> ConnectionSlot {
+        self.pool.slot(self).await
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
+    /// A coordinator never leaves the core torn, so a poisoned lock is still good.
+    fn core(&self) -> MutexGuard<'_, Core> {
+        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_closed(&self) -> bool {
+        self.closed.get().is_some()
+    }
+
+    fn jitter(&self, node: NodeId) -> u64 {
+        let draw = self.drawn.fetch_add(1, Ordering::Relaxed);
+        mix(
+            &OpId {
+                sequence: node.0 ^ draw,
+                ..self.jitter
+            },
+            2,
+        )
+    }
+
+    fn hear_of(self: &Arc<Self>, epoch: u64, from: &[String]) {
+        self.heard_ms.store(self.clock.mono_ms(), Ordering::Relaxed);
+        if epoch > self.view().ordinal() {
+            *self.ahead() = from.to_vec();
+            self.refresh_for(epoch, None);
+        }
+    }
+
+    fn hear_nothing(self: &Arc<Self>, asked_ms: u64) {
+        let now_ms = self.clock.mono_ms();
+        let heard_ms = self.heard_ms.load(Ordering::Relaxed);
+        let is_soon = heard_ms >= asked_ms.max(1) || now_ms < heard_ms + LOOK_AGAIN_MS;
+        if is_soon || self.refreshing.try_lock().is_err() {
+            return;
+        }
+        self.heard_ms.store(now_ms, Ordering::Relaxed);
+        let shared = Arc::clone(self);
+        self.runtime.spawn(async move {
+            let next = shared.view().ordinal() + 1;
+            if let Err(why) = shared.refresh(next).await {
+                tracing::debug!(%why, "nobody answers, and there is no newer view");
+            }
+        });
+    }
+
+    fn deliver(
+        self: &Arc<Self>,
+        answers: Vec<(Sent, Option<u64>, Response)>,
+        note: impl FnOnce(&mut Core, Now),
+    ) {
+        let now = self.clock.now();
+        let mut out = Vec::new();
+        let mut core = self.core();
+        note(&mut core, now);
+        for (sent, epoch, response) in answers {
+            let from = (sent.node, sent.attempt);
+            let target = sent.target;
+            target.respond(&mut core, now, from, epoch, response, &mut out);
+        }
+        drop(core);
+        self.carry_out(out);
+    }
+}
+
+/// Closes idle connections for as long as the client exists, even a closed one: a connection that
+/// was busy at the close becomes idle later.
+struct Sweeper(Weak<Shared>);
+
+impl Sweeper {
+    async fn work(self) {
+        loop {
+            tokio::time::sleep(SWEEP).await;
+            match self.0.upgrade() {
+                Some(shared) => shared.pool.sweep(&shared),
+                None => return,
+            }
+        }
+    }
+}
+
+impl Drop for Sweeper {
+    /// If there still is a client, it has lost its runtime: nothing would be sent or answered.
+    fn drop(&mut self) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.close(
+                "the tokio runtime has ended that this client was connected on: connect a new one",
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use annulet_coordinator::Outcome;
+
+    #[tokio::test]
+    async fn a_client_whose_servers_have_all_moved_asks_its_seeds() {
+        let (client, seed) = crate::testing::gone().await;
+        // As long ago as it takes.
+        tokio::time::sleep(Duration::from_millis(LOOK_AGAIN_MS)).await;
+        let bucket = client.bucket("b");
+        let asked = tokio::time::timeout(Duration::from_secs(2), seed.accept());
+        let (_, asked) = tokio::join!(bucket.get("k"), asked);
+        assert!(asked.is_ok(), "nobody else can tell where they are");
+    }
+
+    #[tokio::test]
+    async fn who_tells_of_a_newer_view_is_asked_for_it_first() {
+        let (client, others, teller) = crate::testing::crowd().await;
+        let address = teller.local_addr().expect("its address").to_string();
+        let shared = client.shared();
+        shared.hear_of(shared.view().ordinal() + 1, &[address]);
+        tokio::select! {
+            biased;
+            asked = teller.accept() => assert!(asked.is_ok()),
+            _ = others.accept() => panic!("these may not have it yet"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_bucket_may_be_new_that_no_server_can_be_asked_about() {
+        let (client, seed) = crate::testing::gone().await;
+        drop(seed);
+        // The second one goes by what the first one has found.
+        for _ in 0..2 {
+            let got = client.bucket("new").get("k").await;
+            let error = got.expect_err("nobody answers");
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        }
+        let found = client.find_bucket("new").await;
+        let error = found.expect_err("nobody answers");
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        let deleted = client.delete_bucket("new").await;
+        let error = deleted.expect_err("nobody answers");
+        let outcome = (error.kind(), error.outcome());
+        assert_eq!(outcome, (ErrorKind::Unavailable, Some(Outcome::NotApplied)));
+    }
+
+    #[tokio::test]
+    async fn a_name_that_no_bucket_can_have_is_refused_although_nobody_answers() {
+        let (client, seed) = crate::testing::gone().await;
+        drop(seed);
+        for name in [String::new(), "b".repeat(65)] {
+            let got = client.bucket(name).get("k").await;
+            let error = got.expect_err("there is no such bucket");
+            assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+            assert!(error.message().contains("1 to 64"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_wrong_name_says_nothing_of_another_bucket() {
+        let (client, seed) = crate::testing::gone().await;
+        drop(seed);
+        let shared = client.shared();
+        let now_ms = shared.clock.mono_ms();
+        let mut missed = shared.missed.lock().await;
+        missed.note("wrong".into(), Ok(()), now_ms);
+        drop(missed);
+        for (name, kind) in [
+            ("wrong", ErrorKind::InvalidInput),
+            ("new", ErrorKind::Unavailable),
+        ] {
+            let got = client.bucket(name).get("k").await;
+            let error = got.expect_err("it is not known");
+            assert_eq!(error.kind(), kind, "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn whoever_gives_up_on_a_bucket_leaves_its_look_to_the_next_one() {
+        let silent = crate::testing::Silent::new().await;
+        let shared = silent.client.shared();
+        let soon = Duration::from_millis(20);
+        for _ in 0..2 {
+            let looked = tokio::time::timeout(soon, shared.look_for_bucket("new")).await;
+            assert!(looked.is_err(), "nobody answers");
+            assert!(shared.missed.try_lock().is_err(), "the first look goes on");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_bucket_that_came_meanwhile_is_found() {
+        let silent = crate::testing::Silent::new().await;
+        let shared = silent.client.shared();
+        assert_eq!(shared.look_for_bucket("b").await, Ok(true));
+    }
+}

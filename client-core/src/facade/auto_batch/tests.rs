@@ -1,0 +1,207 @@
+//! Calls of one turn, to servers that say nothing.
+
+use super::super::runtime::{Runs, go, wait};
+use super::*;
+use crate::testing::Silent;
+use annulet_coordinator::ErrorKind::{self, Closed, InvalidInput, Timeout};
+use annulet_coordinator::Outcome;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+
+fn silent() -> (Silent, Bucket) {
+    let silent = wait(async { Ok(Silent::new().await) }, || true);
+    let silent = silent.expect("it is waited for").expect("a client");
+    let bucket = Bucket::new(silent.bucket());
+    (silent, bucket)
+}
+
+/// A turn of its own: that of the process is let go by every test.
+#[derive(Default)]
+struct Calls {
+    turn: AutoBatch,
+    places: Vec<Place>,
+    told: Vec<Receiver<Error>>,
+}
+
+impl Calls {
+    fn tell<T>(&mut self) -> Tell<T> {
+        let (sender, told) = channel();
+        self.told.push(told);
+        Box::new(move |result| {
+            let error = result.err().expect("nobody answers");
+            // Some tests only count.
+            let _ = sender.send(error);
+        })
+    }
+
+    fn get(&mut self, bucket: &Bucket, key: &'static str, timeout_ms: u64) {
+        let gets = Gets(options::ReadOptions {
+            timeout: Some(Duration::from_millis(timeout_ms)),
+            ..Default::default()
+        });
+        let member = (key.into(), self.tell());
+        let place = self.turn.add_get(bucket.clone(), gets, member);
+        self.places.push(place);
+    }
+
+    fn put(&mut self, bucket: &Bucket, key: &'static str, timeout_ms: u64) {
+        let puts = Puts(options::WriteOptions {
+            timeout: Some(Duration::from_millis(timeout_ms)),
+            ..Default::default()
+        });
+        let member = ((key.into(), "v".into()), self.tell());
+        let place = self.turn.add_put(bucket.clone(), puts, member);
+        self.places.push(place);
+    }
+
+    /// Lets them run; how many operations they are.
+    fn go(&mut self) -> usize {
+        let run = |operation: Begun| begin(operation.map(Ok), drop).expect("it is begun");
+        let calls: Vec<_> = self.turn.drain().map(run).collect();
+        go();
+        calls.len()
+    }
+
+    /// What the call of this place is told, once.
+    fn error(&self, place: usize) -> Error {
+        let error = self.told[place].recv_timeout(PATIENCE).expect("it is told");
+        let again = self.told[place].recv_timeout(PATIENCE);
+        assert_eq!(again, Err(RecvTimeoutError::Disconnected));
+        error
+    }
+
+    fn kinds(&self) -> Vec<ErrorKind> {
+        let kind = |place| self.error(place).kind();
+        (0..self.told.len()).map(kind).collect()
+    }
+}
+
+type Add = fn(&mut Calls, &Bucket, &'static str, u64);
+const KINDS: [Add; 2] = [Calls::get, Calls::put];
+
+#[test]
+fn calls_that_go_together_are_each_told_their_own_result_and_counted() {
+    for add in KINDS {
+        let ((silent, bucket), mut calls) = (silent(), Calls::default());
+        for key in ["a", "", "b"] {
+            add(&mut calls, &bucket, key, 30);
+        }
+        assert_eq!(calls.go(), 1);
+        assert_eq!(calls.kinds(), [Timeout, InvalidInput, Timeout]);
+        let counts = silent.client.statistics();
+        assert_eq!((counts.reads + counts.writes, counts.errors), (3, 3));
+    }
+}
+
+#[test]
+fn one_is_given_up_without_the_others_before_or_after_they_have_begun() {
+    for (add, count) in KINDS.into_iter().flat_map(|add| [(add, 2), (add, 5)]) {
+        let ((silent, bucket), mut calls) = (silent(), Calls::default());
+        (0..count).for_each(|_| add(&mut calls, &bucket, "a", 60_000));
+        // It is over once the others have begun.
+        add(&mut calls, &bucket, "", 30);
+        calls.places[0].give_up();
+        calls.go();
+        assert_eq!(calls.error(0), Error::given_up());
+        assert_eq!(calls.error(count).kind(), InvalidInput);
+        for place in (1..count).rev() {
+            let waits = |told: &Receiver<_>| told.try_recv().is_err();
+            assert!(calls.told[1..=place].iter().all(waits));
+            calls.places[place].give_up();
+            calls.places[place].give_up();
+            assert_eq!(calls.error(place), Error::given_up());
+        }
+        assert_eq!(silent.client.statistics().errors, 1);
+    }
+}
+
+#[test]
+fn only_what_is_alike_goes_together_and_no_put_passes_another() {
+    let (silent, bucket) = silent();
+    let other = Bucket::new(silent.bucket());
+    let operations = |each: &[(Add, &Bucket, u64)]| {
+        let mut calls = Calls::default();
+        for (add, bucket, timeout_ms) in each {
+            add(&mut calls, bucket, "a", *timeout_ms);
+        }
+        calls.turn.drain().count()
+    };
+    let [get, put] = KINDS.map(|add| (add, &bucket, 1));
+    assert_eq!(operations(&[get, put, get, put]), 2);
+    assert_eq!(operations(&[get, (Calls::get, &other, 1), get]), 2);
+    assert_eq!(operations(&[get, (Calls::get, &bucket, 2), get]), 2);
+    assert_eq!(operations(&[put, (Calls::put, &other, 1), put]), 3);
+    assert_eq!(operations(&[put, (Calls::put, &bucket, 2), put]), 3);
+    for one in [get, put] {
+        assert_eq!(operations(&[one; KEYS_MAX]), 1);
+        assert_eq!(operations(&[one; KEYS_MAX + 1]), 2);
+    }
+}
+
+#[test]
+fn what_was_begun_before_a_client_is_closed_is_not_refused() {
+    let ((silent, bucket), mut calls) = (silent(), Calls::default());
+    let some = |calls: &mut Calls| {
+        for add in [KINDS, KINDS].concat() {
+            add(calls, &bucket, "a", 30);
+        }
+    };
+    some(&mut calls);
+    let client = silent.client.clone();
+    calls
+        .turn
+        .add(Box::pin(async move { client.close().await }));
+    some(&mut calls);
+    assert_eq!(calls.go(), 5);
+    assert_eq!(calls.kinds(), [[Timeout; 4], [Closed; 4]].concat());
+}
+
+#[test]
+fn gets_and_short_puts_join_a_group_unless_they_are_of_a_session() {
+    let ((silent, bucket), mut calls) = (silent(), Calls::default());
+    let of_session = Bucket::new(silent.client.session().bucket("b"));
+    let mut joins = |bucket: &Bucket, value_bytes: usize| {
+        let get = Get::new(bucket, "a".into(), ReadOptions::default());
+        let value = vec![0; value_bytes].into();
+        let put = Put::new(bucket, "a".into(), value, WriteOptions::default());
+        [get.begin(calls.tell()), put.begin(calls.tell())].map(|call| {
+            let call = call.expect("it is begun");
+            call.cancel();
+            matches!(call.runs, Runs::Together(_))
+        })
+    };
+    assert_eq!(joins(&bucket, VALUE_BYTES_MAX), [true, true]);
+    assert_eq!(joins(&bucket, VALUE_BYTES_MAX + 1), [true, false]);
+    assert_eq!(joins(&of_session, 1), [false, false]);
+}
+
+#[test]
+fn what_cannot_go_together_is_refused_as_it_is_by_itself() {
+    let ((_silent, bucket), mut calls) = (silent(), Calls::default());
+    let (level, stale) = (Some("most"), true);
+    let usual = ReadOptions::default();
+    for odd in [
+        ReadOptions { level, ..usual },
+        ReadOptions { stale, ..usual },
+    ] {
+        let get = Get::new(&bucket, "a".into(), odd);
+        get.begin(calls.tell()).expect("it is begun");
+    }
+    let context = WriteOptions {
+        context: Some("seen".into()),
+        ..WriteOptions::default()
+    };
+    for _ in 0..2 {
+        let put = Put::new(&bucket, "a".into(), "v".into(), context.clone());
+        put.begin(calls.tell()).expect("it is begun");
+    }
+    go();
+    let refused = [0, 1].map(|place| calls.error(place).kind());
+    assert_eq!(refused, [InvalidInput; 2]);
+    let outcomes = [2, 3].map(|place| calls.error(place));
+    let is_refused = |error: &Error| error.kind() != Timeout;
+    assert!(outcomes.iter().all(is_refused), "{outcomes:?}");
+    assert_eq!(outcomes[0].outcome(), Some(Outcome::NotApplied));
+}

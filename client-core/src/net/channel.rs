@@ -1,0 +1,720 @@
+//! Messages of one class to one server, batched as they wait.
+//!
+//! A channel has a few requests on the way at once. What comes while they are out waits, and goes
+//! together as soon as one of them returns: an idle channel adds no delay, a busy one makes big
+//! batches by itself. Long values have a channel of their own, one to a request, so that nothing
+//! short waits behind them. What a server may have to look for goes apart: see
+//! [`queue`](super::queue).
+
+use super::connection::{Connection, Frames};
+use super::host::{ConnectionSlot, Host};
+use super::queue::{Batch, Queue, is_told, size};
+use super::target::{Pending, Sent, Target};
+use super::under_way::UnderWay;
+use crate::statistics::add;
+use annulet_coordinator::client::Heard;
+use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::retry::AWAY_MS_MAX;
+use annulet_coordinator::policy::throttle;
+use annulet_coordinator::{Attempt, Response, SendFailure};
+use annulet_coordinator::{Error, ErrorKind};
+use annulet_protocol::codec;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
+use annulet_ring::quorum::Side;
+use bytes::Bytes;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Most messages in one request.
+const BATCH_MAX: usize = 128;
+/// The same of reads while the last ones took less than [`QUICK_US`] each. A request costs as much
+/// as fifty reads from memory; from a slow disk so many would take all the time that they have.
+const QUICK_BATCH_MAX: usize = 512;
+const QUICK_US: u64 = 100;
+/// Bytes aimed at in one reply to a batch of reads.
+const REPLY_BYTES_AIM: u64 = 1 << 20;
+/// Most messages that wait in one channel and are ready, and most that are held back.
+const QUEUE_MAX: usize = 16_384;
+/// Longest reply whose time says how quick a server is.
+const COMPARED_BYTES_MAX: usize = 128 << 10;
+/// Who waits for a longer reply is told when it begins to come.
+const AT_ONCE_BYTES_MAX: usize = 64 << 10;
+/// Replies of more bytes say nothing of how busy a server is by what they refuse.
+const LONG_REPLY_BYTES: usize = 4 << 20;
+/// Operations end by their own deadlines, and after those what they have under way.
+const GRACE: Duration = Duration::from_millis(20);
+/// What a message has besides keys and values, about.
+const MESSAGE_BYTES: usize = 160;
+/// Longest time to open a connection.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// Requests on the way at once.
+fn requests_max(class: Class) -> usize {
+    match class {
+        Class::Read | Class::Write => 2,
+        Class::Large => 8,
+    }
+}
+
+/// See the module.
+pub(crate) struct NodeChannel {
+    node: NodeId,
+    address: String,
+    class: Class,
+    queue: Mutex<Queue>,
+    connection: tokio::sync::Mutex<Link>,
+    /// Requests on the way whose answers may be given up.
+    under_way: UnderWay,
+    open: AtomicBool,
+    /// When the connection was opened, or its server answered last. Another one may answer, where a
+    /// name led to it for a while: such a connection is as good as idle, and is closed in the end.
+    used_ms: AtomicU64,
+    /// Recent mean of a reply's bytes for each message in it.
+    reply_bytes: AtomicU64,
+    /// Whether the messages of its last request were done, and [quickly](QUICK_US).
+    is_quick: AtomicBool,
+}
+
+/// The connection, or why there is none.
+#[derive(Debug, Default)]
+struct Link {
+    connection: Option<Connection>,
+    /// The connection's.
+    slot: Option<ConnectionSlot>,
+    failures: u32,
+    away_until_ms: u64,
+    why: Option<SendFailure>,
+}
+
+impl Link {
+    /// The open connection, or why there is none for now; `None`: one may be opened.
+    fn known(&self, host: &Arc<impl Host>) -> Option<Result<Connection, SendFailure>> {
+        if let Some(connection) = self.connection.as_ref().filter(|open| !open.is_closed()) {
+            return Some(Ok(connection.clone()));
+        }
+        let is_away = host.clock().mono_ms() < self.away_until_ms;
+        let unknown = || SendFailure::NotSent("no connection".into());
+        is_away.then(|| Err(self.why.clone().unwrap_or_else(unknown)))
+    }
+}
+
+impl std::fmt::Debug for NodeChannel {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "NodeChannel({} {} {:?})",
+            self.node, self.address, self.class
+        )
+    }
+}
+
+impl NodeChannel {
+    pub(crate) fn new(node: NodeId, address: String, class: Class) -> Self {
+        Self {
+            node,
+            address,
+            class,
+            queue: Mutex::default(),
+            connection: tokio::sync::Mutex::default(),
+            under_way: UnderWay::default(),
+            open: AtomicBool::new(false),
+            used_ms: AtomicU64::new(0),
+            reply_bytes: AtomicU64::new(0),
+            is_quick: AtomicBool::new(false),
+        }
+    }
+
+    /// Queues a message. If there is no room for it, that is answered at once.
+    pub(crate) fn push(self: &Arc<Self>, host: &Arc<impl Host>, pending: Pending) {
+        let mut queue = self.lock();
+        if queue.is_full_for(&pending.send, QUEUE_MAX) {
+            drop(queue);
+            let why = format!("{QUEUE_MAX} messages wait for server {}", self.node);
+            let full = SendFailure::Rejected(Error::new(ErrorKind::Overloaded, why), None);
+            // Not from here: the caller may hold the operation's lock.
+            let host = Arc::clone(host);
+            let runtime = host.runtime().clone();
+            runtime.spawn(async move {
+                host.deliver(vec![(pending.into(), None, Err(full))], |_, _| {});
+            });
+            return;
+        }
+        queue.push(host.clock().mono_ms(), pending);
+        self.sign_on(host, queue);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    /// Its connection, if it has one that is not being changed at this moment.
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        let link = self.connection.try_lock().ok()?;
+        link.connection.clone().filter(|open| !open.is_closed())
+    }
+
+    pub(crate) fn used_ms(&self) -> u64 {
+        self.used_ms.load(Ordering::Relaxed)
+    }
+
+    fn note_used(&self, host: &Arc<impl Host>) {
+        let now_ms = host.clock().mono_ms();
+        self.used_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Whether messages wait or are under way.
+    pub(crate) fn is_busy(&self) -> bool {
+        let queue = self.lock();
+        queue.workers > 0 || queue.count() > 0
+    }
+
+    /// The answer to a message is of no use any more.
+    pub(crate) fn cancel(&self, target: &Arc<dyn Target>, attempt: Attempt) {
+        self.under_way.cancel(target, attempt);
+    }
+
+    /// Closes the connection unless something is being sent.
+    pub(crate) fn close_if_idle(&self) -> bool {
+        let queue = self.lock();
+        if queue.workers > 0 {
+            return false;
+        }
+        let Ok(mut link) = self.connection.try_lock() else {
+            return false;
+        };
+        self.open.store(false, Ordering::Relaxed);
+        link.connection = None;
+        link.slot.take().is_some()
+    }
+
+    /// No worker leaves the queue torn, so a poisoned lock is still good.
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends until nothing waits.
+    async fn work(self: Arc<Self>, host: Arc<impl Host>) {
+        while let Some(Batch { messages, is_ahead }) = self.take(&host) {
+            self.send(&host, messages).await;
+            if is_ahead {
+                self.lock().ahead_is_over();
+            }
+        }
+    }
+
+    /// The next messages that may go together; `None`: this worker is signed off.
+    fn take(self: &Arc<Self>, host: &Arc<impl Host>) -> Option<Batch> {
+        let mut queue = self.lock();
+        let batch = queue.take(host.clock().mono_ms(), self.batch_max());
+        // What was held back for a time may be enough for others, too.
+        self.sign_on(host, queue);
+        batch
+    }
+
+    /// Most messages of its next request.
+    fn batch_max(&self) -> usize {
+        let most = match self.class {
+            Class::Large => 1,
+            Class::Read if self.is_quick.load(Ordering::Relaxed) => QUICK_BATCH_MAX,
+            Class::Read | Class::Write => BATCH_MAX,
+        };
+        let mean = self.reply_bytes.load(Ordering::Relaxed).max(1);
+        usize::try_from(REPLY_BYTES_AIM / mean).map_or(most, |fit| fit.clamp(1, most))
+    }
+
+    /// Notes how many messages of a request were done, and how long that took.
+    fn note_pace(&self, done: u64, round_trip_us: u64) {
+        let is_quick = round_trip_us < done * QUICK_US;
+        self.is_quick.store(is_quick, Ordering::Relaxed);
+    }
+
+    /// Starts another worker if there is something for it to do.
+    fn sign_on(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
+        if queue.signs_on(requests_max(self.class)) {
+            drop(queue);
+            let work = Arc::clone(self).work(Arc::clone(host));
+            host.runtime().spawn(work);
+        }
+    }
+
+    /// Sends one request and hands out what became of its messages.
+    async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
+        let (body, budget_ms) = request(host, &batch);
+        let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
+        let told = batch.iter().filter(|next| is_told(&next.send.operation));
+        let told = told.count();
+        // Keys and values are of no use any more.
+        let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
+        let reads = match self.class {
+            Class::Read => count_of(&sent) as u64,
+            Class::Write | Class::Large => 0,
+        };
+        if reads > 0 {
+            host.core().peers.note_sent(self.node, reads);
+        }
+        let sent_us = host.clock().mono_us();
+        let exchanged = self.exchange_or_give_up(host, &sent, body, limit).await;
+        let (count, waited_us) = (count_of(&sent), host.clock().mono_us() - sent_us);
+        let checked = exchanged.map(|e| e.and_then(|body| self.check(host, body, &sent)));
+        let done = match &checked {
+            Some(Ok((reply, _))) => done_of(&sent, &reply.results),
+            Some(Err(_)) | None => 0,
+        };
+        self.note_pace(done, waited_us);
+        match checked {
+            Some(Ok((reply, bytes))) => {
+                let worked = has_worked(told, &reply.results);
+                let heard = Heard {
+                    round_trip_us: waited_us,
+                    time_ms: reply.time_ms,
+                    load: reply.load,
+                    compared: self
+                        .side()
+                        .filter(|_| worked && bytes <= COMPARED_BYTES_MAX),
+                };
+                let epoch = reply.epoch;
+                // What finds no room in a long reply is refused by a server that has time enough.
+                let is_long = bytes > LONG_REPLY_BYTES;
+                let refused = refused_of(&sent, &reply.results) * u64::from(!is_long);
+                let bucket = known_bucket(&sent, &reply.results);
+                let each = |(sent, answer): (Sent, Answer)| (sent, Some(epoch), Ok(answer));
+                let answers = sent.into_iter().zip(reply.results).map(each).collect();
+                // Before the core is locked: others wait for that.
+                let waits_ms = {
+                    let mut queue = self.lock();
+                    queue.note_known(epoch, bucket);
+                    queue.waits_ms(host.clock().mono_ms())
+                };
+                host.deliver(answers, |core, now| {
+                    core.peers.note_over(self.node, reads);
+                    core.note_reply(self.node, now, heard);
+                    core.peers.note_epoch(self.node, epoch);
+                    let (channel, now_ms) = ((self.node, self.class), now.mono_ms);
+                    let taken = count as u64 - refused;
+                    core.peers.note_taken(channel, (taken, refused), now_ms);
+                    core.peers
+                        .note_waiting(self.node, self.class, waits_ms, now_ms);
+                });
+                host.hear_of(epoch, std::slice::from_ref(&self.address));
+            }
+            Some(Err(failure)) => self.fail(host, sent, (reads, sent_us / 1_000), &failure),
+            // Nobody waits for any of the answers.
+            None => {
+                add(&host.counters().cancelled, count);
+                let mut core = host.core();
+                core.peers.note_over(self.node, reads);
+                core.peers.note_given_up(self.node, waited_us);
+            }
+        }
+    }
+
+    /// What its messages do, if they are short.
+    fn side(&self) -> Option<Side> {
+        match self.class {
+            Class::Read => Some(Side::Read),
+            Class::Write => Some(Side::Write),
+            Class::Large => None,
+        }
+    }
+
+    /// Tells those who wait that there is no answer.
+    fn fail(
+        &self,
+        host: &Arc<impl Host>,
+        sent: Vec<Sent>,
+        (reads, sent_ms): (u64, u64),
+        failure: &SendFailure,
+    ) {
+        let silent = match failure {
+            SendFailure::NotSent(_) | SendFailure::Unanswered(_) => true,
+            SendFailure::Rejected(..) => false,
+        };
+        if silent {
+            add(&host.counters().unanswered, count_of(&sent));
+        }
+        let is_stranger = matches!(
+            failure,
+            SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Unauthorized
+        );
+        // A server refuses a certificate only once the client takes the connection for open: it
+        // would shake hands for every request, and for nothing.
+        if is_stranger
+            && let Ok(mut link) = self.connection.try_lock()
+            && link.known(host).is_none()
+        {
+            self.rest(host, &mut link, AWAY_MS_MAX, failure);
+        }
+        let refused = match failure {
+            SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Overloaded => {
+                count_of(&sent) as u64
+            }
+            SendFailure::NotSent(_) | SendFailure::Unanswered(_) | SendFailure::Rejected(..) => 0,
+        };
+        let each = |sent| (sent, None, Response::Err(failure.clone()));
+        let answers = sent.into_iter().map(each).collect();
+        host.deliver(answers, |core, now| {
+            core.peers.note_over(self.node, reads);
+            core.peers
+                .note_taken((self.node, self.class), (0, refused), now.mono_ms);
+            if silent {
+                core.note_failure(self.node);
+            }
+        });
+        if silent || is_stranger {
+            host.hear_nothing(sent_ms);
+        }
+    }
+
+    /// Sends a request and gives the reply's body; `None`: its answers are of no use any more.
+    async fn exchange_or_give_up(
+        self: &Arc<Self>,
+        host: &Arc<impl Host>,
+        sent: &[Sent],
+        body: Bytes,
+        limit: Duration,
+    ) -> Option<Result<Bytes, SendFailure>> {
+        let exchange = tokio::time::timeout(limit, self.exchange(host, sent, body));
+        let late = |_| Err(SendFailure::Unanswered("no answer in time".into()));
+        if self.class != Class::Read {
+            return Some(exchange.await.unwrap_or_else(late));
+        }
+        let given_up = self.under_way.note(sent);
+        let exchanged = tokio::select! {
+            biased;
+            exchanged = exchange => Some(exchanged.unwrap_or_else(late)),
+            () = given_up.notified() => None,
+        };
+        self.under_way.over(&given_up);
+        exchanged
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        host: &Arc<impl Host>,
+        sent: &[Sent],
+        body: Bytes,
+    ) -> Result<Bytes, SendFailure> {
+        let mut connection = self.connect(host).await?;
+        // Who sends much has not stopped, however long that takes.
+        let arrives = |bytes: usize| {
+            if bytes > AT_ONCE_BYTES_MAX {
+                let now = host.clock().now();
+                for message in sent {
+                    let from = (message.node, message.attempt);
+                    message.target.arrives(now, from, bytes);
+                }
+            }
+        };
+        connection.post_and_tell("/v1/ops", body, arrives).await
+    }
+
+    /// The open connection, or a new one. Opening it goes on when the time of who asked is over:
+    /// it may take longer than any request has.
+    async fn connect(self: &Arc<Self>, host: &Arc<impl Host>) -> Result<Connection, SendFailure> {
+        let known = self.connection.lock().await.known(host);
+        if let Some(known) = known {
+            return known;
+        }
+        let (channel, client) = (Arc::clone(self), Arc::clone(host));
+        let opened = host
+            .runtime()
+            .spawn(async move { channel.open_anew(&client).await });
+        let lost = |_| Err(SendFailure::NotSent("no connection was opened".into()));
+        opened.await.unwrap_or_else(lost)
+    }
+
+    /// Opens a connection unless somebody else has just done so.
+    async fn open_anew(&self, host: &Arc<impl Host>) -> Result<Connection, SendFailure> {
+        let mut link = self.connection.lock().await;
+        if let Some(known) = link.known(host) {
+            return known;
+        }
+        link.connection = None;
+        link.slot = None;
+        self.open.store(false, Ordering::Relaxed);
+        let slot = host.connection_slot().await;
+        let tls = Arc::clone(host.tls());
+        match Connection::open(&self.address, tls, Frames::Long, CONNECT_MAX).await {
+            Ok(connection) => {
+                add(&host.counters().connections, 1);
+                add(
+                    &host.counters().connections_resumed,
+                    usize::from(connection.resumed),
+                );
+                *link = Link {
+                    connection: Some(connection.clone()),
+                    slot: Some(slot),
+                    ..Link::default()
+                };
+                self.note_used(host);
+                self.open.store(true, Ordering::Relaxed);
+                Ok(connection)
+            }
+            Err(why) => {
+                tracing::debug!(node = %self.node, ?why, "no connection");
+                link.failures = link.failures.saturating_add(1);
+                // From 20 ms, doubling.
+                let whole_ms = (10u64 << link.failures.min(7)).min(AWAY_MS_MAX);
+                self.rest(host, &mut link, whole_ms, &why);
+                Err(why)
+            }
+        }
+    }
+
+    /// Opens no connection for a time, each client up to its own point of the upper half.
+    fn rest(&self, host: &Arc<impl Host>, link: &mut Link, whole_ms: u64, why: &SendFailure) {
+        let wait_ms = whole_ms / 2 + host.jitter(self.node) % (whole_ms / 2 + 1);
+        link.away_until_ms = host.clock().mono_ms() + wait_ms;
+        link.why = Some(why.clone());
+    }
+
+    /// Reads a reply, checks that it is one to this request, and says how long it is.
+    fn check(
+        &self,
+        host: &Arc<impl Host>,
+        body: Bytes,
+        sent: &[Sent],
+    ) -> Result<(Reply, usize), SendFailure> {
+        let count = sent.len();
+        let reply = codec::decode_reply(&body)
+            .map_err(|e| SendFailure::Unanswered(format!("an unreadable reply: {e}")))?;
+        if reply.cluster != host.cluster() || reply.node != self.node {
+            let why = format!(
+                "server {} answers at the address of {}",
+                reply.node, self.node
+            );
+            return Err(SendFailure::Unanswered(why));
+        }
+        self.note_used(host);
+        if reply.results.len() != count {
+            let why = format!("{} answers to {count} operations", reply.results.len());
+            return Err(SendFailure::Unanswered(why));
+        }
+        let mean = self.reply_bytes.load(Ordering::Relaxed);
+        let each = (body.len() / count_of(sent).max(1)) as u64;
+        // Quick to grow, slow to shrink: a reply too big costs more than one too small.
+        let mean = if each > mean {
+            each
+        } else {
+            (mean * 7 + each) / 8
+        };
+        self.reply_bytes.store(mean, Ordering::Relaxed);
+        Ok((reply, body.len()))
+    }
+}
+
+/// For how many messages these count.
+fn count_of(sent: &[Sent]) -> usize {
+    sent.iter().map(|sent| sent.count).sum()
+}
+
+/// How many of that many a server has not refused outright.
+fn done_of(sent: &[Sent], results: &[Answer]) -> u64 {
+    let each = sent.iter().zip(results);
+    let done = each.filter(|(_, answer)| !matches!(answer, Answer::Refused(_)));
+    done.map(|(sent, _)| sent.count as u64).sum()
+}
+
+/// How many of that many a server refuses since it has too much to do.
+fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
+    let each = sent.iter().zip(results);
+    each.map(|(sent, answer)| throttle::refused(answer, sent.count))
+        .sum()
+}
+
+/// The bytes of a request of these messages, and how long the last of them is waited for, in
+/// milliseconds.
+fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Bytes, u32) {
+    let operations: Vec<_> = batch
+        .iter()
+        .map(|pending| &pending.send.operation)
+        .collect();
+    let repairs = operations.iter().filter(|operation| match operation {
+        Operation::Write(write) => write.source == Source::Repair,
+        _ => false,
+    });
+    let repairs = repairs.count();
+    let messages = operations.iter().map(|operation| operation.count());
+    add(&host.counters().messages, messages.sum());
+    add(&host.counters().repairs, repairs);
+    add(&host.counters().requests, 1);
+    let epochs = batch.iter().map(|pending| pending.send.epoch);
+    let budgets_ms = batch.iter().map(|pending| pending.send.budget_ms);
+    let budget_ms = budgets_ms.max().unwrap_or(0).max(1);
+    let bytes = operations
+        .iter()
+        .map(|operation| MESSAGE_BYTES + size(operation));
+    let request = RequestOf {
+        cluster: host.cluster(),
+        epoch: epochs.max().unwrap_or(0),
+        budget_ms,
+        operations: &operations,
+    };
+    let body = codec::encode_about(&request, bytes.sum());
+    (body.into(), budget_ms)
+}
+
+/// The highest number of a bucket that a server has done something in, so that it must have heard
+/// of it; 0: none.
+fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
+    let answered = sent.iter().zip(results);
+    let done = answered.filter(|(_, answer)| !matches!(answer, Answer::Refused(_)));
+    let buckets = done.map(|(sent, _)| sent.bucket);
+    buckets.max().unwrap_or(0)
+}
+
+/// Whether a server had to work for its answers. What it is only told, and what it refuses, waits
+/// for no disk, and says nothing of how quick that is.
+fn has_worked(told: usize, results: &[Answer]) -> bool {
+    let done = results
+        .iter()
+        .filter(|answer| !matches!(answer, Answer::Refused(_)));
+    done.count() > told
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Silent, listen};
+    use annulet_coordinator::testing::{WRITTEN, refusal};
+    use annulet_protocol::message::{Load, RefusalKind};
+
+    #[test]
+    fn a_server_that_only_refuses_is_not_taken_for_quick() {
+        let full = || refusal(RefusalKind::Full);
+        assert!(!has_worked(0, &[full()]) && !has_worked(1, &[WRITTEN, full()]));
+        assert!(has_worked(1, &[WRITTEN, full(), WRITTEN]));
+    }
+
+    #[test]
+    fn only_a_server_that_has_just_answered_quickly_is_sent_more_reads_at_once() {
+        let channel = |class| NodeChannel::new(NodeId(9), "server:1".into(), class);
+        let (reads, writes) = (channel(Class::Read), channel(Class::Write));
+        assert_eq!(reads.batch_max(), BATCH_MAX);
+        let after = |channel: &NodeChannel, (done, round_trip_us)| {
+            channel.note_pace(done, round_trip_us);
+            channel.batch_max()
+        };
+        let quick = (100, 8_000);
+        // One read from a slow disk in the same time, and a hundred that are refused at once.
+        for other in [(1, 8_000), (0, 50)] {
+            assert_eq!(after(&reads, quick), QUICK_BATCH_MAX);
+            assert_eq!(after(&reads, other), BATCH_MAX);
+        }
+        assert_eq!(after(&writes, quick), BATCH_MAX);
+        let long = REPLY_BYTES_AIM / 10;
+        reads.reply_bytes.store(long, Ordering::Relaxed);
+        assert_eq!(after(&reads, quick), 10);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_another_server_answers_over_counts_as_idle() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let channel = NodeChannel::new(NodeId(9), "server:1".into(), Class::Write);
+        channel.used_ms.store(u64::MAX, Ordering::Relaxed);
+        let is_used_after = |node| {
+            let reply = Reply {
+                cluster: shared.cluster,
+                node,
+                epoch: 1,
+                time_ms: 0,
+                load: Load::default(),
+                results: Vec::new(),
+            };
+            let checked = channel.check(shared, codec::encode(&reply).into(), &[]);
+            assert_eq!(checked.is_ok(), node == channel.node);
+            channel.used_ms() < u64::MAX
+        };
+        assert!(!is_used_after(NodeId(8)));
+        assert!(is_used_after(NodeId(9)));
+    }
+
+    #[tokio::test]
+    async fn what_was_busy_when_its_client_was_closed_is_closed_later() {
+        let silent = Silent::new().await;
+        let shared = silent.client.shared();
+        let channel = shared.pool.channel(shared, NodeId(1), Class::Read);
+        let channel = channel.expect("a member");
+        channel.open.store(true, Ordering::Relaxed);
+        channel.note_used(shared);
+        shared.pool.sweep(shared);
+        assert!(channel.is_open(), "it may be used again");
+        shared.close("");
+        channel.lock().workers = 1;
+        shared.pool.sweep(shared);
+        assert!(channel.is_open(), "it is busy");
+        channel.lock().workers = 0;
+        shared.pool.sweep(shared);
+        assert!(!channel.is_open());
+    }
+
+    #[tokio::test]
+    async fn the_idle_connection_makes_room_that_was_used_least_recently() {
+        let silent = Silent::capped(4).await;
+        let shared = silent.client.shared();
+        let mut channels = Vec::new();
+        for id in 1..=4 {
+            let channel = shared.pool.channel(shared, NodeId(id), Class::Read);
+            let channel = channel.expect("a member");
+            let slot = shared.pool.slot(shared).await;
+            channel.connection.lock().await.slot = Some(slot);
+            channel.open.store(true, Ordering::Relaxed);
+            channel.used_ms.store(id, Ordering::Relaxed);
+            channels.push(channel);
+        }
+        channels[0].lock().workers = 1;
+        let _another = shared.pool.slot(shared).await;
+        let open: Vec<_> = channels.iter().map(|channel| channel.is_open()).collect();
+        assert_eq!(open, [true, false, true, true], "the first one is busy");
+    }
+
+    #[tokio::test]
+    async fn more_connections_than_configured_are_opened_one_by_one_while_all_are_busy() {
+        let silent = Silent::capped(8).await;
+        let shared = silent.client.shared();
+        let (server, address) = listen().await;
+        let begun_ms = shared.clock.mono_ms();
+        for id in 1..=64 {
+            let channel = Arc::new(NodeChannel::new(NodeId(id), address.clone(), Class::Write));
+            let shared = Arc::clone(shared);
+            tokio::spawn(async move { channel.connect(&shared).await });
+        }
+        // Nobody answers, so all are busy for as long as their sockets are kept.
+        let mut sockets = Vec::new();
+        while sockets.len() < 16 {
+            sockets.push(server.accept().await.expect("a connection"));
+        }
+        let took_ms = shared.clock.mono_ms() - begun_ms;
+        assert!(took_ms >= 8 * 20, "eight too many within {took_ms} ms");
+    }
+
+    #[tokio::test]
+    async fn who_refuses_the_certificate_is_left_alone_for_a_time() {
+        let silent = Silent::new().await;
+        let channel = NodeChannel::new(NodeId(9), "server:1".into(), Class::Write);
+        let refused = Error::new(ErrorKind::Unauthorized, "the certificate has ended");
+        let refused = SendFailure::Rejected(refused, None);
+        channel.fail(silent.client.shared(), Vec::new(), (0, 0), &refused);
+        let link = channel.connection.lock().await;
+        assert!(link.away_until_ms >= AWAY_MS_MAX / 2);
+        assert_eq!(link.why, Some(refused));
+    }
+
+    #[tokio::test]
+    async fn opening_goes_on_when_the_time_of_a_request_is_over() {
+        let silent = Silent::new().await;
+        let (server, address) = listen().await;
+        let channel = Arc::new(NodeChannel::new(NodeId(9), address, Class::Write));
+        let (shared, short) = (silent.client.shared(), Duration::from_millis(50));
+        for _ in 0..3 {
+            let sent = channel.exchange_or_give_up(shared, &[], Bytes::new(), short);
+            assert!(matches!(sent.await, Some(Err(_))));
+        }
+        server.accept().await.expect("the first request began it");
+        let another = tokio::time::timeout(short, server.accept()).await;
+        assert!(another.is_err(), "the others wait for the same one");
+    }
+}

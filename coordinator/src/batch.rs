@@ -1,0 +1,425 @@
+//! Operations of one kind that go together: one for each key of a multi-call, or of calls that were
+//! begun at one moment.
+//!
+//! Each decides for itself, exactly as it would alone. What they share is what an operation costs
+//! besides deciding: one cell, one result, one timer. So a part is told only what concerns it, and
+//! what all are asked (when to wake, whether any answer is outstanding) is kept up to date and not
+//! asked of each again.
+
+pub mod read;
+pub mod write;
+
+use super::client::{Core, Now};
+use super::{Attempt, Coordinator, Effect, Effects, Response};
+use crate::error::{Error, Result};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
+use std::fmt;
+use std::sync::Arc;
+
+/// Most operations that go together: a message names its own by a number of this many values.
+pub const PARTS_MAX: usize = 1 << 16;
+
+/// An operation whose parts have callers of their own.
+pub trait Parts: Coordinator {
+    /// The caller of this part has gone: it is [cancelled](Coordinator::cancel), and its result
+    /// says so. The others go on, and so does a part that has its result already.
+    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Batch<C: Coordinator> {
+    parts: Vec<Part<C>>,
+    /// Why parts could not be begun, until they are given that as their result.
+    refused: Vec<(usize, Error)>,
+    results: Results<C::Done>,
+    /// Parts whose results are not there yet; each gives one, once.
+    open: usize,
+    /// Parts that wait for an answer.
+    busy: usize,
+    /// Parts that have anything left to do.
+    unfinished: usize,
+    /// When the first part is to be woken, or a moment before that.
+    wake_ms: Option<u64>,
+    /// The results were handed over.
+    is_told: bool,
+}
+
+#[derive(Debug)]
+struct Part<C> {
+    /// Gone once it has nothing left to do: what it holds is long, and others may take much longer.
+    machine: Option<Box<C>>,
+    /// It waits for an answer. One that has nothing left to do waits for none.
+    is_busy: bool,
+    is_finished: bool,
+    has_result: bool,
+    /// The epoch of the view that it asked for and has not been shown yet; 0: none.
+    wanted_epoch: u64,
+}
+
+impl<C: Coordinator> Part<C> {
+    fn next_wake_ms(&self) -> Option<u64> {
+        let machine = self.machine.as_ref().filter(|_| !self.is_finished);
+        machine.and_then(|machine| machine.next_wake_ms())
+    }
+
+    fn is_due(&self, now: Now) -> bool {
+        self.next_wake_ms().is_some_and(|ms| ms <= now.mono_ms)
+    }
+}
+
+/// Is told the result of a part, by the part's number.
+pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send>;
+
+/// Where the results of the parts go.
+enum Results<T> {
+    /// So many wait until all are there. Room is made for them when the first one comes: most
+    /// operations of a busy client only wait, and are to take little of the processor's caches.
+    Kept(usize, Vec<Option<Result<T>>>),
+    /// Each is told once it is there; `None`: nobody is told any more.
+    Told(Option<Tell<T>>),
+}
+
+impl<T> Results<T> {
+    fn note(&mut self, number: usize, result: Result<T>) {
+        match self {
+            Self::Kept(count, results) => {
+                if results.is_empty() {
+                    results.resize_with(*count, || None);
+                }
+                results[number] = Some(result);
+            }
+            Self::Told(Some(tell)) => tell(number, result),
+            Self::Told(None) => {}
+        }
+    }
+
+    /// Those that were kept.
+    fn take(&mut self) -> Vec<Result<T>> {
+        self.let_go();
+        match self {
+            Self::Kept(_, results) => {
+                // All are there, and stay in their memory.
+                let results = std::mem::take(results).into_iter();
+                results.map_while(|result| result).collect()
+            }
+            Self::Told(_) => Vec::new(),
+        }
+    }
+
+    /// Lets go of whoever is told, who learns by it that nothing more comes.
+    fn let_go(&mut self) {
+        if let Self::Told(tell) = self {
+            *tell = None;
+        }
+    }
+}
+
+impl<T> fmt::Debug for Results<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Results").finish_non_exhaustive()
+    }
+}
+
+impl<C: Coordinator> Batch<C> {
+    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order, and an
+    /// error is one. They are boxed by whoever makes them, since they are large and handed on a few
+    /// times.
+    pub fn new(machines: impl ExactSizeIterator<Item = Result<Box<C>>>) -> Self {
+        debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
+        let mut many = Self::vacant(machines.len());
+        for (number, machine) in machines.enumerate() {
+            match machine {
+                Ok(machine) => {
+                    let part = &mut many.parts[number];
+                    (part.machine, part.is_finished) = (Some(machine), false);
+                    many.unfinished += 1;
+                }
+                Err(error) => many.refused.push((number, error)),
+            }
+        }
+        many
+    }
+
+    /// So many parts that have no operation yet. Each is either [put](Self::put) one, or
+    /// [given](Self::give) its result.
+    pub(super) fn vacant(count: usize) -> Self {
+        let part = |_| Part {
+            machine: None,
+            is_busy: false,
+            is_finished: true,
+            has_result: false,
+            wanted_epoch: 0,
+        };
+        Self {
+            parts: (0..count).map(part).collect(),
+            refused: Vec::new(),
+            results: Results::Kept(count, Vec::new()),
+            open: count,
+            busy: 0,
+            unfinished: 0,
+            wake_ms: None,
+            is_told: false,
+        }
+    }
+
+    /// The same, whose results do not wait for each other: each is told once it is there, and none
+    /// is left for the end.
+    #[must_use]
+    pub fn telling(mut self, tell: Tell<C::Done>) -> Self {
+        self.results = Results::Told(Some(tell));
+        self
+    }
+
+    /// Gives a part that has none its operation, which counts once it is [called](Self::call).
+    pub(super) fn put(&mut self, number: usize, machine: C) {
+        debug_assert!(self.parts[number].machine.is_none());
+        self.parts[number].machine = Some(Box::new(machine));
+    }
+
+    /// Gives a part that has no operation its result.
+    pub(super) fn give(
+        &mut self,
+        number: usize,
+        result: Result<C::Done>,
+        effects: &mut Effects<Vec<Result<C::Done>>>,
+    ) {
+        self.parts[number].has_result = true;
+        self.results.note(number, result);
+        self.open -= 1;
+        self.complete(effects);
+    }
+
+    /// Whether there is such a part, and it has no result yet.
+    pub(super) fn is_open(&self, number: usize) -> bool {
+        self.parts.get(number).is_some_and(|part| !part.has_result)
+    }
+
+    /// Whether every part has its result.
+    pub(super) fn has_all(&self) -> bool {
+        self.open == 0
+    }
+
+    /// Wakes a part, if it is time for that.
+    pub(super) fn wake(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        number: usize,
+        effects: &mut Effects<Vec<Result<C::Done>>>,
+    ) {
+        if self.parts[number].is_due(now) {
+            self.call(number, effects, |part| part.handle_timer(core, now));
+        }
+    }
+
+    /// Hands the results over, once all are there.
+    fn complete(&mut self, effects: &mut Effects<Vec<Result<C::Done>>>) {
+        if self.has_all() && !std::mem::replace(&mut self.is_told, true) {
+            effects.push(Effect::Complete(Ok(self.results.take())));
+        }
+    }
+
+    /// Calls a part, and notes where it stands then.
+    pub(super) fn call(
+        &mut self,
+        number: usize,
+        effects: &mut Effects<Vec<Result<C::Done>>>,
+        call: impl FnOnce(&mut C) -> Effects<C::Done>,
+    ) {
+        let Some(part) = self.parts.get_mut(number) else {
+            return;
+        };
+        let Some(machine) = &mut part.machine else {
+            return;
+        };
+        for effect in call(machine) {
+            match effect {
+                Effect::Send(mut send) => {
+                    send.attempt = of_part(send.attempt, number);
+                    effects.push(Effect::Send(send));
+                }
+                Effect::Cancel(node, attempt) => {
+                    effects.push(Effect::Cancel(node, of_part(attempt, number)));
+                }
+                Effect::NeedView(epoch) => {
+                    part.wanted_epoch = part.wanted_epoch.max(epoch);
+                    effects.push(Effect::NeedView(epoch));
+                }
+                Effect::Complete(result) => {
+                    part.has_result = true;
+                    self.results.note(number, result);
+                    self.open -= 1;
+                }
+            }
+        }
+        let (is_finished, is_idle) = (machine.is_finished(), machine.is_idle());
+        let wake_ms = machine.next_wake_ms().filter(|_| !is_finished);
+        if is_finished && is_idle {
+            part.machine = None;
+        }
+        let is_busy = !is_finished && !is_idle;
+        self.busy += usize::from(is_busy);
+        self.busy -= usize::from(std::mem::replace(&mut part.is_busy, is_busy));
+        self.unfinished += usize::from(std::mem::replace(&mut part.is_finished, is_finished));
+        self.unfinished -= usize::from(is_finished);
+        self.wake_ms = self.wake_ms.into_iter().chain(wake_ms).min();
+        if self.unfinished == 0 {
+            self.wake_ms = None;
+        }
+        self.complete(effects);
+    }
+
+    /// Calls each part of which this holds.
+    fn call_each(
+        &mut self,
+        concerns: impl Fn(&Part<C>) -> bool,
+        mut call: impl FnMut(&mut C) -> Effects<C::Done>,
+    ) -> Effects<Vec<Result<C::Done>>> {
+        let mut effects = Effects::new();
+        for number in 0..self.parts.len() {
+            if concerns(&self.parts[number]) {
+                self.call(number, &mut effects, &mut call);
+            }
+        }
+        effects
+    }
+}
+
+fn of_part(attempt: Attempt, number: usize) -> Attempt {
+    Attempt {
+        // There are no more than it can name.
+        part: number as u16,
+        ..attempt
+    }
+}
+
+/// A message of a part, as the part itself names it.
+fn own(attempt: Attempt) -> (usize, Attempt) {
+    let number = usize::from(attempt.part);
+    (number, Attempt { part: 0, ..attempt })
+}
+
+impl<C: Coordinator> Coordinator for Batch<C> {
+    type Done = Vec<Result<C::Done>>;
+
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+        let mut effects = self.call_each(|_| true, |part| part.start(core, now));
+        for (number, error) in std::mem::take(&mut self.refused) {
+            self.give(number, Err(error), &mut effects);
+        }
+        effects
+    }
+
+    fn handle_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (node, attempt): (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+    ) -> Effects<Self::Done> {
+        let mut effects = Effects::new();
+        let (number, attempt) = own(attempt);
+        self.call(number, &mut effects, |part| {
+            part.handle_response(core, now, (node, attempt), epoch, response)
+        });
+        effects
+    }
+
+    fn handle_arrival(&mut self, now: Now, (node, attempt): (NodeId, Attempt), bytes: usize) {
+        let (number, attempt) = own(attempt);
+        let part = self.parts.get_mut(number);
+        if let Some(machine) = part.and_then(|part| part.machine.as_mut()) {
+            machine.handle_arrival(now, (node, attempt), bytes);
+        }
+    }
+
+    /// Only for those that asked for one: the others go on as they are.
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Self::Done> {
+        let mut effects = Effects::new();
+        for number in 0..self.parts.len() {
+            let wanted_epoch = self.parts[number].wanted_epoch;
+            if wanted_epoch == 0 {
+                continue;
+            }
+            if wanted_epoch <= view.ordinal() {
+                self.parts[number].wanted_epoch = 0;
+            }
+            self.call(number, &mut effects, |part| {
+                part.handle_view(core, now, view)
+            });
+        }
+        effects
+    }
+
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+        // Whoever holds this may have timers of its own.
+        if self.wake_ms.is_none_or(|wake_ms| now.mono_ms < wake_ms) {
+            return Effects::new();
+        }
+        let due = |part: &Part<C>| part.is_due(now);
+        let effects = self.call_each(due, |part| part.handle_timer(core, now));
+        // What was noted before may be too early.
+        self.wake_ms = self.parts.iter().filter_map(Part::next_wake_ms).min();
+        effects
+    }
+
+    fn next_wake_ms(&self) -> Option<u64> {
+        self.wake_ms
+    }
+
+    fn is_finished(&self) -> bool {
+        self.unfinished == 0
+    }
+
+    fn is_idle(&self) -> bool {
+        self.busy == 0
+    }
+
+    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
+        let (number, attempt) = own(attempt);
+        let part = self.parts.get(number);
+        let machine = part.and_then(|part| part.machine.as_ref());
+        machine.is_some_and(|machine| machine.awaits(node, attempt))
+    }
+
+    /// Those whose callers still wait go on as they are.
+    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
+        let is_behind = |part: &Part<C>| part.has_result && !part.is_finished;
+        self.call_each(is_behind, |part| part.hurry(core, now))
+    }
+
+    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        let (mut questions, mut none) = (Vec::new(), Effects::new());
+        for number in 0..self.parts.len() {
+            self.call(number, &mut none, |part| {
+                let own = part.cancel().into_iter();
+                questions.extend(own.map(|(node, attempt)| (node, of_part(attempt, number))));
+                Effects::new()
+            });
+        }
+        self.wake_ms = None;
+        // Messages under way keep this until they are answered, which may take long.
+        self.results.let_go();
+        questions
+    }
+}
+
+impl<C: Coordinator> Parts for Batch<C> {
+    fn cancel_part(&mut self, number: usize) -> Effects<Self::Done> {
+        let mut effects = Effects::new();
+        if self.is_open(number) {
+            let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
+            self.call(number, &mut effects, |part| {
+                part.cancel().into_iter().map(cancel).collect()
+            });
+            self.give(number, Err(Error::given_up()), &mut effects);
+        }
+        effects
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,523 @@
+//! Gets of many keys of a last-write-wins bucket, with one message to each server.
+//!
+//! Nearly always the owners that a get asks first answer soon, and agree. That case needs no state
+//! machine: such a key has its result at once. Whenever anything else happens to a key (owners
+//! differ, refuse, fail or are slow) it gets the [`ReadOperation`] that it would have had alone,
+//! which is told what was asked and answered so far, and goes on from there. So whom to ask next,
+//! what to repair and when to give up is decided in one place.
+//!
+//! # Layout
+//! - this file: what becomes of answers, and of time that passes
+//! - `ask`: who is asked for which keys
+
+mod ask;
+
+use super::{Batch, PARTS_MAX, Parts, Tell};
+use crate::attempts::travel_ms;
+use crate::client::{Core, Now, OpContext};
+use crate::error::Result;
+use crate::read::{ReadDone, ReadOperation};
+use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{Answer, RefusalKind};
+use annulet_protocol::record::{Head, Record};
+use annulet_protocol::view::View;
+use ask::{Purpose, Question, Route};
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::iter;
+use std::sync::Arc;
+
+/// Most keys of one gathering.
+pub const KEYS_MAX: usize = 256;
+/// What names its own messages where those of a key have the key's place.
+const OWN: u16 = (PARTS_MAX - 1) as u16;
+/// Where values have more bytes than this on average, keys are better asked for one by one.
+const MEAN_BYTES_MAX: usize = 4 << 10;
+
+/// The result of each key, in order.
+type Done = Vec<Result<ReadDone>>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct BatchRead {
+    /// Of no key. Its operation is that of the first one.
+    start: OpContext,
+    keys: Vec<Key>,
+    routes: Vec<Route>,
+    /// Its messages, by the numbers of their attempts.
+    questions: Vec<Question>,
+    /// The results, and the keys that go on by themselves.
+    parts: Batch<ReadOperation>,
+    /// Whether the other owners are looked at afterwards: of all its keys, or of none.
+    is_checked: bool,
+}
+
+#[derive(Debug)]
+struct Key {
+    key: Bytes,
+    hash: KeyHash,
+    /// Its place among the routes.
+    route: usize,
+    /// The questions that ask for it; the first asks for its value, too.
+    questions: SmallVec<[u32; 4]>,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    /// These answers are here, each with the place of its question among the key's.
+    Open(Vec<(usize, Answer)>),
+    /// Its part decides.
+    Alone,
+    /// It has its result, and the other owners are asked whether they have this, too.
+    Checked(Option<Box<Head>>),
+    Over,
+}
+
+impl BatchRead {
+    /// Gets of these keys, 1 to [`KEYS_MAX`], for which `start` was made by [`Core::begin_reads`].
+    /// A key that cannot be has that as its result.
+    pub fn new(start: OpContext, keys: Vec<Bytes>) -> Self {
+        debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
+        let bucket = start.bucket().number;
+        let key = |key: Bytes| Key {
+            hash: start.view.hash(bucket, &key),
+            key,
+            route: 0,
+            questions: SmallVec::new(),
+            state: State::Open(Vec::new()),
+        };
+        Self {
+            parts: Batch::vacant(keys.len()),
+            keys: keys.into_iter().map(key).collect(),
+            routes: Vec::new(),
+            questions: Vec::new(),
+            is_checked: false,
+            start,
+        }
+    }
+
+    /// The same, whose results do not wait for each other: see [`Batch::telling`].
+    #[must_use]
+    pub fn telling(mut self, tell: Tell<ReadDone>) -> Self {
+        self.parts = self.parts.telling(tell);
+        self
+    }
+
+    /// Gives a key its result.
+    fn give(&mut self, place: usize, result: Result<ReadDone>, effects: &mut Effects<Done>) {
+        self.keys[place].state = State::Over;
+        self.parts.give(place, result, effects);
+    }
+
+    /// The get of one key, not yet begun.
+    fn read(&self, place: usize) -> Result<ReadOperation> {
+        let Key { key, hash, .. } = &self.keys[place];
+        ReadOperation::new(self.start.of_key(place, key.clone(), *hash), false)
+    }
+
+    /// Begins the get of a key that nobody was asked for.
+    fn begin(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<Done>) {
+        match self.read(place) {
+            Ok(read) => {
+                self.keys[place].state = State::Alone;
+                self.parts.put(place, read);
+                self.parts
+                    .call(place, effects, |part| part.start(core, now));
+            }
+            Err(error) => self.give(place, Err(error), effects),
+        }
+    }
+
+    /// Lets a key go on by itself, unless it does or is over.
+    fn leave(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<Done>) {
+        let State::Open(answers) = &mut self.keys[place].state else {
+            return;
+        };
+        let answers = std::mem::take(answers);
+        let read = match self.read(place) {
+            Ok(read) => read,
+            Err(error) => return self.give(place, Err(error), effects),
+        };
+        let key = &mut self.keys[place];
+        key.state = State::Alone;
+        let asked = key.questions.iter().map(|number| {
+            let question = &self.questions[*number as usize];
+            (question.node, question.since_ms)
+        });
+        let read = read.having_asked(core, &self.routes[key.route].order, asked);
+        self.parts.put(place, read);
+        self.parts.call(place, effects, |_| Effects::new());
+        for (nth, answer) in answers {
+            let from = self.origin(place, nth);
+            self.parts.call(place, effects, |part| {
+                part.handle_response(core, now, from, None, Ok(answer))
+            });
+        }
+    }
+
+    /// One of the questions about a key, as the key's own get names it.
+    fn origin(&self, place: usize, nth: usize) -> (NodeId, Attempt) {
+        let number = self.keys[place].questions[nth];
+        let node = self.questions[number as usize].node;
+        (node, ReadOperation::asked_attempt(nth))
+    }
+
+    /// Takes what became of a question about a key.
+    fn take(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (place, nth): (usize, usize),
+        (epoch, response): (Option<u64>, Response),
+        effects: &mut Effects<Done>,
+    ) {
+        // What is asked anew is hedged, and goes to another owner if need be; a fetch would not.
+        let asks_anew = response.as_ref().is_ok_and(|answer| {
+            is_unsupported(answer) || nth == 0 && lacks_value(answer, core.judged_ms(now))
+        });
+        let key = &mut self.keys[place];
+        if let (State::Open(earlier), Ok(answer), false) = (&mut key.state, &response, asks_anew) {
+            let lacks_some = earlier.len() + 1 < key.questions.len();
+            let is_shown = matches!(
+                answer,
+                Answer::Found(_) | Answer::FoundHead(_) | Answer::Absent(_)
+            );
+            if lacks_some && is_shown {
+                earlier.extend(response.ok().map(|answer| (nth, answer)));
+                return;
+            }
+            let all = earlier.iter().map(|(nth, answer)| (*nth, answer));
+            let all = all.chain([(nth, answer)]);
+            if !lacks_some && agree(core, (self.start.bucket().number, &key.key), all) {
+                let first = match earlier.iter().position(|(nth, _)| *nth == 0) {
+                    Some(first) => Some(earlier.swap_remove(first).1),
+                    None => response.ok(),
+                };
+                return self.show(core, now, place, first, effects);
+            }
+        }
+        self.leave(core, now, place, effects);
+        if let State::Alone = self.keys[place].state {
+            let from = self.origin(place, nth);
+            self.parts.call(place, effects, |part| match asks_anew {
+                true => part.ask_anew(core, now, from),
+                false => part.handle_response(core, now, from, epoch, response),
+            });
+        }
+    }
+
+    /// Gives a key the result on which its owners agree.
+    fn show(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        place: usize,
+        answer: Option<Answer>,
+        effects: &mut Effects<Done>,
+    ) {
+        let (head, value) = match answer {
+            Some(Answer::Found(record)) => (Some(record.head), Some(record.value)),
+            _ => (None, None),
+        };
+        if let Some(head) = &head {
+            let hash = self.keys[place].hash;
+            core.clock.observe(hash, head.version.stamp, now.wall_ms);
+        }
+        let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
+        let value = value.filter(|_| live);
+        self.give(place, Ok(ReadDone { head, value, live }), effects);
+        if self.is_checked {
+            self.keys[place].state = State::Checked(head.map(Box::new));
+        }
+    }
+
+    /// Takes what another owner has of a key that has its result. If that is something else, all
+    /// are brought the newest.
+    fn compare(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (place, response): (usize, Response),
+        effects: &mut Effects<Done>,
+    ) {
+        let State::Checked(shown) = &self.keys[place].state else {
+            return;
+        };
+        let differs = match response {
+            Ok(Answer::FoundHead(head)) => shown.as_deref() != Some(&head),
+            Ok(Answer::Absent(_)) => shown.is_some(),
+            Ok(_) | Err(_) => false,
+        };
+        if differs && let Ok(read) = self.read(place) {
+            self.keys[place].state = State::Over;
+            self.parts.put(place, read);
+            self.parts
+                .call(place, effects, |part| part.check(core, now));
+        }
+    }
+
+    /// Lets the keys of a question go on by themselves that waits for too long: all of them once
+    /// its server may have stopped, before that as many as may be hedged.
+    fn hasten(&mut self, core: &mut Core, now: Now, number: usize, effects: &mut Effects<Done>) {
+        let question = &mut self.questions[number];
+        let is_overdue = now.mono_ms >= question.overdue_ms().min(self.start.deadline_ms);
+        question.hedge_after_ms = None;
+        question.is_overdue = is_overdue;
+        for at in 0..question.keys.len() {
+            if !is_overdue && !core.hedging.may_spend(now.mono_ms) {
+                break;
+            }
+            let (place, _) = self.questions[number].keys[at];
+            let key = &self.keys[place];
+            if is_overdue || self.routes[key.route].order.len() > key.questions.len() {
+                self.leave(core, now, place, effects);
+                self.parts.wake(core, now, place, effects);
+            }
+        }
+    }
+
+    /// Once every key has its result, answers that would have made one are of no use any more.
+    fn settle(&mut self, mut effects: Effects<Done>) -> Effects<Done> {
+        if self.parts.has_all() {
+            let given_up = self.give_up(|purpose| purpose != Purpose::Check);
+            let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
+            effects.extend(given_up.into_iter().map(cancel));
+        }
+        effects
+    }
+
+    /// Waits no more for the questions of these purposes, and gives those that it waited for.
+    fn give_up(&mut self, concerns: impl Fn(Purpose) -> bool) -> Vec<(NodeId, Attempt)> {
+        let mut given_up = Vec::new();
+        for (number, question) in self.questions.iter_mut().enumerate() {
+            if question.is_awaited() && concerns(question.purpose) {
+                question.is_open = false;
+                given_up.push((question.node, own(number)));
+            }
+        }
+        given_up
+    }
+
+    /// The number of the question that this message asks, if it is one and has no answer yet.
+    fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<usize> {
+        let number = attempt.number as usize;
+        let question = self.questions.get(number)?;
+        (attempt == own(number) && question.node == node && question.is_open).then_some(number)
+    }
+}
+
+/// The message of a question.
+fn own(number: usize) -> Attempt {
+    Attempt {
+        round: 0,
+        part: OWN,
+        // There are fewer questions than keys times owners.
+        number: number as u32,
+    }
+}
+
+/// What became of a question about so many keys: an answer for each, or else what holds for all.
+fn each(response: Response, count: usize) -> (Vec<Answer>, Response) {
+    match response {
+        Ok(Answer::FoundMany(found)) => {
+            (found.read(count).unwrap_or_default(), Ok(Answer::Unknown))
+        }
+        Ok(Answer::Refused(_)) | Err(_) => (Vec::new(), response),
+        Ok(_) => (Vec::new(), Ok(Answer::Unknown)),
+    }
+}
+
+/// Whether the answer to the first question is a sound record whose head all others show, or all
+/// show nothing.
+fn agree<'a>(
+    core: &Core,
+    (bucket, key): (u32, &[u8]),
+    mut answers: impl Iterator<Item = (usize, &'a Answer)> + Clone,
+) -> bool {
+    let head = match answers.clone().find(|(nth, _)| *nth == 0) {
+        Some((_, Answer::Found(record))) if record.verify(bucket, key).is_ok() => {
+            Some(&record.head)
+        }
+        Some((_, Answer::Absent(_))) => None,
+        _ => return false,
+    };
+    answers.all(|(nth, answer)| match answer {
+        _ if nth == 0 => true,
+        Answer::Found(Record { head: other, .. }) | Answer::FoundHead(other) => {
+            head == Some(other) || !core.compares_heads()
+        }
+        Answer::Absent(_) => head.is_none() || !core.compares_heads(),
+        _ => false,
+    })
+}
+
+/// Whether a server is of a version that takes one key at a time.
+pub(super) fn is_unsupported(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Unsupported)
+}
+
+/// Whether an answer is of a value that was too long to come with it.
+fn lacks_value(answer: &Answer, now_ms: u64) -> bool {
+    matches!(answer, Answer::FoundHead(head) if head.is_live(now_ms))
+}
+
+/// Whether values are so long that asking for them together is of no use.
+fn are_long(answers: &[Answer], now_ms: u64) -> bool {
+    let bytes = |answer: &Answer| match answer {
+        Answer::Found(record) => record.value.len(),
+        _ if lacks_value(answer, now_ms) => ask::VALUE_BYTES_MAX,
+        _ => 0,
+    };
+    answers.iter().map(bytes).sum::<usize>() > answers.len() * MEAN_BYTES_MAX
+}
+
+impl Coordinator for BatchRead {
+    type Done = Done;
+
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+        let mut effects = Effects::new();
+        if core.apart.take(self.start.bucket().number) {
+            for place in 0..self.keys.len() {
+                if self.is_possible(place, &mut effects) {
+                    self.begin(core, now, place, &mut effects);
+                }
+            }
+            return effects;
+        }
+        let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
+        self.is_checked = is_sampled && core.repairs();
+        self.ask_first(core, now, &mut effects);
+        effects
+    }
+
+    fn handle_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        from: (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+    ) -> Effects<Done> {
+        let Some(number) = self.open(from) else {
+            let effects = self.parts.handle_response(core, now, from, epoch, response);
+            return self.settle(effects);
+        };
+        let question = &mut self.questions[number];
+        question.is_open = false;
+        let (purpose, keys) = (question.purpose, std::mem::take(&mut question.keys));
+        let mut effects = Effects::new();
+        if purpose == Purpose::Trial {
+            return effects;
+        }
+        let (answers, others) = each(response, keys.len());
+        let are_long = purpose == Purpose::Values && are_long(&answers, core.judged_ms(now));
+        if are_long || others.as_ref().is_ok_and(is_unsupported) {
+            core.apart.note(self.start.bucket().number);
+        }
+        let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
+        for (key, response) in keys.iter().copied().zip(responses) {
+            match purpose {
+                Purpose::Check => self.compare(core, now, (key.0, response), &mut effects),
+                _ => self.take(core, now, key, (epoch, response), &mut effects),
+            }
+        }
+        if self.is_checked && purpose == Purpose::Values {
+            self.ask_others(core, now, &keys, &mut effects);
+        }
+        self.settle(effects)
+    }
+
+    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
+        let Some(number) = self.open(from) else {
+            return self.parts.handle_arrival(now, from, bytes);
+        };
+        let question = &mut self.questions[number];
+        question.since_ms = now.mono_ms + travel_ms(bytes).min(self.start.timeout_ms / 2);
+        if !question.makes_results() {
+            return;
+        }
+        for (place, nth) in &question.keys {
+            let attempt = Attempt {
+                part: *place as u16,
+                ..ReadOperation::asked_attempt(*nth)
+            };
+            self.parts.handle_arrival(now, (from.0, attempt), bytes);
+        }
+    }
+
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Done> {
+        let effects = self.parts.handle_view(core, now, view);
+        self.settle(effects)
+    }
+
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+        let mut effects = Effects::new();
+        let is_over = now.mono_ms >= self.start.deadline_ms;
+        for number in 0..self.questions.len() {
+            self.allow_for_queue(core, now, number);
+            let wake_ms = self.questions[number].next_wake_ms();
+            if wake_ms.is_some_and(|wake_ms| is_over || wake_ms <= now.mono_ms) {
+                self.hasten(core, now, number, &mut effects);
+            }
+        }
+        effects.extend(self.parts.handle_timer(core, now));
+        let mut effects = self.settle(effects);
+        if is_over {
+            let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
+            effects.extend(self.give_up(|_| true).into_iter().map(cancel));
+        }
+        effects
+    }
+
+    fn next_wake_ms(&self) -> Option<u64> {
+        let deadline_ms = self.start.deadline_ms;
+        let awaited = self.questions.iter().filter(|asked| asked.is_awaited());
+        let own = awaited.map(|asked| asked.next_wake_ms().unwrap_or(u64::MAX).min(deadline_ms));
+        own.chain(self.parts.next_wake_ms()).min()
+    }
+
+    fn is_finished(&self) -> bool {
+        self.parts.is_finished() && !self.questions.iter().any(Question::is_awaited)
+    }
+
+    fn is_idle(&self) -> bool {
+        self.parts.is_idle() && !self.questions.iter().any(Question::is_awaited)
+    }
+
+    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
+        self.open((node, attempt)).is_some() || self.parts.awaits(node, attempt)
+    }
+
+    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        let mut questions = self.give_up(|_| true);
+        questions.extend(self.parts.cancel());
+        questions
+    }
+}
+
+impl Parts for BatchRead {
+    /// A question is given up with the last of its keys.
+    fn cancel_part(&mut self, place: usize) -> Effects<Done> {
+        if !self.parts.is_open(place) {
+            return Effects::new();
+        }
+        self.keys[place].state = State::Over;
+        let mut effects = self.parts.cancel_part(place);
+        for number in &self.keys[place].questions {
+            let question = &mut self.questions[*number as usize];
+            let is_over = |(key, _): &(usize, usize)| matches!(self.keys[*key].state, State::Over);
+            if question.is_open && question.keys.iter().all(is_over) {
+                question.is_open = false;
+                effects.push(Effect::Cancel(question.node, own(*number as usize)));
+            }
+        }
+        self.settle(effects)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,373 @@
+//! Operations that go together, beside the same ones by themselves.
+
+use super::*;
+use crate::SendFailure;
+use crate::lww::write::WriteOperation;
+use crate::read::{ReadDone, ReadOperation};
+use crate::testing::*;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{Absent, Answer, RefusalKind};
+use annulet_protocol::record::Origin;
+use annulet_ring::quorum::Side;
+use proptest::prelude::*;
+use std::fmt::Debug;
+
+/// What happens next.
+#[derive(Clone, Debug)]
+enum Event {
+    /// The message of this place among those that are open is answered, or is not.
+    Answer(usize, Response),
+    Pass(u64),
+    View(u64),
+    /// The caller of the part of this place goes.
+    Cancel(usize),
+    /// The client is about to close.
+    Hurry,
+}
+
+fn answers() -> impl Strategy<Value = Response> {
+    let found = (0..3u64).prop_map(|stamp_ms| Ok(Answer::Found(record(stamp_ms, None))));
+    let head = (0..3u64).prop_map(|stamp_ms| Ok(Answer::FoundHead(record(stamp_ms, None).head)));
+    let absent = Just(Ok(Answer::Absent(Absent { floor: Stamp(0) })));
+    let refused = prop::sample::select(vec![
+        RefusalKind::StaleEpoch,
+        RefusalKind::Overloaded,
+        RefusalKind::NotOwner,
+        RefusalKind::TooLate,
+    ]);
+    let refused = refused.prop_map(|kind| Ok(refusal(kind)));
+    let silent = prop::sample::select(vec![unanswered(), not_sent()]);
+    let silent = silent.prop_map(Err::<Answer, SendFailure>);
+    prop_oneof![
+        4 => found,
+        1 => head,
+        1 => absent,
+        3 => Just(Ok(WRITTEN)),
+        1 => refused,
+        1 => silent,
+    ]
+}
+
+fn events() -> impl Strategy<Value = Vec<Event>> {
+    let answer = (any::<prop::sample::Index>(), answers())
+        .prop_map(|(place, response)| Event::Answer(place.index(1_000), response));
+    let pass = prop::sample::select(vec![1, 30, 150, 400]).prop_map(Event::Pass);
+    let view = (1..=2u64).prop_map(Event::View);
+    let cancel = (0..12usize).prop_map(Event::Cancel);
+    let event =
+        prop_oneof![8 => answer, 1 => pass, 1 => view, 1 => cancel, 1 => Just(Event::Hurry)];
+    prop::collection::vec(event, 0..40)
+}
+
+/// Operations that go together, and the same ones by themselves.
+struct Both<C: Coordinator> {
+    now: Now,
+    core: Core,
+    many: Batch<C>,
+    told: Option<Vec<Result<C::Done>>>,
+    other: Core,
+    alone: Vec<C>,
+    wanted: Vec<u64>,
+    results: Vec<Option<Result<C::Done>>>,
+    /// Messages of both.
+    sent: Vec<(NodeId, Attempt)>,
+}
+
+impl<C: Coordinator> Both<C>
+where
+    C::Done: Clone + PartialEq + Debug,
+{
+    fn start(machines: impl Fn(&mut Core) -> Vec<C>) -> Self {
+        let (mut core, mut other) = (core(), core());
+        let many = Batch::new(machines(&mut core).into_iter().map(Box::new).map(Ok));
+        let alone = machines(&mut other);
+        let mut both = Self {
+            now: NOW,
+            core,
+            many,
+            told: None,
+            other,
+            wanted: vec![0; alone.len()],
+            results: alone.iter().map(|_| None).collect(),
+            alone,
+            sent: Vec::new(),
+        };
+        let together = both.many.start(&mut both.core, both.now);
+        let each = both.each(|_, _| true, |part, core, now| part.start(core, now));
+        both.agree(together, each);
+        both
+    }
+
+    /// Calls one of those by themselves; what it wants done, as it is named together.
+    fn one(
+        &mut self,
+        number: usize,
+        call: impl FnOnce(&mut C, &mut Core, Now) -> Effects<C::Done>,
+    ) -> Vec<Effect<()>> {
+        let mut all = Vec::new();
+        for effect in call(&mut self.alone[number], &mut self.other, self.now) {
+            all.push(match effect {
+                Effect::Send(mut send) => {
+                    send.attempt.part = number as u16;
+                    Effect::Send(send)
+                }
+                Effect::Cancel(node, attempt) => Effect::Cancel(node, of_part(attempt, number)),
+                Effect::NeedView(epoch) => {
+                    self.wanted[number] = self.wanted[number].max(epoch);
+                    Effect::NeedView(epoch)
+                }
+                Effect::Complete(result) => {
+                    assert!(self.results[number].replace(result).is_none(), "twice");
+                    continue;
+                }
+            });
+        }
+        all
+    }
+
+    /// Calls each of those by themselves of which this holds.
+    fn each(
+        &mut self,
+        concerns: impl Fn(&Self, usize) -> bool,
+        call: impl Fn(&mut C, &mut Core, Now) -> Effects<C::Done>,
+    ) -> Vec<Effect<()>> {
+        let mut all = Vec::new();
+        for number in 0..self.alone.len() {
+            if concerns(self, number) {
+                all.extend(self.one(number, &call));
+            }
+        }
+        all
+    }
+
+    /// Whether both want the same done, and stand alike.
+    fn agree(&mut self, together: Effects<Vec<Result<C::Done>>>, each: Vec<Effect<()>>) {
+        let mut all = Vec::new();
+        for effect in together {
+            all.push(match effect {
+                Effect::Send(send) => {
+                    self.sent.push((send.node, send.attempt));
+                    Effect::Send(send)
+                }
+                Effect::Cancel(node, attempt) => Effect::Cancel(node, attempt),
+                Effect::NeedView(epoch) => Effect::NeedView(epoch),
+                Effect::Complete(results) => {
+                    let results = results.expect("together they do not fail");
+                    assert!(self.told.replace(results).is_none(), "twice");
+                    continue;
+                }
+            });
+        }
+        assert_eq!(all, each);
+        let (many, alone) = (&self.many, &self.alone);
+        assert_eq!(many.is_finished(), alone.iter().all(C::is_finished));
+        let rests = |part: &C| part.is_finished() || part.is_idle();
+        assert_eq!(many.is_idle(), alone.iter().all(rests));
+        let open = alone.iter().filter(|part| !part.is_finished());
+        let wake_ms = open.filter_map(C::next_wake_ms).min();
+        let in_time = many.next_wake_ms().is_some_and(|ms| wake_ms >= Some(ms));
+        assert!(in_time || wake_ms.is_none() || many.is_finished());
+        for (node, attempt) in &self.sent {
+            let (number, own) = own(*attempt);
+            let awaited = alone[number].awaits(*node, own);
+            assert_eq!(many.awaits(*node, *attempt), awaited);
+        }
+    }
+
+    fn happens(&mut self, event: Event) {
+        match event {
+            Event::Answer(place, response) => {
+                let (node, attempt) = self.sent[place % self.sent.len()];
+                let (epoch, of) = (response.is_ok().then_some(2), (node, attempt));
+                let (core, now, answer) = (&mut self.core, self.now, response.clone());
+                let together = self.many.handle_response(core, now, of, epoch, answer);
+                let (number, own) = own(attempt);
+                let each = self.one(number, |part, core, now| {
+                    part.handle_response(core, now, (node, own), epoch, response)
+                });
+                self.agree(together, each);
+            }
+            Event::Pass(ms) => {
+                self.now.mono_ms += ms;
+                self.now.wall_ms += ms;
+                let now_ms = self.now.mono_ms;
+                let due = move |wake_ms: Option<u64>| wake_ms.is_some_and(|ms| ms <= now_ms);
+                let together = match due(self.many.next_wake_ms()) {
+                    true => self.many.handle_timer(&mut self.core, self.now),
+                    false => Effects::new(),
+                };
+                let each = self.each(
+                    |both, number| due(both.alone[number].next_wake_ms()),
+                    |part, core, now| part.handle_timer(core, now),
+                );
+                self.agree(together, each);
+            }
+            Event::Cancel(number) => {
+                let (together, mut each) = (self.many.cancel_part(number), Vec::new());
+                if self.results.get(number).is_some_and(Option::is_none) {
+                    each = self.one(number, |part, _, _| {
+                        let questions = part.cancel().into_iter();
+                        let cancelled = questions.map(|(node, sent)| Effect::Cancel(node, sent));
+                        cancelled
+                            .chain([Effect::Complete(Err(Error::given_up()))])
+                            .collect()
+                    });
+                }
+                self.agree(together, each);
+            }
+            Event::Hurry => {
+                let together = self.many.hurry(&mut self.core, self.now);
+                let is_behind = |both: &Self, number: usize| {
+                    both.results[number].is_some() && !both.alone[number].is_finished()
+                };
+                let each = self.each(is_behind, |part, core, now| part.hurry(core, now));
+                self.agree(together, each);
+            }
+            Event::View(epoch) => {
+                let view = view(epoch);
+                let together = self.many.handle_view(&mut self.core, self.now, &view);
+                let mut each = Vec::new();
+                for number in 0..self.alone.len() {
+                    let wanted = self.wanted[number];
+                    if wanted > 0 {
+                        self.wanted[number] *= u64::from(wanted > view.ordinal());
+                        let show =
+                            |part: &mut C, core: &mut Core, now| part.handle_view(core, now, &view);
+                        each.extend(self.one(number, show));
+                    }
+                }
+                self.agree(together, each);
+            }
+        }
+    }
+}
+
+/// Operations that go together do what each does alone, whatever happens.
+fn check<C>(machines: impl Fn(&mut Core) -> Vec<C>, events: Vec<Event>)
+where
+    C: Coordinator,
+    C::Done: Clone + PartialEq + Debug,
+{
+    let mut both = Both::start(machines);
+    for event in events {
+        both.happens(event);
+    }
+    let results: Option<Vec<_>> = both.results.into_iter().collect();
+    assert_eq!(both.told, results);
+}
+
+const LEVELS: [Level; 4] = [Level::One, Level::Quorum, Level::All, Level::Available];
+
+proptest! {
+    #[test]
+    fn reads_that_go_together_do_what_each_does_alone(
+        levels in prop::collection::vec(prop::sample::select(LEVELS.to_vec()), 1..5),
+        events in events(),
+    ) {
+        let reads = |core: &mut Core| {
+            let read = |level: &Level| {
+                let start = begin(core, Side::Read, *level);
+                ReadOperation::new(start, false).expect("a sound read")
+            };
+            levels.iter().map(read).collect()
+        };
+        check(reads, events);
+    }
+
+    #[test]
+    fn writes_that_go_together_do_what_each_does_alone(
+        levels in prop::collection::vec(prop::sample::select(LEVELS.to_vec()), 1..5),
+        events in events(),
+    ) {
+        let writes = |core: &mut Core| {
+            let write = |level: &Level| {
+                let start = begin(core, Side::Write, *level);
+                let stamp = core.mint_after(start.hash, None, NOW);
+                let origin = Origin { stamp, op: start.op };
+                let value = Some(bytes::Bytes::from_static(b"v"));
+                WriteOperation::new(start, origin, value, None).expect("a sound write")
+            };
+            levels.iter().map(write).collect()
+        };
+        check(writes, events);
+    }
+}
+
+#[test]
+fn a_result_may_be_told_before_the_others_are_there() {
+    let mut core = core();
+    let reads = [Level::One; 2].map(|level| {
+        let start = begin(&mut core, Side::Read, level);
+        Box::new(ReadOperation::new(start, false).expect("a sound read"))
+    });
+    let (sender, told) = std::sync::mpsc::channel();
+    let tell = move |number: usize, result: Result<ReadDone>| {
+        let told = (number, result.map(|done| done.live));
+        sender.send(told).expect("the test listens");
+    };
+    let mut many = Batch::new(reads.into_iter().map(Ok)).telling(Box::new(tell));
+    let asked = many.start(&mut core, NOW).into_iter();
+    let asked = asked.map(|effect| match effect {
+        Effect::Send(send) => (send.node, send.attempt),
+        other => panic!("{other:?}"),
+    });
+    let asked: Vec<(NodeId, Attempt)> = asked.collect();
+    let found = Ok(Answer::Found(record(0, None)));
+    let effects = many.handle_response(&mut core, NOW, asked[1], Some(1), found);
+    assert_eq!((told.try_recv(), effects.len()), (Ok((1, Ok(true))), 0));
+    let absent = Ok(Answer::Absent(Absent::default()));
+    let effects = many.handle_response(&mut core, NOW, asked[0], Some(1), absent);
+    assert_eq!(told.try_recv(), Ok((0, Ok(false))));
+    assert!(matches!(&effects[..], [Effect::Complete(Ok(none))] if none.is_empty()));
+}
+
+#[test]
+fn whoever_is_told_learns_at_once_that_all_was_given_up() {
+    let mut core = core();
+    let start = begin(&mut core, Side::Read, Level::One);
+    let read = Box::new(ReadOperation::new(start, false).expect("a sound read"));
+    let (sender, told) = std::sync::mpsc::channel();
+    let tell = move |number: usize, _: Result<ReadDone>| {
+        sender.send(number).expect("the test listens");
+    };
+    let mut many = Batch::new([Ok(read)].into_iter()).telling(Box::new(tell));
+    assert_eq!(many.start(&mut core, NOW).len(), 1);
+    assert_eq!(many.cancel().len(), 1, "nobody waits for its answer");
+    let nothing = std::sync::mpsc::TryRecvError::Disconnected;
+    assert_eq!(told.try_recv(), Err(nothing));
+}
+
+#[test]
+fn a_part_waits_for_a_long_answer_and_the_others_do_not() {
+    let mut core = core();
+    let reads = [Level::One; 2].map(|level| {
+        let start = begin(&mut core, Side::Read, level);
+        Box::new(ReadOperation::new(start, false).expect("a sound read"))
+    });
+    let mut rig = Rig::new(core, Batch::new(reads.into_iter().map(Ok)));
+    let from = (rig.sent[1].node, rig.sent[1].attempt);
+    rig.machine.handle_arrival(rig.now, from, 1_000_000);
+    rig.pass(150);
+    let again: Vec<_> = rig.sent[2..].iter().map(|s| s.attempt.part).collect();
+    assert_eq!(again, [0]);
+}
+
+#[test]
+fn a_message_of_no_part_concerns_nobody() {
+    let mut core = core();
+    let start = begin(&mut core, Side::Read, Level::One);
+    let read = ReadOperation::new(start, false).expect("a sound read");
+    let mut many = Batch::new([Ok(Box::new(read))].into_iter());
+    many.start(&mut core, NOW);
+    let stray = Attempt {
+        part: 7,
+        ..Attempt::default()
+    };
+    assert!(!many.awaits(annulet_protocol::ids::NodeId(1), stray));
+    let from = (annulet_protocol::ids::NodeId(1), stray);
+    let effects = many.handle_response(&mut core, NOW, from, None, Err(not_sent()));
+    assert!(effects.is_empty());
+    many.cancel();
+    assert!(many.is_finished());
+}

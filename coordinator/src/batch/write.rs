@@ -1,0 +1,283 @@
+//! Puts and deletes of many keys of a last-write-wins bucket, with few messages to each server.
+//!
+//! It decides nothing. Each key has the [`WriteOperation`] that it would have had alone; the first
+//! messages of these that go to one server travel as one, a *bundle*, and each operation is told
+//! what became of its own. Whatever they send later goes by itself.
+//!
+//! A bundle that waits is sent as long as one of its writes waits for it, with the others. To these
+//! that is a message which had left already, and they reckon with that.
+
+use super::read::is_unsupported;
+use super::{Batch, PARTS_MAX, Parts, Tell};
+use crate::client::{Core, Now};
+use crate::error::Result;
+use crate::lww::write::{WriteDone, WriteOperation};
+use crate::{Attempt, Coordinator, Effect, Effects, Outgoing, Response};
+use annulet_protocol::batch::{Records, WriteMany};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, Source, Write};
+use annulet_protocol::view::View;
+use foldhash::HashMap;
+use std::iter;
+use std::sync::Arc;
+
+/// Most writes of a bundle: as many as a request has of those that go by themselves.
+const WRITES_MAX: usize = 128;
+/// Most bytes of their keys and values.
+const BYTES_MAX: usize = 64 << 10;
+/// Longer values gain nothing by company, and would be copied for each of their owners.
+pub const VALUE_BYTES_MAX: usize = 4 << 10;
+/// What names a bundle where the messages of a write have the write's place.
+const OWN: u16 = (PARTS_MAX - 1) as u16;
+
+/// The result of each write, in order.
+type Done = Vec<Result<WriteDone>>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct BatchWrite {
+    parts: Batch<WriteOperation>,
+    /// By the numbers of their attempts; `None`: it is answered.
+    bundles: Vec<Option<Bundle>>,
+}
+
+#[derive(Debug)]
+struct Bundle {
+    /// The message, for a server that must be sent each write by itself after all.
+    send: Outgoing,
+    sent_ms: u64,
+    /// What its writes call their messages, in order.
+    attempts: Vec<Attempt>,
+}
+
+/// Messages that may travel as one.
+#[derive(Default)]
+struct Company<'a> {
+    /// Each with its place among the effects.
+    members: Vec<(usize, &'a Outgoing, &'a Write)>,
+    bytes: usize,
+}
+
+impl BatchWrite {
+    /// These, fewer than [`PARTS_MAX`]: see [`Batch::new`].
+    pub fn new(writes: impl ExactSizeIterator<Item = Result<Box<WriteOperation>>>) -> Self {
+        debug_assert!(writes.len() < PARTS_MAX);
+        Self {
+            parts: Batch::new(writes),
+            bundles: Vec::new(),
+        }
+    }
+
+    /// The same, whose results do not wait for each other: see [`Batch::telling`].
+    #[must_use]
+    pub fn telling(mut self, tell: Tell<WriteDone>) -> Self {
+        self.parts = self.parts.telling(tell);
+        self
+    }
+
+    /// Makes a bundle of these messages, and gives its own; `None`: there is only one.
+    fn bundle(&mut self, now: Now, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
+        let [(_, first, _), _, ..] = members[..] else {
+            return None;
+        };
+        let writes = members.iter().map(|(.., write)| *write);
+        let records = Records::new(writes.map(|write| (&write.key[..], &write.record)))?;
+        let (sends, bucket) = (members.iter().map(|(_, send, _)| *send), first.bucket);
+        let send = Outgoing {
+            attempt: own(self.bundles.len()),
+            epoch: sends.clone().map(|send| send.epoch).max()?,
+            budget_ms: sends.clone().map(|send| send.budget_ms).max()?,
+            operation: Operation::WriteMany(WriteMany { bucket, records }),
+            ..*first
+        };
+        self.bundles.push(Some(Bundle {
+            send: send.clone(),
+            sent_ms: now.mono_ms,
+            attempts: sends.map(|send| send.attempt).collect(),
+        }));
+        Some(send)
+    }
+
+    /// The number of the bundle that this message is, and the bundle, if it has no answer yet.
+    fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
+        let number = attempt.number as usize;
+        let bundle = self.bundles.get(number)?.as_ref()?;
+        (attempt == own(number) && bundle.send.node == node).then_some((number, bundle))
+    }
+
+    /// The messages that a bundle was made of, as far as their writes still wait for them.
+    fn unbundle(&self, now: Now, bundle: &Bundle) -> Effects<Done> {
+        let Operation::WriteMany(many) = &bundle.send.operation else {
+            return Effects::new();
+        };
+        let waited_ms = now.mono_ms.saturating_sub(bundle.sent_ms);
+        let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
+        let budget_ms = bundle.send.budget_ms.saturating_sub(waited_ms);
+        let each = bundle.attempts.iter().copied().zip(many.writes());
+        let waits = |attempt| budget_ms > 0 && self.parts.awaits(bundle.send.node, attempt);
+        let send = |(attempt, write)| {
+            Effect::Send(Outgoing {
+                attempt,
+                budget_ms,
+                operation: Operation::Write(write),
+                ..bundle.send
+            })
+        };
+        let awaited = each.filter(|(attempt, _)| waits(*attempt));
+        awaited.map(send).collect()
+    }
+}
+
+/// The message of a bundle.
+fn own(number: usize) -> Attempt {
+    Attempt {
+        round: 0,
+        part: OWN,
+        // There are fewer bundles than writes times owners.
+        number: number as u32,
+    }
+}
+
+/// A message that a bundle can stand for.
+fn short_write(effect: &Effect<Done>) -> Option<(&Outgoing, &Write)> {
+    let Effect::Send(send) = effect else {
+        return None;
+    };
+    let Operation::Write(write) = &send.operation else {
+        return None;
+    };
+    let is_plain = write.source == Source::FirstHand && !write.gone;
+    (is_plain && write.record.value.len() <= VALUE_BYTES_MAX).then_some((send, write))
+}
+
+/// Which of these messages may travel as one: what may share a request. So what may make the server
+/// look for a newer epoch stays apart from what is not to wait for that.
+fn companies<'a>(core: &Core, effects: &'a [Effect<Done>]) -> Vec<Company<'a>> {
+    let (mut all, mut newest) = (Vec::<Company<'a>>::new(), HashMap::default());
+    for (place, effect) in effects.iter().enumerate() {
+        let Some((send, write)) = short_write(effect) else {
+            continue;
+        };
+        let is_ahead = core.peers.is_behind(send.node, send.epoch);
+        let kind = (send.node, send.view, send.bucket, is_ahead);
+        let number = newest.entry(kind).or_insert(all.len());
+        let bytes = write.key.len() + write.record.value.len();
+        let has_room = |company: &Company<'_>| {
+            company.members.len() < WRITES_MAX && company.bytes + bytes <= BYTES_MAX
+        };
+        if !all.get(*number).is_some_and(has_room) {
+            *number = all.len();
+            all.push(Company::default());
+        }
+        all[*number].members.push((place, send, write));
+        all[*number].bytes += bytes;
+    }
+    all
+}
+
+/// What became of a bundle of so many writes, for each of them and without end.
+fn each(response: Response, count: usize) -> impl Iterator<Item = Response> {
+    let (answers, others) = match response {
+        Ok(Answer::WrittenMany(written)) => {
+            (written.read(count).unwrap_or_default(), Ok(Answer::Unknown))
+        }
+        Ok(Answer::Refused(_)) | Err(_) => (Vec::new(), response),
+        Ok(_) => (Vec::new(), Ok(Answer::Unknown)),
+    };
+    answers.into_iter().map(Ok).chain(iter::repeat(others))
+}
+
+impl Coordinator for BatchWrite {
+    type Done = Done;
+
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+        let mut effects = self.parts.start(core, now);
+        let first = effects.iter().find_map(short_write);
+        if first.is_none_or(|(send, _)| core.writes_apart.take(send.bucket)) {
+            return effects;
+        }
+        let (mut bundled, mut is_bundled) = (Effects::new(), vec![false; effects.len()]);
+        for company in companies(core, &effects) {
+            let Some(send) = self.bundle(now, &company) else {
+                continue;
+            };
+            bundled.push(Effect::Send(send));
+            for (place, ..) in company.members {
+                is_bundled[place] = true;
+            }
+        }
+        let mut is_bundled = is_bundled.into_iter();
+        effects.retain(|_| is_bundled.next() == Some(false));
+        bundled.append(&mut effects);
+        bundled
+    }
+
+    fn handle_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        from: (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+    ) -> Effects<Done> {
+        let number = self.open(from).map(|(number, _)| number);
+        let Some(bundle) = number.and_then(|number| self.bundles[number].take()) else {
+            return self.parts.handle_response(core, now, from, epoch, response);
+        };
+        if response.as_ref().is_ok_and(is_unsupported) {
+            core.writes_apart.note(bundle.send.bucket);
+            return self.unbundle(now, &bundle);
+        }
+        let (mut effects, responses) = (Effects::new(), each(response, bundle.attempts.len()));
+        for (attempt, response) in bundle.attempts.into_iter().zip(responses) {
+            let from = (from.0, attempt);
+            effects.extend(self.parts.handle_response(core, now, from, epoch, response));
+        }
+        effects
+    }
+
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Done> {
+        self.parts.handle_view(core, now, view)
+    }
+
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+        self.parts.handle_timer(core, now)
+    }
+
+    fn next_wake_ms(&self) -> Option<u64> {
+        self.parts.next_wake_ms()
+    }
+
+    fn is_finished(&self) -> bool {
+        self.parts.is_finished()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.parts.is_idle()
+    }
+
+    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
+        let awaits = |attempt: &Attempt| self.parts.awaits(node, *attempt);
+        match self.open((node, attempt)) {
+            Some((_, bundle)) => bundle.attempts.iter().any(awaits),
+            None => awaits(&attempt),
+        }
+    }
+
+    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+        self.parts.hurry(core, now)
+    }
+
+    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        self.parts.cancel()
+    }
+}
+
+impl Parts for BatchWrite {
+    fn cancel_part(&mut self, number: usize) -> Effects<Done> {
+        self.parts.cancel_part(number)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,235 @@
+//! Writes that share their messages, beside the same ones with messages of their own.
+
+use super::*;
+use crate::client::Call;
+use crate::error::Outcome;
+use crate::testing::*;
+use annulet_protocol::batch::{WrittenMany, unfold};
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{RefusalKind, Written};
+use annulet_protocol::placement::Joint;
+use annulet_protocol::record::Origin;
+use annulet_ring::quorum::Side;
+use proptest::prelude::*;
+
+/// Writes of values of so many bytes; 0: a delete. Each key ends in the digit of its place.
+fn writes(core: &mut Core, level: Level, lengths: &[usize]) -> Vec<Result<Box<WriteOperation>>> {
+    let write = |(place, length): (usize, &usize)| {
+        let call = Call {
+            bucket: "b",
+            key: format!("key {place}").into(),
+            level: Some(level),
+            timeout_ms: TIMEOUT_MS,
+        };
+        let start = core.begin(NOW, Side::Write, call)?;
+        let origin = Origin {
+            stamp: core.mint(start.hash, NOW),
+            op: start.op,
+        };
+        let value = (*length > 0).then(|| vec![1; *length].into());
+        WriteOperation::new(start, origin, value, None).map(Box::new)
+    };
+    lengths.iter().enumerate().map(write).collect()
+}
+
+fn taking_long_values(view: &View) -> Core {
+    core_of(Arc::new(View {
+        value_bytes_max: 1 << 20,
+        ..view.clone()
+    }))
+}
+
+fn scatter(mut core: Core, level: Level, lengths: &[usize]) -> Rig<BatchWrite> {
+    let writes = writes(&mut core, level, lengths);
+    Rig::new(core, BatchWrite::new(writes.into_iter()))
+}
+
+/// How many writes each message to this server has.
+fn counts(rig: &Rig<BatchWrite>, node: u64) -> Vec<usize> {
+    let sent = rig.sent.iter().filter(|send| send.node == NodeId(node));
+    sent.map(|send| send.operation.count()).collect()
+}
+
+/// What a server does.
+#[derive(Clone, Debug)]
+enum Server {
+    /// Of the key that ends in each digit it says what this number stands for; of others, 0.
+    Says(Vec<u8>),
+    /// The same, and it is of the version before.
+    Older(Vec<u8>),
+    Fails(crate::SendFailure),
+    Silent,
+}
+
+const WELL: Server = Server::Says(Vec::new());
+
+impl Server {
+    fn respond(&self, send: &Outgoing) -> Option<Response> {
+        let says = match (self, &send.operation) {
+            (Self::Silent, _) => return None,
+            (Self::Fails(failure), _) => return Some(Err(failure.clone())),
+            (Self::Older(_), Operation::WriteMany(_)) => {
+                return Some(Ok(refusal(RefusalKind::Unsupported)));
+            }
+            (Self::Says(says) | Self::Older(says), _) => says,
+        };
+        let answer = |operation: &Operation| {
+            let Operation::Write(Write { key, .. }) = operation else {
+                return WRITTEN;
+            };
+            let superseded = Some(record(9, None).head.version);
+            match says.get(usize::from(key[key.len() - 1] - b'0')) {
+                None | Some(0) => WRITTEN,
+                Some(1) => Answer::Written(Written { superseded }),
+                Some(2) => refusal(RefusalKind::Full),
+                Some(_) => refusal(RefusalKind::SkewedClock),
+            }
+        };
+        let mut operations = vec![send.operation.clone()];
+        let folds = unfold(&mut operations);
+        let answers = operations.iter().map(answer).collect();
+        folds.fold(answers).pop().map(Ok)
+    }
+}
+
+/// Lets the servers answer, all of the one with the lowest id first, and time pass until nothing is
+/// left to do. Gives what they were brought.
+fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) -> Vec<String> {
+    let (mut waiting, mut seen, mut brought) = (Vec::<Outgoing>::new(), 0, Vec::new());
+    while !rig.machine.is_finished() {
+        waiting.extend_from_slice(&rig.sent[seen..]);
+        seen = rig.sent.len();
+        waiting.sort_by_key(|send| send.node);
+        if waiting.is_empty() {
+            assert!(rig.now.mono_ms < NOW.mono_ms + TIMEOUT_MS, "it never ends");
+            rig.pass(1);
+            continue;
+        }
+        let send = waiting.remove(0);
+        let response = servers[send.node.0 as usize - 1].respond(&send);
+        if !matches!(&response, Some(Ok(answer)) if is_unsupported(answer)) {
+            let mut operations = vec![send.operation.clone()];
+            unfold(&mut operations);
+            let told = |operation| format!("{} {operation:?}", send.node);
+            brought.extend(operations.into_iter().map(told));
+        }
+        if let Some(response) = response {
+            rig.respond_to(send.node.0, send.attempt, 1, response);
+        }
+    }
+    brought.sort_unstable();
+    brought
+}
+
+fn servers() -> impl Strategy<Value = Vec<Server>> {
+    let says = || prop::collection::vec(0..4u8, 0..6);
+    let server = prop_oneof![
+        4 => says().prop_map(Server::Says),
+        2 => says().prop_map(Server::Older),
+        1 => Just(Server::Fails(unanswered())),
+        1 => Just(Server::Fails(not_sent())),
+        1 => Just(Server::Silent),
+    ];
+    prop::collection::vec(server, 6)
+}
+
+proptest! {
+    #[test]
+    fn servers_get_and_callers_are_told_the_same_as_with_a_message_for_each_write(
+        level in prop::sample::select(vec![Level::One, Level::Quorum, Level::All]),
+        lengths in prop::collection::vec(prop::sample::select(vec![0, 1, 9, 2_000]), 1..6),
+        is_joint: bool,
+        servers in servers(),
+    ) {
+        let view = if is_joint { wide_joint_view() } else { wide_view() };
+        let mut core = core_of(Arc::clone(&view));
+        let apart = writes(&mut core, level, &lengths);
+        let mut apart = Rig::new(core, Batch::new(apart.into_iter()));
+        let mut together = scatter(core_of(view), level, &lengths);
+        prop_assert_eq!(serve(&mut together, &servers), serve(&mut apart, &servers));
+        prop_assert_eq!(together.done, apart.done);
+    }
+}
+
+#[test]
+fn each_owner_gets_one_message_of_the_short_writes() {
+    let lengths = [1, 0, VALUE_BYTES_MAX + 1, VALUE_BYTES_MAX];
+    let mut rig = scatter(taking_long_values(&view(1)), Level::All, &lengths);
+    serve(&mut rig, &[WELL; 3]);
+    assert!((1..=3).all(|node| counts(&rig, node) == [3, 1]));
+    let done = rig.done.expect("it is over").expect("it went well");
+    assert!(done.iter().all(Result::is_ok));
+    let one = scatter(core(), Level::All, &[1]);
+    assert_eq!(one.sent_since(0), [1, 2, 3].map(|node| (node, "write")));
+}
+
+#[test]
+fn a_bundle_has_only_so_many_writes_and_bytes() {
+    let rig = scatter(core(), Level::Quorum, &[1; 2 * WRITES_MAX + 2]);
+    assert_eq!(counts(&rig, 1), [WRITES_MAX, WRITES_MAX, 2]);
+    let core = taking_long_values(&view(1));
+    let rig = scatter(core, Level::Quorum, &[VALUE_BYTES_MAX; 20]);
+    assert_eq!(counts(&rig, 1), [15, 5]);
+}
+
+#[test]
+fn writes_that_may_make_a_server_look_for_an_epoch_keep_no_others_waiting() {
+    let mut view = View::clone(&view(1));
+    (view.epoch, view.table.partitions) = (2, 2);
+    let lists = [0, 1, 2, 0, 1, 2];
+    view.table.regions[0] = annulet_protocol::placement::RegionTable::new("", 3, 4, lists);
+    let next = Joint {
+        partition: 0,
+        region: String::new(),
+        next: vec![0, 1, 3],
+    };
+    view.table.open(next, 2);
+    let mut core = core_of(Arc::new(view));
+    core.peers.note_epoch(NodeId(1), 1);
+    core.peers.note_epoch(NodeId(2), 2);
+    let rig = scatter(core, Level::Quorum, &[1; 20]);
+    let epochs = |node| {
+        let sent = rig.sent.iter().filter(|send| send.node == NodeId(node));
+        let mut epochs: Vec<_> = sent.map(|send| send.epoch).collect();
+        epochs.sort_unstable();
+        epochs
+    };
+    assert_eq!((epochs(1), epochs(2)), (vec![1, 2], vec![2]));
+}
+
+#[test]
+fn an_older_server_gets_each_write_in_the_time_that_is_left_and_so_do_all_next_time() {
+    let mut rig = scatter(core(), Level::All, &[1; 3]);
+    let effects = rig.machine.cancel_part(1);
+    rig.take(effects);
+    rig.pass(40);
+    rig.answer(1, refusal(RefusalKind::Unsupported));
+    let again = rig.sent[3..].iter();
+    let again: Vec<_> = again.map(|s| (s.attempt.part, s.budget_ms)).collect();
+    assert_eq!(again, [(0, 960), (2, 960)]);
+    assert_eq!(counts(&scatter(rig.core, Level::All, &[1; 2]), 2), [1, 1]);
+}
+
+#[test]
+fn a_bundle_waits_for_its_turn_as_long_as_one_of_its_writes_does() {
+    let mut rig = scatter(core(), Level::Quorum, &[1; 2]);
+    let (node, attempt) = (rig.sent[0].node, rig.sent[0].attempt);
+    assert!(!rig.machine.awaits(NodeId(4), attempt));
+    for (place, is_awaited) in [(0, true), (1, false)] {
+        rig.machine.cancel_part(place);
+        assert_eq!(rig.machine.awaits(node, attempt), is_awaited);
+    }
+}
+
+#[test]
+fn an_answer_that_does_not_fit_counts_for_no_write_and_leaves_the_outcome_unknown() {
+    let too_few = Answer::WrittenMany(WrittenMany::new(&[WRITTEN]));
+    for answer in [too_few, WRITTEN] {
+        let mut rig = scatter(core(), Level::One, &[1; 2]);
+        (1..=3).for_each(|node| rig.answer(node, answer.clone()));
+        for done in rig.done.expect("it is over").expect("each has its own") {
+            let outcome = done.expect_err("nobody has taken it").outcome();
+            assert_eq!(outcome, Some(Outcome::Unknown));
+        }
+    }
+}

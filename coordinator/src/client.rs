@@ -1,0 +1,658 @@
+//! What all operations of one client share.
+
+use super::clock::ClientClock;
+use super::policy::admission::Class;
+use super::policy::batch_backoff::BatchBackoff;
+use super::policy::hedge::Hedging;
+use super::policy::replicas::Peers;
+use super::policy::retry::{RetryBudget, mix};
+use super::policy::throttle::WHOLE;
+use super::strong::proposer::Proposer;
+use super::{Attempt, ByNode, Outgoing};
+use crate::error::{Error, ErrorKind, Result};
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::{Incarnation, NodeId, OpId};
+use annulet_protocol::level::Level;
+use annulet_protocol::limits::{BUDGET_MS_MAX, KEY_BYTES_MAX};
+use annulet_protocol::message::{Load, Operation};
+use annulet_protocol::metadata::ordinal;
+use annulet_protocol::session::Known;
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
+use annulet_ring::quorum::{LevelError, Quorum, Side};
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// A moment, by both clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Now {
+    /// Milliseconds of a clock that never jumps: deadlines and waits.
+    pub mono_ms: u64,
+    /// Milliseconds since the Unix epoch by the machine's clock: stamps and expiry.
+    pub wall_ms: u64,
+}
+
+/// Where a client is, for the choice of replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Home {
+    /// Its zone; empty: none in particular.
+    pub zone: String,
+    /// Its region; empty: none in particular.
+    pub region: String,
+}
+
+/// What a caller says of an operation.
+#[derive(Clone, Debug)]
+pub struct Call<'a> {
+    /// Name of the bucket.
+    pub bucket: &'a str,
+    /// The key.
+    pub key: Bytes,
+    /// The level, or the bucket's.
+    pub level: Option<Level>,
+    /// How long the caller waits, in milliseconds, at least 1.
+    pub timeout_ms: u64,
+}
+
+/// What every operation begins with.
+#[derive(Clone, Debug)]
+pub struct OpContext {
+    /// The view that the owners are read off.
+    pub view: Arc<View>,
+    /// Place of the bucket among the view's.
+    place: usize,
+    /// The key.
+    pub key: Bytes,
+    /// Where it lies.
+    pub hash: KeyHash,
+    /// The operation, for life.
+    pub op: OpId,
+    /// Index of the client's region in the view's table.
+    pub home: Option<usize>,
+    /// The level.
+    pub level: Level,
+    /// Whether the caller named the level.
+    is_level_named: bool,
+    /// How long the caller waits, in milliseconds.
+    pub timeout_ms: u64,
+    /// When the caller stops waiting, in monotonic milliseconds.
+    pub deadline_ms: u64,
+    #[cfg(feature = "faults")]
+    fault: Option<Fault>,
+}
+
+impl OpContext {
+    /// The bucket, as of its view.
+    pub fn bucket(&self) -> &Bucket {
+        // Place and view are set together, by `begin` and `move_to`, and a view never changes.
+        &self.view.buckets[self.place]
+    }
+
+    /// The owners under its view.
+    pub fn owners(&self) -> ReplicaSet {
+        ReplicaSet::of(&self.view, self.bucket(), self.hash)
+    }
+
+    /// What the level asks of these owners.
+    ///
+    /// # Errors
+    /// As [`OpContext::quorum_at`].
+    pub fn quorum(&self, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
+        self.quorum_at(self.level, side, owners)
+    }
+
+    /// What this level asks of these owners.
+    ///
+    /// # Errors
+    /// `InvalidInput` if that is none or there are not so many, `Unavailable` if the client's
+    /// region has none yet.
+    pub fn quorum_at(&self, level: Level, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
+        if let (Level::Explicit { read: 0, .. }, Side::Read)
+        | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
+        {
+            let why = format!("level `{level}` asks no owner; it must ask at least one");
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        let owners = self.counted(level, side, owners);
+        Quorum::of(level, side, &owners, self.home).map_err(|error| {
+            let kind = match error {
+                LevelError::TooFewOwners { .. } | LevelError::NoRegion => ErrorKind::InvalidInput,
+                LevelError::NoLocalOwners => ErrorKind::Unavailable,
+            };
+            Error::new(kind, error.to_string())
+        })
+    }
+
+    /// A message of this operation to a server.
+    pub fn send(&self, node: NodeId, attempt: Attempt, now: Now, operation: Operation) -> Outgoing {
+        Outgoing {
+            node,
+            attempt,
+            epoch: self.lists_epoch(),
+            view: self.view.ordinal(),
+            bucket: self.bucket().number,
+            budget_ms: self.budget_ms(now.mono_ms),
+            operation,
+        }
+    }
+
+    /// Milliseconds left until the deadline.
+    pub fn budget_ms(&self, now_ms: u64) -> u32 {
+        let left = self.deadline_ms.saturating_sub(now_ms);
+        u32::try_from(left)
+            .unwrap_or(BUDGET_MS_MAX)
+            .min(BUDGET_MS_MAX)
+    }
+
+    /// Why an operation ends whose bucket is in the view no more.
+    pub fn bucket_deleted(&self) -> Error {
+        let why = format!("bucket `{}` was deleted", self.bucket().name);
+        Error::new(ErrorKind::InvalidInput, why)
+    }
+
+    /// The same operation at this level.
+    #[must_use]
+    pub fn at(&self, level: Level) -> Self {
+        Self {
+            level,
+            ..self.clone()
+        }
+    }
+
+    /// Checks that its bucket has this mode. `what`: the operation, for people.
+    ///
+    /// # Errors
+    /// `InvalidInput`.
+    pub fn expect(&self, mode: Mode, what: &str) -> Result<()> {
+        let bucket = self.bucket();
+        if bucket.mode == mode {
+            return Ok(());
+        }
+        let why = format!(
+            "bucket `{}` has mode {}, where there is no {what}: that is of mode {mode}",
+            bucket.name, bucket.mode
+        );
+        Err(Error::new(ErrorKind::InvalidInput, why))
+    }
+
+    /// The same operation at the bucket's read level, unless the caller named one.
+    #[must_use]
+    pub fn reading(&self) -> Self {
+        let level = match self.is_level_named {
+            true => self.level,
+            false => self.bucket().read_level,
+        };
+        Self {
+            level,
+            ..self.clone()
+        }
+    }
+
+    /// The epoch that set the lists of the key's partition.
+    pub fn lists_epoch(&self) -> u64 {
+        self.lists_epoch_at(self.hash)
+    }
+
+    /// The same of a key that lies here.
+    pub fn lists_epoch_at(&self, hash: KeyHash) -> u64 {
+        let table = &self.view.table;
+        let number = table.lists_epoch(hash.partition(table.partitions));
+        ordinal(self.view.tip.generation, number)
+    }
+
+    /// Of what [`Core::begin_reads`] began, the read of the key at this place.
+    #[must_use]
+    pub fn of_key(&self, place: usize, key: Bytes, hash: KeyHash) -> Self {
+        let op = OpId {
+            sequence: self.op.sequence + place as u64,
+            ..self.op
+        };
+        Self {
+            key,
+            hash,
+            op,
+            ..self.clone()
+        }
+    }
+
+    /// Moves to a newer view in which the key has the very same owners, set by the same epoch, if
+    /// it is such a one: then the operation goes on, and all that was answered still counts.
+    pub fn goes_on_under(&mut self, view: &Arc<View>, home: &Home) -> bool {
+        let bucket = view.bucket(self.bucket().number);
+        let same = bucket.is_some_and(|b| ReplicaSet::of(view, b, self.hash) == self.owners());
+        // Epochs of an earlier generation may have been lost, and their numbers been used again.
+        let generation = |view: &View| view.tip.generation;
+        same && generation(view) == generation(&self.view) && self.move_to(view, home)
+    }
+
+    /// Moves to a newer view. `false` if the bucket is not there any more.
+    pub fn move_to(&mut self, view: &Arc<View>, home: &Home) -> bool {
+        let number = self.bucket().number;
+        let Some(place) = view.buckets.iter().position(|b| b.number == number) else {
+            return false;
+        };
+        self.place = place;
+        self.home = home.region_of(view);
+        self.view = Arc::clone(view);
+        true
+    }
+}
+
+impl Home {
+    /// Index of the region in a view's table.
+    pub fn region_of(&self, view: &View) -> Option<usize> {
+        let mut names = view.table.regions.iter().map(|table| &table.region);
+        // Each operation asks, mostly without a name: to compare two empty texts takes 140 ns on
+        // processors with AVX-512, since they point nowhere.
+        match self.region.is_empty() {
+            true => names.position(String::is_empty),
+            false => names.position(|name| *name == self.region),
+        }
+    }
+}
+
+/// What a reply says of its server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Heard {
+    /// From request to reply, in microseconds.
+    pub round_trip_us: u64,
+    /// The server's clock, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// How busy it is.
+    pub load: Load,
+    /// What it answered, if that was short enough for its time to be compared with others'.
+    pub compared: Option<Side>,
+}
+
+/// How often some things were done.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// Reads for which another replica was asked since the first took longer than most do.
+    pub hedges: u64,
+    /// Messages to find out how a replica is that nobody asks otherwise.
+    pub trials: u64,
+    /// Records left with a fallback for an owner that could not be reached.
+    pub hints: u64,
+    /// Reads of a session for which more owners were asked than their level needs.
+    pub widened: u64,
+}
+
+/// One client core.
+#[derive(Debug)]
+pub struct Core {
+    /// Drawn at random for this core alone.
+    incarnation: Incarnation,
+    sequence: u64,
+    view: Arc<View>,
+    /// Places of the view's buckets by name.
+    buckets: HashMap<String, usize>,
+    /// Distance of each member, as [`Peers::rank`] takes it.
+    distances: ByNode<u8>,
+    home: Home,
+    /// Mints stamps and judges expiry.
+    pub clock: ClientClock,
+    /// What is known of the servers.
+    pub peers: Peers,
+    /// How many retries may still be made.
+    pub retries: RetryBudget,
+    /// When reads ask another replica.
+    pub hedging: Hedging,
+    /// When keys that are read at one moment do not share their messages.
+    pub apart: BatchBackoff,
+    /// The same of keys that are written.
+    pub writes_apart: BatchBackoff,
+    /// Ballots of rounds in strong buckets.
+    pub proposer: Proposer,
+    /// How often some things were done.
+    pub counts: Counts,
+    /// One read at level `one` in this many looks at the other owners afterwards; 0: none does.
+    pub check_one_in: u32,
+    /// Whether reads try replicas now and then that they do not ask otherwise.
+    pub tries_others: bool,
+    /// So many operations that follow one another ask the same of equal owners: what is sent at the
+    /// same time goes in one request then.
+    pub in_a_row: u64,
+    /// A rule that is broken on purpose, so that tests can show that they would notice.
+    #[cfg(feature = "faults")]
+    pub fault: Option<Fault>,
+}
+
+/// Checks that there can be such a key.
+///
+/// # Errors
+/// `InvalidInput`.
+pub fn check_key(key: &[u8]) -> Result<()> {
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Ok(());
+    }
+    let why = format!(
+        "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
+        key.len()
+    );
+    Err(Error::new(ErrorKind::InvalidInput, why))
+}
+
+/// One read at level `one` in this many is checked against the other owners in the background.
+const CHECK_ONE_IN: u32 = 10;
+/// What programs set [`Core::in_a_row`] to: about as many as a busy client begins at the same time.
+pub const IN_A_ROW: u64 = 32;
+
+impl Core {
+    /// A core that has this view. `incarnation` must be drawn at random for it alone.
+    pub fn new(incarnation: Incarnation, view: Arc<View>, home: Home) -> Self {
+        let mut core = Self {
+            incarnation,
+            sequence: 0,
+            view: Arc::clone(&view),
+            buckets: HashMap::new(),
+            distances: ByNode::default(),
+            home,
+            clock: ClientClock::default(),
+            peers: Peers::default(),
+            retries: RetryBudget::default(),
+            hedging: Hedging::default(),
+            apart: BatchBackoff::default(),
+            writes_apart: BatchBackoff::default(),
+            proposer: Proposer::new(incarnation),
+            counts: Counts::default(),
+            check_one_in: CHECK_ONE_IN,
+            tries_others: true,
+            in_a_row: 1,
+            #[cfg(feature = "faults")]
+            fault: None,
+        };
+        core.index(view);
+        core
+    }
+
+    /// The newest view it has.
+    pub fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    /// Where it is.
+    pub fn home(&self) -> &Home {
+        &self.home
+    }
+
+    /// Whether its view has a bucket of this name.
+    pub fn has_bucket(&self, name: &str) -> bool {
+        self.buckets.contains_key(name)
+    }
+
+    /// Takes a view if it is newer than the one it has. Says whether it was.
+    pub fn install(&mut self, view: Arc<View>) -> bool {
+        let newer = view.ordinal() > self.view.ordinal() && view.cluster == self.view.cluster;
+        if newer {
+            self.index(view);
+        }
+        newer
+    }
+
+    fn index(&mut self, view: Arc<View>) {
+        let places = view.buckets.iter().enumerate();
+        self.buckets = places.map(|(place, b)| (b.name.clone(), place)).collect();
+        let Home { zone, region } = &self.home;
+        let distance = |member: &annulet_protocol::view::Member| match () {
+            () if !region.is_empty() && member.region != *region => 2,
+            () if !zone.is_empty() && member.zone != *zone => 1,
+            () => 0,
+        };
+        self.distances = view.members.iter().map(|m| (m.id, distance(m))).collect();
+        let distances = &self.distances;
+        self.peers.retain(|node| distances.contains_key(&node));
+        self.clock.retain(|node| distances.contains_key(&node));
+        for apart in [&mut self.apart, &mut self.writes_apart] {
+            apart.retain(|bucket| view.bucket(bucket).is_some());
+        }
+        self.view = view;
+    }
+
+    /// Notes a server's reply.
+    pub fn note_reply(&mut self, node: NodeId, now: Now, heard: Heard) {
+        self.peers.note_answer(node, now.mono_ms, heard.load);
+        let took_us = heard.round_trip_us;
+        if let Some(side) = heard.compared {
+            self.peers.note_time(side, node, now.mono_ms, took_us);
+        }
+        if heard.compared == Some(Side::Read) {
+            self.hedging.note_answer(self.distance(node), took_us);
+        }
+        // The server read its clock about half a round trip ago.
+        let server_ms = heard.time_ms.saturating_add(took_us / 2_000);
+        self.clock.note_machine(now.wall_ms, now.mono_ms);
+        self.clock.note_server(node, server_ms, now.wall_ms);
+    }
+
+    /// Notes that a server could not be reached or did not answer.
+    pub fn note_failure(&mut self, node: NodeId) {
+        self.peers.note_failure(node);
+    }
+
+    /// Begins an operation: checks it, numbers it, and finds where it goes.
+    ///
+    /// # Errors
+    /// `InvalidInput`: the key, the bucket or the timeout cannot be.
+    pub fn begin(&mut self, now: Now, side: Side, call: Call<'_>) -> Result<OpContext> {
+        let Call {
+            bucket,
+            key,
+            level,
+            timeout_ms,
+        } = call;
+        check_key(&key)?;
+        let start = self.begin_in(now, side, bucket, (level, timeout_ms))?;
+        Ok(OpContext {
+            hash: start.view.hash(start.bucket().number, &key),
+            key,
+            ..start
+        })
+    }
+
+    /// Begins a page of a scan, which is of no key.
+    ///
+    /// # Errors
+    /// `InvalidInput`: the bucket or the timeout cannot be.
+    pub fn begin_scan(
+        &mut self,
+        now: Now,
+        bucket: &str,
+        level: Option<Level>,
+        timeout_ms: u64,
+    ) -> Result<OpContext> {
+        self.begin_in(now, Side::Read, bucket, (level, timeout_ms))
+    }
+
+    /// Begins reads of so many keys: see [`OpContext::of_key`].
+    ///
+    /// # Errors
+    /// `InvalidInput`: the bucket or the timeout cannot be.
+    pub fn begin_reads(
+        &mut self,
+        now: Now,
+        (bucket, keys): (&str, usize),
+        level: Option<Level>,
+        timeout_ms: u64,
+    ) -> Result<OpContext> {
+        let start = self.begin_in(now, Side::Read, bucket, (level, timeout_ms))?;
+        for _ in 1..keys {
+            self.count_operation(Side::Read);
+        }
+        Ok(start)
+    }
+
+    fn count_operation(&mut self, side: Side) {
+        self.sequence += 1;
+        self.retries.earn();
+        if side == Side::Read {
+            self.hedging.earn();
+        }
+    }
+
+    fn begin_in(
+        &mut self,
+        now: Now,
+        side: Side,
+        name: &str,
+        (level, timeout_ms): (Option<Level>, u64),
+    ) -> Result<OpContext> {
+        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why));
+        if timeout_ms == 0 || timeout_ms > u64::from(BUDGET_MS_MAX) {
+            return invalid(format!(
+                "a timeout of {timeout_ms} ms; it must be 1 to {BUDGET_MS_MAX} ms"
+            ));
+        }
+        let Some(&place) = self.buckets.get(name) else {
+            return invalid(format!("the cluster has no bucket `{name}`"));
+        };
+        let bucket = &self.view.buckets[place];
+        let own = match side {
+            Side::Read => bucket.read_level,
+            Side::Write => bucket.write_level,
+        };
+        self.count_operation(side);
+        let op = OpId {
+            client: self.incarnation,
+            sequence: self.sequence,
+            first_sent_ms: self.clock.corrected_ms(now.wall_ms),
+        };
+        Ok(OpContext {
+            view: Arc::clone(&self.view),
+            hash: KeyHash::default(),
+            level: level.unwrap_or(own),
+            is_level_named: level.is_some(),
+            home: self.home.region_of(&self.view),
+            timeout_ms,
+            deadline_ms: now.mono_ms + timeout_ms,
+            place,
+            key: Bytes::new(),
+            op,
+            #[cfg(feature = "faults")]
+            fault: self.fault,
+        })
+    }
+
+    /// Whether an operation of this class is begun, or owners that count have so much to do, or so
+    /// much waits for them, that it would be done too late.
+    ///
+    /// # Errors
+    /// `Overloaded`.
+    pub fn admit(
+        &mut self,
+        now: Now,
+        start: &OpContext,
+        class: Class,
+        (quorum, owners): (&Quorum, impl Iterator<Item = NodeId>),
+    ) -> Result<()> {
+        let draw = mix(&start.op, 3) % WHOLE;
+        let (timeout_ms, now_ms) = (start.timeout_ms, now.mono_ms);
+        let peers = &mut self.peers;
+        let busy = owners.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
+        let busy: Nodes = busy.collect();
+        match quorum.is_possible(|node| busy.contains(&node)) {
+            true => Ok(()),
+            false => Err(Error::new(
+                ErrorKind::Overloaded,
+                "the owners have too much to do, and this would be done too late: ask for less at \
+                 a time",
+            )),
+        }
+    }
+
+    /// A stamp for a write of this key.
+    pub fn mint(&mut self, hash: KeyHash, now: Now) -> Stamp {
+        self.clock.mint(hash, now.wall_ms)
+    }
+
+    /// A stamp for a write of this key by a session that has seen this of it, maybe in another
+    /// process whose clock was ahead of this one.
+    pub fn mint_after(&mut self, hash: KeyHash, seen: Option<&Known>, now: Now) -> Stamp {
+        if let Some(Known::Version(version)) = seen {
+            self.clock.observe(hash, version.stamp, now.wall_ms);
+        }
+        self.mint(hash, now)
+    }
+
+    /// The time by which expiry is judged, in milliseconds since the Unix epoch.
+    pub fn judged_ms(&self, now: Now) -> u64 {
+        match self.heeds_expiry() {
+            true => self.clock.reached_ms(now.wall_ms),
+            false => 0,
+        }
+    }
+
+    /// How far a server is: 0 in the client's zone, 1 in its region, 2 elsewhere.
+    pub fn distance(&self, node: NodeId) -> u8 {
+        self.distances.get(&node).copied().unwrap_or(2)
+    }
+
+    /// Sorts the owners of an operation that needs this quorum, the one to ask first at the front.
+    ///
+    /// While a partition has two lists, owners in both come before others of their region, or of
+    /// others, that answer: each counts in both, and has what was there before. One that is only
+    /// to own the key may lack it still: then it would have to be brought what it was asked for.
+    /// That is a second round trip, for which nobody waits for an owner that is much slower.
+    pub fn rank(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
+        self.rank_for(Side::Read, (op, quorum), owners, now);
+    }
+
+    /// The same for what they are to write.
+    pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
+        self.rank_for(Side::Write, (op, quorum), owners, now);
+    }
+
+    fn rank_for(&self, side: Side, (op, quorum): (&OpId, &Quorum), owners: &mut Nodes, now: Now) {
+        let distance = |node| self.distance(node);
+        let turn = OpId {
+            sequence: op.sequence / self.in_a_row,
+            ..*op
+        };
+        self.peers
+            .rank(side, owners, now.mono_ms, mix(&turn, 0), distance);
+        let shares = quorum.shares();
+        if shares.len() > 1 {
+            let all = owners.clone();
+            let is_far = |node| distance(node) > 1;
+            let is_slow = |node| {
+                let mut others = all.iter().filter(|&&other| is_far(other) == is_far(node));
+                others.any(|&other| self.peers.is_much_slower(side, (node, other), now.mono_ms))
+            };
+            owners.sort_by_key(|&node| {
+                let lists = shares.iter().filter(|share| share.owners.contains(&node));
+                let is_first = lists.count() > 1 && !is_slow(node);
+                (self.peers.is_away(node), is_far(node), !is_first)
+            });
+        }
+    }
+
+    /// An owner that a read does not ask and is to try, if it is time for that; not one that is
+    /// farther than those that are asked: how quick that is changes nothing.
+    pub fn take_try(
+        &mut self,
+        owners: impl Iterator<Item = NodeId>,
+        is_asked: impl Fn(NodeId) -> bool,
+        now: Now,
+    ) -> Option<NodeId> {
+        let (asked, mut others): (Nodes, Nodes) = owners.partition(|node| is_asked(*node));
+        let farthest = asked.iter().map(|node| self.distance(*node)).max();
+        others.retain(|node| self.distance(*node) <= farthest.unwrap_or(0));
+        let mut others = others.into_iter();
+        let found = others.find(|node| self.peers.take_try(*node, now.mono_ms));
+        let found = found.filter(|_| self.tries_others);
+        self.counts.trials += u64::from(found.is_some());
+        found
+    }
+
+    /// Whether this read at level `one` looks at the other owners afterwards.
+    pub fn samples(&self, op: &OpId) -> bool {
+        self.check_one_in > 0 && mix(op, 1).is_multiple_of(u64::from(self.check_one_in))
+    }
+}
+
+#[cfg(feature = "faults")]
+pub use faults::Fault;
+
+mod faults;

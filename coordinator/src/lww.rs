@@ -1,0 +1,4 @@
+//! HEADER
+
+pub mod touch;
+pub mod write;

@@ -1,0 +1,55 @@
+//! When keys that are read, or written, at one moment do not go in one message.
+//!
+//! Long values gain nothing by it, and would make replies that other reads wait behind. A server of
+//! an older version refuses such a message, which costs a round trip. Either shows only by trying,
+//! so it is tried again now and then.
+
+use std::collections::BTreeMap;
+
+/// Calls that go apart before it is tried again.
+const CALLS: u8 = 64;
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct BatchBackoff {
+    /// Calls that are still to go apart, by the number of their bucket.
+    left: BTreeMap<u32, u8>,
+}
+
+impl BatchBackoff {
+    /// Notes that it was of no use to send keys of this bucket in one message.
+    pub fn note(&mut self, bucket: u32) {
+        self.left.insert(bucket, CALLS);
+    }
+
+    /// Whether the keys of this call go apart. It is counted.
+    pub fn take(&mut self, bucket: u32) -> bool {
+        let Some(left) = self.left.get_mut(&bucket) else {
+            return false;
+        };
+        *left -= 1;
+        if *left == 0 {
+            self.left.remove(&bucket);
+        }
+        true
+    }
+
+    /// Forgets buckets that are no more.
+    pub fn retain(&mut self, is_there: impl Fn(u32) -> bool) {
+        self.left.retain(|bucket, _| is_there(*bucket));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_tried_again_after_some_calls_and_other_buckets_are_not_concerned() {
+        let mut apart = BatchBackoff::default();
+        apart.note(1);
+        assert!(!apart.take(2));
+        let calls = (0..).take_while(|_| apart.take(1)).count();
+        assert_eq!(calls, usize::from(CALLS));
+    }
+}

@@ -1,0 +1,432 @@
+//! Which replicas are asked first.
+//!
+//! What is near comes first, then what is quick: a peer's score is its recent time to answer times
+//! the work that it is known to have, its own report's and what this client has under way there,
+//! after Prequal (Wydrowski et al., NSDI 2024) and C3 (Suresh et al., NSDI 2015). A peer that
+//! failed is asked last until it answers.
+//!
+//! Nobody waits to find out about a peer that is not asked: now and then a read asks it as well,
+//! and does not wait for the answer. Writes go to all owners, so the times of all are known:
+//! whoever needs a quorum to write first asks those whose disks are quick.
+
+use super::admission::{Admission, Class};
+use super::throttle::Throttle;
+use crate::ByNode;
+use crate::read::SLOW_MS;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Load;
+use annulet_ring::quorum::Side;
+use smallvec::SmallVec;
+
+/// Weight of a new time in the mean, as a divisor.
+const SMOOTHING: u64 = 8;
+/// How long a reported load is believed.
+const REPORT_MS: u64 = 1_000;
+/// How long the times of a peer that no longer answers anything are remembered.
+const MEMORY_MS: u64 = 30_000;
+/// How long a peer that had no room for records of others is not offered more of them.
+const FULL_MS: u64 = 10_000;
+/// How often a peer that is not asked otherwise is tried.
+const TRY_MS: u64 = 1_000;
+/// Shorter times count as this.
+const MICROS_MIN: u64 = 256;
+/// Operations under way at a peer, by its own report, that double its score.
+const REPORTED_FULL: u64 = 256;
+/// The same, by this client's count.
+const OWN_FULL: u64 = 64;
+/// Steps of the scale of scores, doublings, from which on a peer is much slower than another one.
+const MUCH: u32 = 3;
+
+/// What is known of each peer.
+#[derive(Clone, Debug, Default)]
+pub struct Peers {
+    peers: ByNode<Peer>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    reads: Times,
+    writes: Times,
+    load: Load,
+    reported_ms: u64,
+    /// The newest epoch that it has answered with; 0: none.
+    epoch: u64,
+    /// Reads of this client under way.
+    under_way: u64,
+    /// What waits to be sent to it.
+    waiting: Admission,
+    /// How much of each class it takes.
+    throttles: [Throttle; Class::ALL.len()],
+    /// It failed, and has not answered since.
+    failed: bool,
+    /// How long those who gave up waited for it since it last answered.
+    given_up_us: u64,
+    /// When it was last tried.
+    tried_ms: Option<u64>,
+    /// Until when it is taken to have no room for records of others.
+    full_until_ms: u64,
+}
+
+/// How long a peer takes to answer.
+#[derive(Clone, Copy, Debug, Default)]
+struct Times {
+    /// Recent mean; 0: not known.
+    us: u64,
+    /// When it last answered.
+    at_ms: u64,
+}
+
+/// How a peer comes into the order. Less is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Score {
+    /// By its times and its work, on a coarse scale, so that equal peers share the load.
+    Known(u32),
+    /// Nothing is known of it.
+    Unknown,
+}
+
+impl Peers {
+    /// Notes that so many reads were sent to a peer.
+    pub fn note_sent(&mut self, node: NodeId, reads: u64) {
+        self.peers.entry(node).or_default().under_way += reads;
+    }
+
+    /// Notes that so many reads are no longer under way, answered or not.
+    pub fn note_over(&mut self, node: NodeId, reads: u64) {
+        let peer = self.peers.entry(node).or_default();
+        peer.under_way = peer.under_way.saturating_sub(reads);
+    }
+
+    /// Notes how long an answer to reads, or to writes, took.
+    pub fn note_time(&mut self, side: Side, node: NodeId, now_ms: u64, took_us: u64) {
+        let peer = self.peers.entry(node).or_default();
+        let times = match side {
+            Side::Read => &mut peer.reads,
+            Side::Write => &mut peer.writes,
+        };
+        let took_us = took_us.max(1);
+        times.us = match times.are_known(now_ms) {
+            true => (times.us * (SMOOTHING - 1) + took_us) / SMOOTHING,
+            false => took_us,
+        };
+        times.at_ms = now_ms;
+    }
+
+    /// Notes an answer of any kind, and the load that the peer reports.
+    pub fn note_answer(&mut self, node: NodeId, now_ms: u64, load: Load) {
+        let peer = self.peers.entry(node).or_default();
+        peer.load = load;
+        peer.reported_ms = now_ms;
+        peer.failed = false;
+        peer.given_up_us = 0;
+    }
+
+    /// Notes the epoch that a peer has answered with.
+    pub fn note_epoch(&mut self, node: NodeId, epoch: u64) {
+        let peer = self.peers.entry(node).or_default();
+        peer.epoch = peer.epoch.max(epoch);
+    }
+
+    /// Whether a peer has answered with older epochs than this only.
+    pub fn is_behind(&self, node: NodeId, epoch: u64) -> bool {
+        let known = self.peers.get(&node).map(|peer| peer.epoch);
+        known.is_some_and(|known| (1..epoch).contains(&known))
+    }
+
+    /// Notes how long the oldest message of this class has been waiting for a peer.
+    pub fn note_waiting(&mut self, node: NodeId, class: Class, waits_ms: u64, now_ms: u64) {
+        let peer = self.peers.entry(node).or_default();
+        peer.waiting.note(class, waits_ms, now_ms);
+    }
+
+    /// Up to when a read that came at this moment has waited for its turn at a peer that answers.
+    pub fn waited_until_ms(&self, node: NodeId, came_ms: u64) -> u64 {
+        let peer = self.peers.get(&node);
+        peer.map_or(0, |peer| peer.waiting.waited_until_ms(Class::Read, came_ms))
+    }
+
+    /// Notes how many messages of a class a peer took, and how many it refused since it has too
+    /// much to do.
+    pub fn note_taken(
+        &mut self,
+        (node, class): (NodeId, Class),
+        (taken, refused): (u64, u64),
+        now_ms: u64,
+    ) {
+        let peer = self.peers.entry(node).or_default();
+        peer.throttles[class as usize].note(taken, refused, now_ms);
+    }
+
+    /// Whether what is sent to a peer now may be too late: so much waits for it, or it refuses so
+    /// much that an operation that drew this number is held back.
+    pub fn is_busy(
+        &mut self,
+        node: NodeId,
+        class: Class,
+        (timeout_ms, draw): (u64, u64),
+        now_ms: u64,
+    ) -> bool {
+        self.peers.get_mut(&node).is_some_and(|peer| {
+            peer.waiting.is_too_long(class, timeout_ms, now_ms)
+                || peer.throttles[class as usize].holds(draw, now_ms)
+        })
+    }
+
+    /// Notes that a peer could not be reached or did not answer.
+    pub fn note_failure(&mut self, node: NodeId) {
+        self.peers.entry(node).or_default().failed = true;
+    }
+
+    /// Notes that nobody waits for an answer of a peer any more, and for how long somebody did. One
+    /// that has answered nothing in so long a time has failed: callers with little patience would
+    /// ask it for ever.
+    pub fn note_given_up(&mut self, node: NodeId, waited_us: u64) {
+        let peer = self.peers.entry(node).or_default();
+        peer.given_up_us = peer.given_up_us.saturating_add(waited_us);
+        peer.failed |= peer.given_up_us >= SLOW_MS * 1_000;
+    }
+
+    /// Whether a peer could not be reached or did not answer, the last time.
+    pub fn is_away(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.failed)
+    }
+
+    /// Whether a peer is known to take several times as long as another one.
+    pub fn is_much_slower(&self, side: Side, (node, other): (NodeId, NodeId), now_ms: u64) -> bool {
+        let score = |node: NodeId| match self.peers.get(&node)?.score(side, now_ms) {
+            Score::Known(score) => Some(score),
+            Score::Unknown => None,
+        };
+        let (score, other) = (score(node), score(other));
+        score.is_some_and(|score| other.is_some_and(|other| score >= other + MUCH))
+    }
+
+    /// Notes that a peer has no room for records of others.
+    pub fn note_full(&mut self, node: NodeId, now_ms: u64) {
+        self.peers.entry(node).or_default().full_until_ms = now_ms + FULL_MS;
+    }
+
+    /// Whether a peer had no room for records of others a moment ago.
+    pub fn is_full(&self, node: NodeId, now_ms: u64) -> bool {
+        let peer = self.peers.get(&node);
+        peer.is_some_and(|peer| now_ms < peer.full_until_ms)
+    }
+
+    /// Whether to try a peer that is not asked otherwise. If so, it is tried: not again for a
+    /// while.
+    pub fn take_try(&mut self, node: NodeId, now_ms: u64) -> bool {
+        let peer = self.peers.entry(node).or_default();
+        let Times { us, at_ms } = peer.reads;
+        let heard = us > 0 && at_ms + TRY_MS > now_ms && !peer.failed;
+        let tried = peer.tried_ms.is_some_and(|at_ms| at_ms + TRY_MS > now_ms);
+        if heard || tried {
+            return false;
+        }
+        peer.tried_ms = Some(now_ms);
+        true
+    }
+
+    /// Forgets peers that are no longer members.
+    pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        self.peers.retain(|node, _| is_member(*node));
+    }
+
+    /// Sorts candidates for a read or a write, the one to ask first at the front. `distance`: 0 in
+    /// the client's zone, 1 in its region, 2 elsewhere. `random` decides between equals.
+    pub fn rank(
+        &self,
+        side: Side,
+        candidates: &mut [NodeId],
+        now_ms: u64,
+        random: u64,
+        distance: impl Fn(NodeId) -> u8,
+    ) {
+        let place = |node: &NodeId| {
+            let peer = self.peers.get(node);
+            let score = peer.map_or(Score::Unknown, |peer| peer.score(side, now_ms));
+            // Twice, since the ids of neighbours differ in their lowest bits alone.
+            let mixed = (node.0 ^ random).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let tie = (mixed ^ (mixed >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let failed = peer.is_some_and(|peer| peer.failed);
+            ((failed, distance(*node), score, tie), *node)
+        };
+        let mut places: SmallVec<[_; 6]> = candidates.iter().map(place).collect();
+        places.sort_by_key(|(place, _)| *place);
+        for (candidate, (_, node)) in candidates.iter_mut().zip(places) {
+            *candidate = node;
+        }
+    }
+}
+
+impl Times {
+    fn are_known(&self, now_ms: u64) -> bool {
+        self.us > 0 && self.at_ms + MEMORY_MS > now_ms
+    }
+}
+
+impl Peer {
+    fn score(&self, side: Side, now_ms: u64) -> Score {
+        let times = match side {
+            Side::Read => self.reads,
+            Side::Write => self.writes,
+        };
+        if !times.are_known(now_ms) {
+            return Score::Unknown;
+        }
+        let reported = match self.reported_ms + REPORT_MS > now_ms {
+            true => u64::from(self.load.in_flight),
+            false => 0,
+        };
+        // In 16ths of the work of an idle peer.
+        let work = 16 + 16 * reported / REPORTED_FULL + 16 * self.under_way / OWN_FULL;
+        Score::Known((times.us.max(MICROS_MIN).saturating_mul(work) / 16).ilog2())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rank(peers: &Peers, now_ms: u64, random: u64) -> Vec<u64> {
+        let mut nodes = [NodeId(1), NodeId(2), NodeId(3)];
+        peers.rank(Side::Read, &mut nodes, now_ms, random, |node| {
+            if node.0 == 3 { 1 } else { 0 }
+        });
+        nodes.iter().map(|node| node.0).collect()
+    }
+
+    fn answered(peers: &mut Peers, node: u64, now_ms: u64, took_us: u64) {
+        peers.note_answer(NodeId(node), now_ms, Load::default());
+        peers.note_time(Side::Read, NodeId(node), now_ms, took_us);
+    }
+
+    #[test]
+    fn near_and_quick_peers_come_first_and_failed_ones_last_until_they_answer() {
+        let mut peers = Peers::default();
+        answered(&mut peers, 1, 10, 20_000);
+        answered(&mut peers, 2, 10, 300);
+        assert_eq!(rank(&peers, 20, 0), [2, 1, 3]);
+        peers.note_failure(NodeId(2));
+        assert!(peers.is_away(NodeId(2)));
+        assert_eq!(rank(&peers, 20_000, 0), [1, 3, 2]);
+        answered(&mut peers, 2, 20_001, 300);
+        assert_eq!(rank(&peers, 20_002, 0), [2, 1, 3]);
+    }
+
+    #[test]
+    fn a_peer_that_answers_none_of_those_with_little_patience_has_failed() {
+        let mut peers = Peers::default();
+        for _ in 0..9 {
+            peers.note_given_up(NodeId(1), SLOW_MS * 100);
+        }
+        assert!(!peers.is_away(NodeId(1)));
+        answered(&mut peers, 1, 10, 300);
+        peers.note_given_up(NodeId(1), SLOW_MS * 900);
+        assert!(!peers.is_away(NodeId(1)), "it has answered since");
+        peers.note_given_up(NodeId(1), SLOW_MS * 100);
+        assert!(peers.is_away(NodeId(1)));
+    }
+
+    #[test]
+    fn equals_are_asked_equally_often() {
+        let mut first = [0; 3];
+        for number in 0..3_000u64 {
+            let random = number.wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let mut nodes = [NodeId(1), NodeId(2), NodeId(3)];
+            Peers::default().rank(Side::Read, &mut nodes, 20, random, |_| 0);
+            first[nodes[0].0 as usize - 1] += 1;
+        }
+        let even = 900..1_100;
+        assert!(first.iter().all(|times| even.contains(times)), "{first:?}");
+    }
+
+    #[test]
+    fn a_slow_disk_counts_for_writes_alone() {
+        let mut peers = Peers::default();
+        for (node, write_us) in [(1, 40_000), (2, 900), (3, 1_000)] {
+            answered(&mut peers, node, 10, 300);
+            peers.note_time(Side::Write, NodeId(node), 10, write_us);
+        }
+        let last = |side, random| {
+            let mut nodes = [NodeId(1), NodeId(2), NodeId(3)];
+            peers.rank(side, &mut nodes, 20, random, |_| 0);
+            nodes[2]
+        };
+        let of = |side| {
+            (0..64)
+                .filter(|n| last(side, n << 20 | n) == NodeId(1))
+                .count()
+        };
+        assert_eq!(of(Side::Write), 64);
+        assert!(of(Side::Read) < 64);
+    }
+
+    #[test]
+    fn a_slow_peer_is_not_forgotten_because_nobody_asks_it() {
+        let mut peers = Peers::default();
+        answered(&mut peers, 1, 10, 50_000);
+        for now_ms in (10..20_000).step_by(500) {
+            answered(&mut peers, 2, now_ms, 300);
+            assert_eq!(rank(&peers, now_ms, 0)[0], 2, "at {now_ms}");
+        }
+        assert_eq!(rank(&peers, 40_000, 0)[0], 2, "what is unknown comes after");
+    }
+
+    #[test]
+    fn a_busy_peer_comes_after_an_idle_one() {
+        let mut peers = Peers::default();
+        let busy = Load {
+            in_flight: 5_000,
+            service_us: 10,
+        };
+        for node in [1, 2] {
+            answered(&mut peers, node, 10, 300);
+        }
+        peers.note_answer(NodeId(1), 10, busy);
+        assert_eq!(rank(&peers, 20, 0), [2, 1, 3]);
+        assert_eq!(
+            rank(&peers, 2_000, 0),
+            rank(&Peers::default(), 0, 0),
+            "stale"
+        );
+        peers.note_sent(NodeId(2), 500);
+        assert_eq!(
+            rank(&peers, 2_000, 0),
+            [1, 2, 3],
+            "what it has of this client"
+        );
+        peers.note_over(NodeId(2), 500);
+        assert_eq!(rank(&peers, 2_000, 0), rank(&Peers::default(), 0, 0));
+    }
+
+    #[test]
+    fn a_peer_that_is_not_asked_is_tried_once_a_second() {
+        let mut peers = Peers::default();
+        let tries = |peers: &mut Peers, from_ms: u64, until_ms: u64| {
+            (from_ms..until_ms)
+                .filter(|ms| peers.take_try(NodeId(1), *ms))
+                .count()
+        };
+        assert_eq!(tries(&mut peers, 0, 5_000), 5);
+        answered(&mut peers, 1, 5_000, 300);
+        assert_eq!(tries(&mut peers, 5_001, 6_000), 0, "it has just answered");
+        peers.note_failure(NodeId(1));
+        assert_eq!(tries(&mut peers, 6_001, 7_000), 1);
+    }
+
+    #[test]
+    fn a_peer_without_room_is_offered_records_again_after_a_while() {
+        let mut peers = Peers::default();
+        assert!(!peers.is_full(NodeId(1), 0));
+        peers.note_full(NodeId(1), 5);
+        assert!(peers.is_full(NodeId(1), 5 + FULL_MS - 1));
+        assert!(!peers.is_full(NodeId(1), 5 + FULL_MS));
+    }
+
+    #[test]
+    fn equal_peers_share_the_load() {
+        let firsts = (0..64u64).map(|n| rank(&Peers::default(), 0, n << 20 | n)[0]);
+        let first = firsts.filter(|node| *node == 1).count();
+        assert!((8..=56).contains(&first), "{first}");
+    }
+}

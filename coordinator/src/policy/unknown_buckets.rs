@@ -1,0 +1,120 @@
+//! Buckets that no server knew a moment ago: who names one again and again does not ask for it each
+//! time.
+
+use crate::error::Result;
+use std::collections::HashMap;
+
+/// How long after a look for a bucket the next one for the same begins at the earliest.
+const AGAIN_MS: u64 = 1_000;
+/// The longest that this becomes. It doubles with each look in vain: a wrong name stays wrong, and
+/// every client of a fleet may have it.
+const AGAIN_MS_MAX: u64 = 8_000;
+/// Most names that are remembered.
+const NAMES_MAX: usize = 1_024;
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct UnknownBuckets {
+    names: HashMap<String, Look>,
+}
+
+/// The last look for a bucket.
+#[derive(Clone, Debug)]
+struct Look {
+    /// When the next one may begin.
+    again_ms: u64,
+    /// How many have shown by now that there is none.
+    vain: u32,
+    /// Whether enough servers said that they do not know it.
+    told: Result<()>,
+}
+
+impl UnknownBuckets {
+    /// What was told of a bucket a moment ago; `None`: it is to be looked for.
+    pub fn told(&self, name: &str, now_ms: u64) -> Option<Result<()>> {
+        let look = self.names.get(name)?;
+        (now_ms < look.again_ms).then(|| look.told.clone())
+    }
+
+    /// A bucket may be found from now on.
+    pub fn forget(&mut self, name: &str) {
+        self.names.remove(name);
+    }
+
+    /// Notes that a bucket was not found.
+    pub fn note(&mut self, name: String, told: Result<()>, now_ms: u64) {
+        // Looks count for a while after their time, unless others need the room.
+        let kept_ms = match self.names.len() < NAMES_MAX {
+            true => AGAIN_MS_MAX,
+            false => 0,
+        };
+        self.names
+            .retain(|_, look| now_ms < look.again_ms + kept_ms);
+        let before = self.names.get(&name).map_or(0, |look| look.vain);
+        let (vain, pause_ms) = match &told {
+            // From a second, doubling.
+            Ok(()) => (before + 1, (AGAIN_MS << before.min(5)).min(AGAIN_MS_MAX)),
+            // Servers that say nothing may do so a moment later.
+            Err(_) => (before, AGAIN_MS),
+        };
+        if self.names.len() < NAMES_MAX {
+            let again_ms = now_ms + pause_ms;
+            let look = Look {
+                again_ms,
+                vain,
+                told,
+            };
+            self.names.insert(name, look);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::{Error, ErrorKind};
+
+    #[test]
+    fn each_name_is_looked_for_once_a_second() {
+        let mut missed = UnknownBuckets::default();
+        assert_eq!(missed.told("a", 0), None);
+        let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
+        missed.note("a".into(), Ok(()), 0);
+        missed.note("b".into(), Err(untold.clone()), 400);
+        assert_eq!(missed.told("a", AGAIN_MS - 1), Some(Ok(())));
+        assert_eq!(missed.told("b", AGAIN_MS), Some(Err(untold)));
+        assert_eq!(missed.told("a", AGAIN_MS), None, "it may be there by now");
+        assert_eq!(missed.told("c", 400), None, "nobody was asked for it");
+    }
+
+    #[test]
+    fn a_name_that_stays_wrong_is_looked_for_ever_less_often() {
+        let (mut missed, mut looks) = (UnknownBuckets::default(), Vec::new());
+        // Somebody names it all the time.
+        for now_ms in (0..300_000).step_by(100) {
+            if missed.told("a", now_ms).is_none() {
+                missed.note("a".into(), Ok(()), now_ms);
+                looks.push(now_ms);
+            }
+        }
+        assert_eq!(looks[..3], [0, 1_000, 3_000]);
+        assert!(looks[9] > 50_000, "{looks:?}");
+        let is_in_time = |pair: &[u64]| pair[1] - pair[0] <= AGAIN_MS_MAX;
+        assert!(looks.windows(2).all(is_in_time), "{looks:?}");
+        let untold = Error::new(ErrorKind::Unavailable, "nobody answers");
+        missed.note("a".into(), Err(untold), 300_000);
+        let again_ms = 300_000 + AGAIN_MS;
+        assert_eq!(missed.told("a", again_ms), None, "they may answer by now");
+    }
+
+    #[test]
+    fn what_is_remembered_has_an_end() {
+        let mut missed = UnknownBuckets::default();
+        for number in 0..2 * NAMES_MAX {
+            missed.note(number.to_string(), Ok(()), 0);
+        }
+        assert_eq!(missed.names.len(), NAMES_MAX);
+        missed.note("late".into(), Ok(()), AGAIN_MS);
+        assert_eq!(missed.names.len(), 1);
+    }
+}

@@ -1,0 +1,62 @@
+//! A read of a key that was asked for together with others, in a [`Gather`].
+//!
+//! [`Gather`]: crate::batch::read::BatchRead
+
+use super::Reading;
+use super::replies::Replies;
+use crate::attempts::OwnerState;
+use crate::client::{Core, Now};
+use crate::{Attempt, Effects};
+use annulet_protocol::ids::NodeId;
+use annulet_ring::placement::replicas::Nodes;
+
+impl<S: Replies> Reading<S> {
+    /// In place of its start: the owners were put in this order, and these were asked, each at this
+    /// monotonic millisecond. Any of them may answer with the head alone.
+    pub(crate) fn having_asked(
+        mut self,
+        core: &Core,
+        order: &Nodes,
+        asked: impl Iterator<Item = (NodeId, u64)>,
+    ) -> Self {
+        self.order.clone_from(order);
+        for (nth, (node, since_ms)) in asked.enumerate() {
+            let attempt = self.owners.sent(node, since_ms);
+            debug_assert_eq!(attempt, Self::asked_attempt(nth));
+        }
+        self.learn_delay(core);
+        self
+    }
+
+    /// What it names the message by that went to this one of those that were asked.
+    pub(crate) fn asked_attempt(nth: usize) -> Attempt {
+        Attempt {
+            number: nth as u32 + 1,
+            ..Attempt::default()
+        }
+    }
+
+    /// An owner did not understand a message, or left the value out: it is as good as not asked.
+    pub(crate) fn ask_anew(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (node, attempt): (NodeId, Attempt),
+    ) -> Effects<S::Done> {
+        let mut effects = Effects::new();
+        if self.owners.expects(node, attempt) {
+            self.owners.set(node, OwnerState::Idle);
+            self.advance(core, now, &mut effects);
+        }
+        effects
+    }
+
+    /// In place of its start: the key has its result, and its owners are to be made to agree.
+    pub(crate) fn check(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
+        let mut effects = Effects::new();
+        self.completed = true;
+        self.begin_check();
+        self.advance(core, now, &mut effects);
+        effects
+    }
+}

@@ -1,0 +1,541 @@
+//! Scan: what a bucket holds in one arc of the ring, a page at a time, in order of hashes.
+//!
+//! Each page is read from as many owners as the bucket's read level needs. One sends values, the
+//! others heads. A page ends where the first of those answers ends that were cut off: up to there
+//! each answer is whole, so a key that one of them lacks is absent there. A key of which they
+//! differ is left to be read by itself, with repair.
+//!
+//! Of buckets of other modes than `lww` owners tell keys only, and which of them are absent: what
+//! is not absent by the word of all that were asked is read by itself. A strong bucket has no
+//! levels: there a majority is asked, as by a read of a key.
+//!
+//! In a session a majority is asked at least, and more owners where that one does not show what the
+//! session has seen in another process. The rest is compared when it is given out: see [`part`].
+//!
+//! A cursor is the storage key of the last entry, or the beginning of an arc. It means the same
+//! under any view, so a page that is refused for a newer one is asked again from the same cursor.
+
+pub mod part;
+
+use super::attempts::{OwnerState, Owners};
+use super::client::{Core, Now, OpContext};
+use super::session::{Session, of_majority};
+use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
+use crate::error::{Error, ErrorKind, Result};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::record::{Head, Kind, Record};
+use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
+use annulet_protocol::session::Known;
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::Nodes;
+use annulet_ring::quorum::{Quorum, Side};
+use bytes::Bytes;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What a page is to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageLimits {
+    /// Most entries.
+    pub entries: u32,
+    /// Most bytes of keys and values, one long key apart.
+    pub bytes: u32,
+    /// Longest value that comes with its key; 0: none does.
+    pub value_bytes: u32,
+}
+
+/// One page, or a part of one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ScanDone {
+    /// The number of the bucket.
+    pub bucket: u32,
+    /// Keys on which the owners that were asked agree, deleted and expired ones among them, in
+    /// order of hashes.
+    pub entries: Vec<Scanned>,
+    /// Keys on which they do not, and those of a bucket of another mode than `lww` that are not
+    /// absent: each is to be read by itself.
+    pub unsettled: Vec<Bytes>,
+    /// Keys of a bucket of another mode than `lww` that have no value by the word of all that were
+    /// asked, in order of hashes.
+    pub absent: Vec<Bytes>,
+    /// Where the next page begins; `None`: this was the end of the ring.
+    pub cursor: Option<Bytes>,
+    /// Whether the arc was read to its end.
+    pub is_whole: bool,
+}
+
+/// A key on which the owners agree.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Scanned {
+    /// The key.
+    pub key: Bytes,
+    /// The head.
+    pub head: Head,
+    /// The value, where it came along.
+    pub value: Option<Bytes>,
+}
+
+/// One page.
+#[derive(Debug)]
+pub struct ScanOperation {
+    start: OpContext,
+    limits: PageLimits,
+    /// Only what comes after this.
+    after: Bytes,
+    /// First and last position of the arc.
+    arc: (KeyHash, KeyHash),
+    order: Nodes,
+    quorum: Quorum,
+    owners: Owners,
+    pages: Vec<(NodeId, Page)>,
+    /// Who was asked for values.
+    asked_whole: Nodes,
+    /// Where keys lie that a page must show.
+    must_show: Vec<KeyHash>,
+    /// The level's owners have answered and do not show them: all are asked.
+    widened: bool,
+    completed: bool,
+}
+
+impl ScanOperation {
+    /// A page after this cursor; empty: from the beginning of the ring. `start` is of no key.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the cursor is of another bucket, or the level asks for more owners than
+    /// there are; nothing was sent.
+    pub fn new(start: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
+        let number = start.bucket().number;
+        if parse_storage_key(&after).is_some_and(|(_, bucket, _)| bucket != number) {
+            let why = "the cursor is of another bucket, or of one that was deleted since: take one \
+                       from a page of this bucket";
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        let mut scan = Self {
+            arc: (KeyHash(0), KeyHash(0)),
+            order: Nodes::new(),
+            quorum: Quorum::none(),
+            owners: Owners::default(),
+            pages: Vec::new(),
+            asked_whole: Nodes::new(),
+            must_show: Vec::new(),
+            widened: false,
+            completed: false,
+            start,
+            limits,
+            after,
+        };
+        scan.place()?;
+        Ok(scan)
+    }
+
+    /// The same for a session. It asks a majority at least, so that the session may forget what it
+    /// shows. What the session has seen in another process it cannot read by itself, since it does
+    /// not know the keys: pages must show them.
+    ///
+    /// # Errors
+    /// As [`ScanOperation::new`].
+    pub fn in_session(mut self, session: &Session) -> Result<Self> {
+        let owners = self.start.owners().count();
+        self.start.level = of_majority(self.start.level, owners);
+        self.place()?;
+        let seen = session.seen(self.start.bucket().number, self.arc);
+        let unnamed = seen.filter(|(_, key, known)| match known {
+            Known::Version(_) | Known::Siblings(_) => key.is_none(),
+            // A majority shows what was agreed on, whatever a stale read has shown.
+            Known::Register(_) => false,
+        });
+        self.must_show = unnamed.map(|(hash, ..)| hash).collect();
+        Ok(self)
+    }
+
+    /// Finds the arc that the cursor is in, and its owners.
+    fn place(&mut self) -> Result<()> {
+        let partitions = self.start.view.table.partitions;
+        let from = position(&self.after);
+        let (_, until) = KeyHash::arc(from.partition(partitions), partitions);
+        self.arc = (from, until);
+        self.start.hash = from;
+        let owners = self.start.owners();
+        self.quorum = match self.start.bucket().mode {
+            Mode::Lww | Mode::Siblings => self.start.quorum(Side::Read, &owners)?,
+            Mode::Strong => strong::quorum(&self.start)?,
+        };
+        self.order = owners.all().collect();
+        self.owners.restart(owners.all());
+        self.pages.clear();
+        self.asked_whole.clear();
+        self.widened = false;
+        Ok(())
+    }
+
+    fn send_more(&mut self, now: Now, effects: &mut Effects<ScanDone>) {
+        for node in self.order.clone() {
+            let idle = self.owners.is(node, |state| state == OwnerState::Idle);
+            let wanted = self.widened || self.quorum.wants(node, |node| self.counts(node));
+            if !idle || !wanted {
+                continue;
+            }
+            let whole = self.limits.value_bytes > 0
+                && !self.asked_whole.iter().any(|asked| self.counts(*asked));
+            if whole {
+                self.asked_whole.push(node);
+            }
+            let attempt = self.owners.sent(node, now.mono_ms);
+            let page = Operation::Scan(Scan {
+                bucket: self.start.bucket().number,
+                from: self.arc.0,
+                until: self.arc.1,
+                after: self.after.clone(),
+                entries_max: self.limits.entries,
+                bytes_max: self.limits.bytes,
+                value_bytes_max: if whole { self.limits.value_bytes } else { 0 },
+            });
+            let send = self.start.send(node, attempt, now, page);
+            effects.push(Effect::Send(send));
+        }
+    }
+
+    /// Whether a node has answered, or still may in good time.
+    fn counts(&self, node: NodeId) -> bool {
+        self.owners.is(node, |state| match state {
+            OwnerState::Done => true,
+            OwnerState::InFlight { slow, .. } => !slow,
+            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        })
+    }
+
+    /// Whether the pages show the keys that they must, as far as they go.
+    fn shows_enough(&self) -> bool {
+        let ends = self
+            .pages
+            .iter()
+            .filter_map(|(_, page)| page.reached.as_deref());
+        let end = ends.min();
+        let is_covered = |hash: &&KeyHash| {
+            let at = hash.0.to_be_bytes();
+            let begun = at[..] >= self.after[..] && **hash <= self.arc.1;
+            begun && end.is_none_or(|end| at[..] <= *end)
+        };
+        let mut must_show = self.must_show.iter().filter(is_covered).peekable();
+        if must_show.peek().is_none() {
+            return true;
+        }
+        let bucket = self.start.bucket().number;
+        let keys = self.pages.iter().flat_map(|(_, page)| page_keys(page));
+        let shown: BTreeSet<_> = keys.map(|key| self.start.view.hash(bucket, key)).collect();
+        must_show.all(|hash| shown.contains(hash))
+    }
+
+    fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<ScanDone>) {
+        if self.completed {
+            return;
+        }
+        let has = |node| self.pages.iter().any(|(from, _)| *from == node);
+        let is_answered = self.quorum.is_met(has);
+        if is_answered && self.shows_enough() {
+            self.completed = true;
+            let outstanding = self.owners.outstanding();
+            effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
+            effects.push(Effect::Complete(Ok(self.merge(core))));
+            return;
+        }
+        if is_answered && !self.widened {
+            self.widened = true;
+            core.counts.widened += 1;
+        }
+        self.send_more(now, effects);
+        if !self.owners.any_in_flight() && !self.owners.any_waiting() {
+            let error = self.owners.failure(self.lack());
+            self.fail(error, effects);
+        }
+    }
+
+    /// What it has not come to.
+    fn lack(&self) -> &'static str {
+        match self.widened {
+            true => "no owner that answers shows what this session has seen or written",
+            false => "too few owners answered the scan",
+        }
+    }
+
+    /// One page out of those that the owners sent.
+    fn merge(&mut self, core: &Core) -> ScanDone {
+        let bucket = self.start.bucket().number;
+        let pages: Vec<_> = self.pages.drain(..).map(|(_, page)| page).collect();
+        let count = pages.len();
+        let cuts = pages.iter().filter_map(|page| page.reached.clone());
+        let cut = match core.ignores_cuts() {
+            true => cuts.max(),
+            false => cuts.min(),
+        };
+        let mut entries = BTreeMap::<Bytes, Vec<PageEntry>>::new();
+        let mut keys = BTreeMap::<Bytes, Vec<PageKey>>::new();
+        let at = |key: &[u8]| {
+            let at = storage_key(self.start.view.hash(bucket, key), bucket, key);
+            Some(at).filter(|at| cut.as_ref().is_none_or(|cut| at <= cut))
+        };
+        for page in pages {
+            for entry in page.entries {
+                if let Some(at) = at(&entry.key) {
+                    entries.entry(at).or_default().push(entry);
+                }
+            }
+            for key in page.keys {
+                if let Some(at) = at(&key.key) {
+                    keys.entry(at).or_default().push(key);
+                }
+            }
+        }
+        let mut done = ScanDone {
+            bucket,
+            is_whole: cut.is_none(),
+            cursor: match cut {
+                Some(cut) => cursor_at(bucket, cut),
+                None => beginning_after(self.arc.1),
+            },
+            ..ScanDone::default()
+        };
+        for entries in entries.into_values() {
+            match settle(bucket, entries, count) {
+                Ok(scanned) => done.entries.push(scanned),
+                Err(key) => done.unsettled.push(key),
+            }
+        }
+        for keys in keys.into_values() {
+            let list = match are_absent(&keys, count) {
+                true => &mut done.absent,
+                false => &mut done.unsettled,
+            };
+            list.extend(keys.into_iter().next().map(|key| key.key));
+        }
+        done
+    }
+
+    fn fail(&mut self, error: Error, effects: &mut Effects<ScanDone>) {
+        if !std::mem::replace(&mut self.completed, true) {
+            effects.push(Effect::Complete(Err(error)));
+        }
+    }
+
+    /// Checks that a page is one to this question.
+    fn check(&self, page: &Page) -> std::result::Result<(), &'static str> {
+        let bucket = self.start.bucket().number;
+        let mut last = self.after.clone();
+        for key in page_keys(page) {
+            let hash = self.start.view.hash(bucket, key);
+            let at = storage_key(hash, bucket, key);
+            if hash < self.arc.0 || hash > self.arc.1 || at <= last {
+                return Err("keys out of order or of another arc");
+            }
+            last = at;
+        }
+        match &page.reached {
+            Some(reached) if *reached < last || *reached <= self.after => Err("a page that ends \
+                                                                               before it begins"),
+            Some(reached) if position(reached) > self.arc.1 => Err("a page of another arc"),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// The keys that a page shows.
+fn page_keys(page: &Page) -> impl Iterator<Item = &Bytes> {
+    let entries = page.entries.iter().map(|entry| &entry.key);
+    entries.chain(page.keys.iter().map(|key| &key.key))
+}
+
+/// What all owners that were asked say of a key, or the key if they differ or the value is damaged.
+fn settle(
+    bucket: u32,
+    entries: Vec<PageEntry>,
+    count: usize,
+) -> std::result::Result<Scanned, Bytes> {
+    let (first, others) = entries.split_first().expect("a key comes with an entry");
+    let same = |entry: &PageEntry| entry.head.freshness(&first.head) == Ordering::Equal;
+    let agree = entries.len() == count && others.iter().all(same);
+    let (key, head) = (first.key.clone(), first.head);
+    let value = entries.into_iter().find_map(|entry| entry.value);
+    let sound = match (&value, head.kind) {
+        (Some(value), Kind::Value) => {
+            let value = value.clone();
+            Record { head, value }.verify(bucket, &key)
+        }
+        (Some(_), Kind::Tombstone) | (None, _) => head.verify_expiry(bucket, &key),
+    };
+    match agree && sound.is_ok() {
+        true => Ok(Scanned { key, head, value }),
+        false => Err(key),
+    }
+}
+
+/// Whether all owners that were asked say that a key has no value, and hold the same. One that does
+/// not tell of it may have missed the end of a value as well as the value.
+fn are_absent(keys: &[PageKey], count: usize) -> bool {
+    let first = keys.first().and_then(|key| key.absent);
+    first.is_some() && keys.len() == count && keys.iter().all(|key| key.absent == first)
+}
+
+/// The position of a cursor.
+fn position(cursor: &[u8]) -> KeyHash {
+    let bytes = cursor.first_chunk::<8>().copied();
+    KeyHash(bytes.map_or(0, u64::from_be_bytes))
+}
+
+/// The cursor of what follows the arc that a cursor is in; `None`: it is the last one.
+pub fn arc_after(view: &View, cursor: &[u8]) -> Option<Bytes> {
+    let partitions = view.table.partitions;
+    let (_, until) = KeyHash::arc(position(cursor).partition(partitions), partitions);
+    beginning_after(until)
+}
+
+/// The cursor of what follows a storage key, which may be of another bucket: a cursor names its
+/// own. `None`: nothing follows.
+fn cursor_at(bucket: u32, reached: Bytes) -> Option<Bytes> {
+    match parse_storage_key(&reached) {
+        // This bucket's keys of the same hash, if there are any, come after it, or before.
+        Some((hash, other, _)) if other < bucket => Some(storage_key(hash, bucket, b"")),
+        Some((hash, other, _)) if other > bucket => beginning_after(hash),
+        Some(_) | None => Some(reached),
+    }
+}
+
+/// The cursor of what follows an arc; `None`: it was the last one.
+fn beginning_after(until: KeyHash) -> Option<Bytes> {
+    let next = until.0.checked_add(1)?;
+    Some(Bytes::copy_from_slice(&next.to_be_bytes()))
+}
+
+impl Coordinator for ScanOperation {
+    type Done = ScanDone;
+
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
+        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        let mut effects = Effects::new();
+        self.send_more(now, &mut effects);
+        effects
+    }
+
+    fn handle_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (node, attempt): (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+    ) -> Effects<ScanDone> {
+        let mut effects = Effects::new();
+        if !self.owners.expects(node, attempt) {
+            return effects;
+        }
+        let unsound = |why: &str| {
+            let why = format!("server {node} answered a scan with {why}");
+            Error::new(ErrorKind::Internal, why)
+        };
+        match response {
+            Ok(Answer::Page(page)) => match self.check(&page) {
+                Ok(()) => {
+                    self.owners.set(node, OwnerState::Done);
+                    self.pages.push((node, page));
+                }
+                Err(why) => self.owners.lose(node, unsound(why)),
+            },
+            Ok(Answer::Refused(refusal)) => {
+                let refused = (&refusal, epoch.unwrap_or(0));
+                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                effects.extend(newer.map(Effect::NeedView));
+            }
+            Ok(other) => self.owners.lose(node, unsound(&format!("{other:?}"))),
+            Err(failure) => {
+                let at = (now, &self.start);
+                self.owners.unanswered(core, at, node, &failure);
+            }
+        }
+        self.advance(core, now, &mut effects);
+        effects
+    }
+
+    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
+        self.owners.arrives((now, &self.start), from, bytes);
+    }
+
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<ScanDone> {
+        let mut effects = Effects::new();
+        let epoch = self.start.view.ordinal();
+        if view.ordinal() <= epoch || self.completed {
+            return effects;
+        }
+        let same_arc = view.table.partitions == self.start.view.table.partitions;
+        let stays = same_arc && !self.owners.want_view(epoch);
+        if stays && self.start.goes_on_under(view, core.home()) {
+            return effects;
+        }
+        if !self.start.move_to(view, core.home()) {
+            self.fail(self.start.bucket_deleted(), &mut effects);
+            return effects;
+        }
+        let outstanding = self.owners.outstanding();
+        effects.extend(outstanding.map(|(node, attempt)| Effect::Cancel(node, attempt)));
+        match self.place() {
+            Ok(()) => effects.extend(self.start(core, now)),
+            Err(error) => self.fail(error, &mut effects),
+        }
+        effects
+    }
+
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<ScanDone> {
+        let mut effects = Effects::new();
+        if now.mono_ms >= self.start.deadline_ms {
+            let error = self.owners.timeout(self.lack());
+            self.fail(error, &mut effects);
+            return effects;
+        }
+        let patience_ms = self.owners.learn_patience(core, &self.start);
+        for node in self.owners.mark_slow(now.mono_ms, patience_ms) {
+            core.note_failure(node);
+        }
+        for node in self.owners.due(now.mono_ms) {
+            // Idle again: it is asked if it is still wanted.
+            self.owners.set(node, OwnerState::Idle);
+        }
+        self.advance(core, now, &mut effects);
+        effects
+    }
+
+    fn next_wake_ms(&self) -> Option<u64> {
+        if self.completed {
+            return None;
+        }
+        // Once nobody is left to be asked instead, slowness changes nothing.
+        let mut owners = self.owners.iter();
+        let idle = owners.any(|owner| owner.state == OwnerState::Idle);
+        let slow = self.owners.next_slow_ms(self.owners.patience_ms());
+        let slow = slow.filter(|_| idle);
+        let soonest = [slow, self.owners.next_wake_ms()];
+        let soonest = soonest.into_iter().flatten().min();
+        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+    }
+
+    fn is_finished(&self) -> bool {
+        self.completed
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.owners.any_in_flight()
+    }
+
+    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
+        !self.completed && self.owners.expects(node, attempt)
+    }
+
+    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        self.completed = true;
+        self.owners.outstanding().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,303 @@
+//! What a scan has found in one part of a bucket and has not given out yet.
+//!
+//! In a session it is no less than the session has seen when it is given out, which may be more
+//! than it had seen when the part was read: a key of which less was found, or nothing, is read by
+//! itself, as any key that the session reads.
+
+use super::{ScanDone, Scanned, position};
+use crate::session::Session;
+use annulet_protocol::hash::{KeyHash, storage_key};
+use annulet_protocol::record::Version;
+use annulet_protocol::session::Known;
+use annulet_protocol::view::View;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// A key that was found.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Found {
+    /// All that is needed of it.
+    Whole(Scanned),
+    /// It has no value. Only owners of a last-write-wins record tell its version.
+    Gone(Bytes, Option<Version>),
+    /// It is to be read by itself: its owners differ, its value did not come along, or a session
+    /// has seen more.
+    Unread(Bytes),
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Part {
+    bucket: u32,
+    /// By storage keys, and so in the order of the ring.
+    found: BTreeMap<Bytes, Found>,
+    /// A cursor: everything up to here was given out.
+    given: Bytes,
+    /// The cursor of the next part; `None`: this is the last one.
+    end: Option<Bytes>,
+}
+
+impl Found {
+    /// `now_ms`: the time by which expiry is judged.
+    fn new(scanned: Scanned, now_ms: u64, keys_only: bool) -> Self {
+        match scanned.head.is_live(now_ms) {
+            false => Self::Gone(scanned.key, Some(scanned.head.version)),
+            true if keys_only || scanned.value.is_some() => Self::Whole(scanned),
+            true => Self::Unread(scanned.key),
+        }
+    }
+
+    fn key(&self) -> &Bytes {
+        match self {
+            Self::Whole(scanned) => &scanned.key,
+            Self::Gone(key, _) | Self::Unread(key) => key,
+        }
+    }
+
+    /// The version of what owners agree on, if they tell it.
+    fn version(&self) -> Option<Version> {
+        match self {
+            Self::Whole(scanned) => Some(scanned.head.version),
+            Self::Gone(_, version) => *version,
+            Self::Unread(_) => None,
+        }
+    }
+
+    /// Whether a session is shown no less than this.
+    fn shows(&self, known: &Known) -> bool {
+        match (self, known) {
+            // It is read as the session reads.
+            (Self::Unread(_), _) => true,
+            (_, Known::Version(seen)) => self.version() >= Some(*seen),
+            (_, Known::Register(_) | Known::Siblings(_)) => false,
+        }
+    }
+}
+
+impl Part {
+    /// What a page has found after a cursor. `now_ms`: the time by which expiry is judged.
+    pub fn new(view: &View, after: Bytes, done: ScanDone, now_ms: u64, keys_only: bool) -> Self {
+        let bucket = done.bucket;
+        let entries = done.entries.into_iter();
+        let found = entries
+            .map(|scanned| Found::new(scanned, now_ms, keys_only))
+            .chain(done.absent.into_iter().map(|key| Found::Gone(key, None)))
+            .chain(done.unsettled.into_iter().map(Found::Unread));
+        let place = |found: Found| {
+            let key = found.key();
+            let at = storage_key(view.hash(bucket, key), bucket, key);
+            (at, found)
+        };
+        Self {
+            bucket,
+            found: found.map(place).collect(),
+            given: after,
+            end: done.cursor,
+        }
+    }
+
+    /// Whether all of it was given out.
+    pub fn is_empty(&self) -> bool {
+        self.found.is_empty()
+    }
+
+    /// A cursor: everything up to here was given out.
+    pub fn given(&self) -> &Bytes {
+        &self.given
+    }
+
+    /// What is left, in the order of the ring.
+    pub fn iter(&self) -> impl Iterator<Item = &Found> {
+        self.found.values()
+    }
+
+    /// Leaves out what has no value: without a session, nobody compares it with anything.
+    pub fn forget_gone(&mut self) {
+        self.found
+            .retain(|_, found| !matches!(found, Found::Gone(..)));
+    }
+
+    /// Sees to it that a session is shown no less than it has seen by now.
+    pub fn heed(&mut self, session: &Session) {
+        let last = self.end.as_deref().map_or(KeyHash(u64::MAX), position);
+        for (hash, key, known) in session.seen(self.bucket, (position(&self.given), last)) {
+            let first = Bytes::copy_from_slice(&hash.0.to_be_bytes());
+            let next = self.found.range(first.clone()..).next();
+            let (at, key) = match (next.filter(|(at, _)| at.starts_with(&first)), key) {
+                (Some((_, found)), _) if found.shows(known) => continue,
+                (Some((at, found)), _) => (at.clone(), found.key().clone()),
+                (None, Some(key)) => (storage_key(hash, self.bucket, key), key.clone()),
+                // What must be shown without its name being known is found, or the page failed.
+                (None, None) => continue,
+            };
+            if at > self.given && self.end.as_ref().is_none_or(|end| at <= *end) {
+                self.found.insert(at, Found::Unread(key));
+            }
+        }
+    }
+
+    /// Counts the first key as given out. `session`: who is told of it, and remembers it. What was
+    /// read by itself it remembers already.
+    pub fn pass(&mut self, session: Option<&mut Session>) {
+        let Some((at, found)) = self.found.pop_first() else {
+            return;
+        };
+        if let (Some(session), Found::Whole(_) | Found::Gone(..)) = (session, &found) {
+            let hash = position(&at);
+            session.pass(hash, found.version());
+            session.place(hash, self.bucket, found.key());
+        }
+        self.given = at;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{BUCKET, WALL_MS, view};
+    use annulet_protocol::ballot::Ballot;
+    use annulet_protocol::clock::Stamp;
+    use annulet_protocol::ids::{Incarnation, OpId};
+    use annulet_protocol::record::{Origin, Record};
+
+    fn hash(name: &str) -> KeyHash {
+        view(1).hash(BUCKET, name.as_bytes())
+    }
+
+    /// What owners agree on of a key; `false`: that it was deleted.
+    fn scanned(name: &'static str, stamp: u64, live: bool) -> Scanned {
+        let op = OpId {
+            client: Incarnation([8; 16]),
+            sequence: stamp,
+            first_sent_ms: 0,
+        };
+        let origin = Origin {
+            stamp: Stamp(stamp),
+            op,
+        };
+        let value = live.then(|| Bytes::from_static(b"value"));
+        let key = Bytes::from_static(name.as_bytes());
+        let head = Record::seal(BUCKET, &key, origin, value.clone(), None).head;
+        Scanned { key, head, value }
+    }
+
+    fn part(done: ScanDone) -> Part {
+        let done = ScanDone {
+            bucket: BUCKET,
+            ..done
+        };
+        Part::new(&view(1), Bytes::new(), done, WALL_MS, false)
+    }
+
+    /// A session that has seen this of these keys.
+    fn session(names: &[&'static str], known: &Known) -> Session {
+        let mut session = Session::default();
+        for name in names {
+            session.observe(hash(name), known.clone(), true);
+            session.place(hash(name), BUCKET, name.as_bytes());
+        }
+        session
+    }
+
+    fn version(stamp: u64) -> Known {
+        Known::Version(Version {
+            stamp: Stamp(stamp),
+            ..Version::default()
+        })
+    }
+
+    /// The keys that are to be read by themselves.
+    fn unread(part: &Part) -> Vec<&str> {
+        let unread = part.iter().filter_map(|found| match found {
+            Found::Unread(key) => Some(std::str::from_utf8(key).expect("text")),
+            Found::Whole(_) | Found::Gone(..) => None,
+        });
+        let mut unread: Vec<_> = unread.collect();
+        unread.sort_unstable();
+        unread
+    }
+
+    #[test]
+    fn a_value_that_did_not_come_along_is_read_if_it_is_wanted() {
+        for (keys_only, expected) in [(false, &["long"][..]), (true, &[][..])] {
+            let long = Scanned {
+                value: None,
+                ..scanned("long", 1, true)
+            };
+            let done = ScanDone {
+                bucket: BUCKET,
+                entries: vec![scanned("short", 1, true), long, scanned("gone", 1, false)],
+                ..ScanDone::default()
+            };
+            let part = Part::new(&view(1), Bytes::new(), done, WALL_MS, keys_only);
+            assert_eq!(unread(&part), expected);
+            assert_eq!(part.iter().count(), 3);
+        }
+    }
+
+    #[test]
+    fn a_session_reads_by_itself_what_shows_less_than_it_has_seen() {
+        let entries = vec![
+            scanned("same", 2, true),
+            scanned("older", 1, true),
+            scanned("gone", 2, false),
+            scanned("gone before", 1, false),
+        ];
+        let mut found = part(ScanDone {
+            entries,
+            ..ScanDone::default()
+        });
+        let names = ["same", "older", "gone", "gone before", "missing"];
+        found.heed(&session(&names, &version(2)));
+        assert_eq!(unread(&found), ["gone before", "missing", "older"]);
+
+        // In other buckets owners tell no versions.
+        let absent = vec!["seen".into(), "unseen".into()];
+        let mut found = part(ScanDone {
+            absent,
+            ..ScanDone::default()
+        });
+        let ballot = Known::Register(Ballot::default());
+        found.heed(&session(&["seen"], &ballot));
+        assert_eq!(unread(&found), ["seen"]);
+    }
+
+    #[test]
+    fn a_session_is_heeded_where_nothing_was_given_out_yet() {
+        let mut names = ["a", "b", "c"];
+        names.sort_by_key(|name| hash(name));
+        let [given, left, next] = names;
+        let mut found = part(ScanDone {
+            entries: vec![scanned(given, 1, true), scanned(left, 1, true)],
+            cursor: Some(storage_key(hash(left), BUCKET, left.as_bytes())),
+            ..ScanDone::default()
+        });
+        found.pass(None);
+        found.heed(&session(&[given, left, next], &version(2)));
+        assert_eq!(unread(&found), [left]);
+    }
+
+    #[test]
+    fn a_session_remembers_what_it_was_shown() {
+        let shown = scanned("shown", 2, true);
+        let seen = Known::Version(shown.head.version);
+        let mut found = part(ScanDone {
+            entries: vec![shown],
+            unsettled: vec!["read".into()],
+            ..ScanDone::default()
+        });
+        let mut session = Session::default();
+        while !found.is_empty() {
+            found.pass(Some(&mut session));
+        }
+        assert_eq!(session.floor(hash("shown")), Some(&seen));
+        assert!(session.may_ask_few(hash("read")), "the read has noted it");
+
+        let mut found = part(ScanDone {
+            absent: vec!["absent".into()],
+            ..ScanDone::default()
+        });
+        found.pass(Some(&mut session));
+        assert!(!session.may_ask_few(hash("absent")));
+    }
+}

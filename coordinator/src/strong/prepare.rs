@@ -1,0 +1,78 @@
+//! Promises: a quorum is asked first, those whose disks are quick.
+//!
+//! A promise is on disk before it is answered, so one that nobody needs costs as much as one that
+//! is needed. The other owners are asked once one of these refuses, fails or takes long; all are
+//! asked at once where others are at work on the key, since some will refuse then. Whoever was not
+//! asked accepts what is proposed all the same.
+
+use super::{Phase, StrongDone, StrongOperation};
+use crate::Effects;
+use crate::attempts::OwnerState;
+use crate::client::{Core, Now};
+use crate::strong::round::Basis;
+use annulet_protocol::ids::NodeId;
+
+/// How long a promise is waited for before another owner is asked as well.
+pub(super) const PROMPT_MS: u64 = 20;
+
+impl StrongOperation {
+    /// Asks for the promises that a quorum still needs.
+    pub(super) fn ask_promises(
+        &mut self,
+        core: &Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        let wanted = |operation: &Self, node| {
+            operation.is_idle_owner(node) && operation.quorum.wants(node, |n| operation.counts(n))
+        };
+        if !self.order.iter().any(|node| wanted(self, *node)) {
+            return;
+        }
+        let contended = self.lost_rounds > 0 || core.proposer.crowd(&self.slot()) > 0;
+        let mut order = self.order.clone();
+        core.rank_writers(&self.start.op, &self.quorum, &mut order, now);
+        for node in order {
+            if wanted(self, node) || contended && self.is_idle_owner(node) {
+                self.send(node, now, effects);
+            }
+        }
+    }
+
+    /// Some owners were asked for a promise: what follows from what they accepted?
+    pub(super) fn judge_promises(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        if self.quorum.is_met(|node| self.votes.has(node)) {
+            let at = (self.start.bucket().number, &self.start.key[..]);
+            let basis = Basis::of(&self.votes, at);
+            return self.propose(core, now, &basis, effects);
+        }
+        self.ask_promises(core, now, effects);
+        self.give_up_if_stuck(core, now, effects);
+    }
+
+    /// When a promise takes so long that another owner is asked as well, if there is one.
+    pub(super) fn late_ms(&self) -> Option<u64> {
+        let more =
+            self.phase == Phase::Prepare && self.order.iter().any(|n| self.is_idle_owner(*n));
+        let first_ms = self.owners.first_sent_ms().filter(|_| more);
+        first_ms.map(|ms| ms + PROMPT_MS)
+    }
+
+    /// Whether a node has answered, or is about to.
+    pub(super) fn counts(&self, node: NodeId) -> bool {
+        self.owners.is(node, |state| match state {
+            OwnerState::Done => true,
+            OwnerState::InFlight { slow, .. } => !slow,
+            OwnerState::Idle | OwnerState::Waiting { .. } | OwnerState::Lost => false,
+        })
+    }
+
+    fn is_idle_owner(&self, node: NodeId) -> bool {
+        self.owners.is(node, |state| state == OwnerState::Idle)
+    }
+}

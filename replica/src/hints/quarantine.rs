@@ -1,0 +1,105 @@
+//! What was set aside after it was kept for others for too long.
+//!
+//! So late it could bring back what was deleted, if all owners have forgotten the delete by then.
+//! None of them can have where one still holds the very record: then those who lack it get it, as
+//! from a reader at level `all`. Concurrent values bring nothing back: who has overwritten one
+//! knows its dot. What all owners have, or something newer, is kept for nobody any more, and gives
+//! back its room. The rest stays until somebody writes the key.
+
+use crate::hints::store::{self, StoredHint};
+use crate::rebalance::drain::digest::RecordDigest;
+use crate::rebalance::drain::{Entry, ROUND_VALUES_MAX, Round};
+use crate::rebalance::entry::StreamedEntry;
+use crate::rules::Task;
+use crate::storage::{Store, StoreError};
+use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
+use annulet_ring::quorum::{Quorum, Side};
+use bytes::Bytes;
+
+/// Where the look at all that was set aside stands.
+#[derive(Clone, Debug, Default)]
+pub struct QuarantineReview {
+    /// The last note that was looked at.
+    after: Bytes,
+}
+
+impl QuarantineReview {
+    /// The next records to compare with what all of their owners have, this server among them if
+    /// it is one. After the last record it begins anew.
+    ///
+    /// # Errors
+    /// What the store says.
+    pub fn round(&mut self, store: &impl Store, view: &View) -> Result<Round, StoreError> {
+        let notes = store::set_aside_after(store, &self.after, ROUND_VALUES_MAX)?;
+        let ends = notes.len() < ROUND_VALUES_MAX;
+        let mut round = Round::default();
+        for (note, key) in notes {
+            let kept = store::read(store, std::slice::from_ref(&key)).pop();
+            let kept = match kept.unwrap_or(Ok(None)) {
+                // What cannot be read cannot be compared.
+                Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
+                kept => kept?,
+            };
+            if let Some(kept) = kept {
+                if !round.has_room(kept.bytes(&key) as usize) {
+                    return Ok(round);
+                }
+                round.review(view, key, kept);
+            }
+            self.after = note;
+        }
+        if ends {
+            self.after = Bytes::new();
+        }
+        Ok(round)
+    }
+}
+
+impl Round {
+    /// Adds a record that was set aside; one of a bucket that is no more just goes.
+    fn review(&mut self, view: &View, key: Bytes, kept: StoredHint) {
+        let Some((hash, number, name)) = parse_storage_key(&key) else {
+            return;
+        };
+        let Some(bucket) = view.bucket(number) else {
+            if view.had_bucket(number) {
+                self.tasks.push(Task::Discard { key });
+            }
+            return;
+        };
+        let name = key.slice(key.len() - name.len()..);
+        let owners = ReplicaSet::of(view, bucket, hash);
+        let Ok(quorum) = Quorum::of(Level::All, Side::Write, &owners, None) else {
+            return;
+        };
+        let sent = kept.record.sent();
+        let delivered = |owner: &NodeId| Task::Delivered {
+            key: key.clone(),
+            owner: *owner,
+            sent,
+        };
+        let done = kept.owners.iter().map(delivered).collect();
+        let bytes = kept.bytes(&key) as usize;
+        let brought = StreamedEntry::from(kept.record);
+        self.add(Entry {
+            bucket: number,
+            name,
+            standing: RecordDigest::from(&brought),
+            known: matches!(brought, StreamedEntry::Siblings(_)),
+            unread: None,
+            brought: Some(brought),
+            bytes,
+            passed_over: false,
+            quorum,
+            owners: owners.all().collect(),
+            has: Nodes::new(),
+            lacks: Nodes::new(),
+            aside: true,
+            done,
+        });
+    }
+}

@@ -1,0 +1,89 @@
+//! A view that is stored whole now and then, so that a server that starts need not apply every
+//! record since its chain began. There is one: the next takes its place in the batch that makes a
+//! later view durable, so a crash leaves the one or the other.
+//!
+//! The records before it stay, since others ask for them. So it may be damaged, or missing as in a
+//! folder of the version before: then all of them are applied, and it is stored anew.
+//!
+//! Of a large cluster it is megabytes, and clients wait while they are written. So each server has
+//! epochs of its own for it: seldom do all owners of a key store theirs at once.
+
+use super::layout;
+use crate::storage::{Batch, Change, Family, StoreError};
+use annulet_protocol::codec;
+use annulet_protocol::ids::{EpochHash, NodeId};
+use annulet_protocol::metadata;
+use annulet_protocol::view::View;
+use bytes::Bytes;
+
+/// See [`Chain::checkpoint_epochs`](super::MetadataLog::checkpoint_epochs).
+pub(super) const EVERY: u64 = 256;
+
+/// Which view is stored whole.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Checkpoint {
+    /// The number of its epoch, or of that which the chain begins with.
+    epoch: u64,
+    /// Names the addresses in the view that the chain begins with. A cluster file may say others at
+    /// the next start, and then a view that was made of these is out of date.
+    addresses: EpochHash,
+}
+
+impl Checkpoint {
+    /// None yet, of a chain that begins with this view.
+    pub(super) fn none(first: &View) -> Self {
+        let addresses = first.members.iter().map(|member| &member.address);
+        let addresses: Vec<_> = addresses.collect();
+        Self {
+            epoch: first.epoch,
+            addresses: metadata::hash(&codec::encode(&addresses)),
+        }
+    }
+
+    /// The view in what is stored, if it can be gone on from.
+    ///
+    /// # Errors
+    /// If the store failed.
+    pub(super) fn read(
+        &mut self,
+        stored: Result<Option<Bytes>, StoreError>,
+    ) -> Result<Option<View>, StoreError> {
+        let stored = match stored {
+            Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
+            stored => stored?,
+        };
+        let view = stored.and_then(|stored| self.decode(stored));
+        if let Some(view) = &view {
+            self.epoch = view.epoch;
+        }
+        Ok(view)
+    }
+
+    fn decode(&self, stored: Bytes) -> Option<View> {
+        let stored = layout::unseal(stored).ok()?;
+        let (addresses, bytes) = stored.split_first_chunk::<16>()?;
+        if *addresses != self.addresses.0 {
+            return None;
+        }
+        let view = codec::decode_view(bytes).ok()?;
+        // A newer version may have stored more than this one knows. It refuses such records, so it
+        // must not go on from what they made.
+        (codec::encode(&view) == bytes).then_some(view)
+    }
+
+    /// Stores a view that is durable with this batch, if it is this server's turn since the last
+    /// one: once in so many epochs.
+    pub(super) fn renew(&mut self, view: &View, node: NodeId, every: u64, batch: &mut Batch) {
+        let every = every.max(1);
+        let turn = |epoch: u64| epoch.saturating_add(node.0 % every) / every;
+        let is_due = turn(view.epoch) > turn(self.epoch);
+        // Who has left must not forget that it was a member: no view without it is stored.
+        if !is_due || view.member(node).is_none() {
+            return;
+        }
+        let stored = [&self.addresses.0[..], &codec::encode(view)[..]].concat();
+        let (key, value) = (layout::checkpoint_key(), layout::sealed(&stored));
+        batch.push(Change::Put(Family::Notes, key, value));
+        self.epoch = view.epoch;
+    }
+}

@@ -1,0 +1,388 @@
+//! By which data each member is known: an empty disk, or a copy of earlier, must not answer in the
+//! place of the data that acknowledged.
+//!
+//! A store has random bits of its own, and an age that grows while it is in use. Who meets a member
+//! notes both and tells it what is noted, so a member learns that others have seen it with another
+//! store than the one it has, or with the same one when that was older than it is now. Who looks
+//! like that lacks what it has acknowledged, and must be replaced.
+//!
+//! Data ages only when nobody objects to it. What is refused stays as old as it is, however often
+//! it is started again: else it would in time look as new as what the others know.
+//!
+//! In [`Notes`] lies one entry for each member, this server too: under one byte of tag and the id
+//! (8) the store's bits (16), its age (8) and a checksum over both (4). All numbers are big-endian.
+//!
+//! [`Notes`]: crate::storage::Family::Notes
+
+use crate::storage::layout;
+use crate::storage::{Change, Family, Span, Store, StoreError};
+use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::message::StoreMark;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::fmt;
+
+const TAG: u8 = b'M';
+const MARK_BYTES: usize = 24;
+/// How often it is noted that data is in use, in milliseconds. A copy is found out when the others
+/// have heard of one such note that it lacks. They are greeted every five seconds, and this is a
+/// little less, so that there is one before each greeting.
+const AGE_MS: u64 = 4_000;
+/// Longest time that a server with data waits for the others when it starts, in milliseconds.
+const PATIENCE_MS: u64 = 1_000;
+
+/// What is noted. It has an entry for each member that was met, and keeps it when that has left.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreIncarnations(BTreeMap<NodeId, StoreMark>);
+
+impl StoreIncarnations {
+    /// Reads what is noted.
+    ///
+    /// # Errors
+    /// What the store says, or that a note is damaged.
+    pub fn load(store: &impl Store) -> Result<Self, StoreError> {
+        let span = Span::prefix(&[TAG], usize::MAX, usize::MAX);
+        let notes = store.range(Family::Notes, &span)?.entries;
+        let damaged = || StoreError::Damaged("a note about the data of a member".into());
+        let marks = notes.into_iter().map(|note| read(note).ok_or_else(damaged));
+        marks.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// What is noted of a member.
+    pub fn of(&self, node: NodeId) -> Option<StoreMark> {
+        self.0.get(&node).copied()
+    }
+
+    /// Whether what a member says of its data is to be noted. The first store that has answered
+    /// anybody stays: what was acknowledged is there.
+    pub fn is_news(&self, node: NodeId, told: StoreMark) -> bool {
+        self.of(node).is_none_or(|known| {
+            let is_same = known.store == told.store;
+            known.age < told.age && (is_same || known.age == 0)
+        })
+    }
+
+    /// Takes what was noted durably.
+    pub fn set(&mut self, node: NodeId, mark: StoreMark) {
+        self.0.insert(node, mark);
+    }
+}
+
+/// The note of a member's data.
+pub fn note(node: NodeId, mark: StoreMark) -> Change {
+    let mut key = BytesMut::with_capacity(9);
+    key.put_u8(TAG);
+    key.put_u64(node.0);
+    let mut value = BytesMut::with_capacity(MARK_BYTES + 4);
+    value.put_slice(&mark.store.0);
+    value.put_u64(mark.age);
+    Change::Put(Family::Notes, key.freeze(), layout::seal(value))
+}
+
+fn read((key, mut value): (Bytes, Bytes)) -> Option<(NodeId, StoreMark)> {
+    let node = <[u8; 8]>::try_from(key.get(1..)?).ok()?;
+    layout::unseal(&mut value).ok()?;
+    if value.len() != MARK_BYTES {
+        return None;
+    }
+    let mut store = Incarnation::default();
+    value.copy_to_slice(&mut store.0);
+    let age = value.get_u64();
+    Some((NodeId(u64::from_be_bytes(node)), StoreMark { store, age }))
+}
+
+/// The mark of a server's own data when it starts. `noted`: what is noted of it, which stays until
+/// the others have spoken; `drawn`: the bits for a store that has none noted; `may_replace`: that
+/// store is empty, and its member may have had another one.
+pub fn at_start(noted: Option<StoreMark>, drawn: Incarnation, may_replace: bool) -> StoreMark {
+    noted.unwrap_or(StoreMark {
+        store: drawn,
+        age: u64::from(!may_replace),
+    })
+}
+
+/// The same data after some more time in use.
+pub fn aged(mark: StoreMark) -> StoreMark {
+    StoreMark {
+        age: mark.age.saturating_add(1),
+        ..mark
+    }
+}
+
+/// Whether it is time to note once more that data of a server's `own` is in use, `since_ms` after
+/// the last time, while so many others are `heard`. Where nobody hears of it, that is of no use,
+/// and an old copy would in time look newer than what the others know.
+pub fn ages(own: StoreMark, heard: usize, since_ms: u64) -> bool {
+    own.age > 0 && heard > 0 && since_ms >= AGE_MS
+}
+
+/// Why a server must not answer as the member that it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Objection {
+    /// The member has had another store.
+    OtherStore,
+    /// The member's store has been older than it is.
+    OldCopy,
+}
+
+impl fmt::Display for Objection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::OtherStore => "the others have seen it with other data than is here",
+            Self::OldCopy => {
+                "its data is an old copy: the others have seen it with what came later"
+            }
+        })
+    }
+}
+
+/// What speaks against a server with data of its `own`, where others know this of its member.
+pub fn objection(own: StoreMark, known: StoreMark) -> Option<Objection> {
+    match known {
+        // An empty disk was there for a while, and has answered nobody.
+        StoreMark { store, age: 0 } if store != own.store && own.age > 0 => None,
+        StoreMark { store, .. } if store != own.store => Some(Objection::OtherStore),
+        StoreMark { age, .. } if age > own.age => Some(Objection::OldCopy),
+        StoreMark { .. } => None,
+    }
+}
+
+/// How far the first greetings of a server are that has started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Greetings {
+    /// How many others it greets.
+    pub others: usize,
+    /// How many have answered.
+    pub answered: usize,
+    /// How many may still answer. For a server with data these are all that have not: who refuses
+    /// the connection may be about to start.
+    pub awaited: usize,
+}
+
+/// Whether a server that has started may answer, if none of those that it has greeted objected.
+/// Whoever knows something may be the last to answer, so it waits for all.
+///
+/// `is_new`: its data is new, and its member may have had another. Then half of the others must
+/// have said that they know of none, however long that takes: an empty disk has nothing to answer
+/// with meanwhile. Who has had its data for long does not wait for long: the others may be down,
+/// and data that was there yesterday is most likely whole.
+pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
+    let Greetings {
+        others,
+        answered,
+        awaited,
+    } = greetings;
+    match is_new {
+        true => awaited == 0 && answered >= others.div_ceil(2),
+        false => awaited == 0 || waited_ms >= PATIENCE_MS,
+    }
+}
+
+/// Whether a server with data notes that this is in use as soon as it may answer, so that a copy of
+/// before the start lacks something. If anybody has not spoken yet, that one may know better: then
+/// it is left to [`ages`].
+pub fn ages_at_start(greetings: Greetings) -> bool {
+    greetings.answered > 0 && greetings.answered == greetings.others
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::memory::MemoryStore;
+    use proptest::prelude::*;
+
+    const NODE: NodeId = NodeId(7);
+
+    fn mark(store: u8, age: u64) -> StoreMark {
+        let store = Incarnation([store; 16]);
+        StoreMark { store, age }
+    }
+
+    #[test]
+    fn the_disk_format_never_changes() {
+        let Change::Put(Family::Notes, key, value) = note(NodeId(258), mark(5, 3)) else {
+            panic!("a note is put");
+        };
+        let hex = |bytes: &[u8]| -> String { bytes.iter().map(|b| format!("{b:02x}")).collect() };
+        assert_eq!(hex(&key), "4d0000000000000102");
+        let expected = format!("{}0000000000000003", "05".repeat(16));
+        assert_eq!(hex(&value[..MARK_BYTES]), expected);
+        assert_eq!(
+            read((key.clone(), value.clone())),
+            Some((NodeId(258), mark(5, 3)))
+        );
+        for at in 0..value.len() {
+            let mut flipped = value.to_vec();
+            flipped[at] ^= 1;
+            assert_eq!(read((key.clone(), flipped.into())), None, "byte {at}");
+            assert_eq!(read((key.clone(), value.slice(..at))), None, "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn only_an_empty_store_of_a_member_that_may_have_had_another_has_to_ask() {
+        let drawn = Incarnation([9; 16]);
+        assert_eq!(at_start(None, drawn, true), mark(9, 0));
+        assert_eq!(at_start(None, drawn, false), mark(9, 1));
+        for (age, may_replace) in [(0, true), (0, false), (6, true), (6, false)] {
+            let noted = mark(4, age);
+            assert_eq!(at_start(Some(noted), drawn, may_replace), noted);
+        }
+    }
+
+    #[test]
+    fn another_store_and_an_old_copy_are_refused() {
+        for (own, known, expected) in [
+            (mark(1, 0), mark(1, 0), None),
+            (mark(1, 5), mark(1, 5), None),
+            (mark(1, 5), mark(1, 4), None),
+            (mark(1, 5), mark(1, 6), Some(Objection::OldCopy)),
+            (mark(1, 0), mark(2, 0), Some(Objection::OtherStore)),
+            (mark(1, 9), mark(2, 1), Some(Objection::OtherStore)),
+        ] {
+            assert_eq!(objection(own, known), expected, "{own:?} {known:?}");
+        }
+    }
+
+    #[test]
+    fn an_empty_disk_that_was_there_for_a_while_keeps_no_data_away() {
+        let (data, empty, other) = (mark(1, 4), mark(2, 0), mark(3, 0));
+        let mut marks = StoreIncarnations::default();
+        marks.set(NODE, empty);
+        assert_eq!(objection(data, empty), None);
+        assert_eq!(objection(other, empty), Some(Objection::OtherStore));
+        assert!(marks.is_news(NODE, data) && !marks.is_news(NODE, other));
+        marks.set(NODE, data);
+        assert_eq!(objection(empty, data), Some(Objection::OtherStore));
+        assert!(!marks.is_news(NODE, empty) && !marks.is_news(NODE, mark(2, 9)));
+    }
+
+    #[test]
+    fn data_ages_only_while_somebody_hears_of_it() {
+        for (age, heard, since_ms, expected) in [
+            (1, 1, AGE_MS, true),
+            (1, 1, AGE_MS - 1, false),
+            (1, 0, 10 * AGE_MS, false),
+            (0, 1, AGE_MS, false),
+        ] {
+            let ages = ages(mark(1, age), heard, since_ms);
+            assert_eq!(ages, expected, "{age} {heard} {since_ms}");
+        }
+    }
+
+    #[test]
+    fn data_ages_at_a_start_only_if_all_others_have_answered() {
+        for (others, answered, expected) in [
+            (2, 2, true),
+            (2, 1, false),
+            (2, 0, false),
+            // Nobody hears of it.
+            (0, 0, false),
+        ] {
+            let greetings = Greetings {
+                others,
+                answered,
+                awaited: others - answered,
+            };
+            assert_eq!(ages_at_start(greetings), expected, "{greetings:?}");
+        }
+    }
+
+    #[test]
+    fn all_others_are_waited_for_but_not_for_long_by_who_has_data() {
+        for (is_new, answered, awaited, waited_ms, expected) in [
+            (false, 0, 4, 0, false),
+            (false, 3, 1, PATIENCE_MS - 1, false),
+            (false, 3, 1, PATIENCE_MS, true),
+            (false, 4, 0, 0, true),
+            // All others are down.
+            (false, 0, 4, PATIENCE_MS - 1, false),
+            (false, 0, 4, PATIENCE_MS, true),
+            (true, 3, 1, 10 * PATIENCE_MS, false),
+            (true, 2, 0, 0, true),
+            (true, 1, 0, 10 * PATIENCE_MS, false),
+        ] {
+            let greetings = Greetings {
+                others: 4,
+                answered,
+                awaited,
+            };
+            let may = may_answer(is_new, greetings, waited_ms);
+            assert_eq!(may, expected, "{is_new} {greetings:?} {waited_ms}");
+        }
+    }
+
+    /// What becomes of the disk of a member.
+    #[derive(Clone, Debug)]
+    enum Step {
+        /// It is in use for a while.
+        Use,
+        /// A peer meets it; greetings may come late, as the one from so many ages ago.
+        Meet(u64),
+        Restart,
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let step = prop_oneof![
+            Just(Step::Use),
+            (0u64..3).prop_map(Step::Meet),
+            Just(Step::Restart),
+        ];
+        prop::collection::vec(step, 0..40)
+    }
+
+    /// A peer hears of a server's data, and says what it knows of it.
+    fn greet(peer: &MemoryStore, told: StoreMark) -> StoreMark {
+        if StoreIncarnations::load(peer).unwrap().is_news(NODE, told) {
+            peer.write(vec![note(NODE, told)]).unwrap();
+        }
+        StoreIncarnations::load(peer).unwrap().of(NODE).unwrap()
+    }
+
+    /// A server starts with what is noted on its disk, and greets its only peer.
+    fn start(disk: &mut StoreMark, peer: &MemoryStore) -> Option<Objection> {
+        *disk = at_start(Some(*disk), Incarnation([2; 16]), false);
+        let refused = objection(*disk, greet(peer, *disk));
+        if refused.is_none() {
+            *disk = aged(*disk);
+        }
+        refused
+    }
+
+    proptest! {
+        #[test]
+        fn who_keeps_its_data_is_never_refused_and_who_lost_it_at_every_start(
+            before in steps(), copied_at in 0usize..40, after_loss in any::<bool>(),
+        ) {
+            let peer = MemoryStore::default();
+            let mut own = aged(at_start(None, Incarnation([1; 16]), true));
+            let mut copy = own;
+            for (at, step) in before.iter().enumerate() {
+                match step {
+                    Step::Use => own = aged(own),
+                    Step::Restart => prop_assert_eq!(start(&mut own, &peer), None),
+                    Step::Meet(late) => {
+                        let told = StoreMark { age: own.age.saturating_sub(*late), ..own };
+                        prop_assert_eq!(objection(own, greet(&peer, told)), None);
+                    }
+                }
+                if at == copied_at {
+                    copy = own;
+                }
+            }
+            let Some(known) = StoreIncarnations::load(&peer).unwrap().of(NODE) else {
+                return Ok(());
+            };
+            let (mut disk, expected) = match after_loss {
+                true => {
+                    let empty = at_start(None, Incarnation([3; 16]), true);
+                    (empty, Some(Objection::OtherStore))
+                }
+                false => (copy, (known.age > copy.age).then_some(Objection::OldCopy)),
+            };
+            for _ in 0..50 {
+                prop_assert_eq!(start(&mut disk, &peer), expected);
+            }
+        }
+    }
+}

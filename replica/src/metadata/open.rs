@@ -1,0 +1,305 @@
+//! Reading the chain at the start, beside the view of the cluster file.
+//!
+//! The file's view is where a chain begins. Once this server has voted on what follows it, or holds
+//! what does, the chain goes its own way, and of the file only the addresses still count. So it is
+//! once something is stored that by another file would be looked for elsewhere, or taken for
+//! something else.
+
+use super::checkpoint::{self, Checkpoint};
+use super::{MetadataLog, layout};
+use crate::acceptor::Acceptor;
+use crate::storage::{Batch, Change, Family, Span, Store, StoreError, after_prefix};
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::codec;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::metadata::{self, EpochRecord};
+use annulet_protocol::view::{Member, View};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// Records read at a time.
+const PAGE: usize = 256;
+const PAGE_BYTES: usize = 4 << 20;
+
+/// A chain that was read.
+#[derive(Debug)]
+pub struct Opened {
+    /// It.
+    pub chain: MetadataLog,
+    /// What must be durable before anything else.
+    pub batch: Batch,
+    /// What of the cluster file does not count any more.
+    pub ignored: Vec<String>,
+    /// Whether this server was a member once and is none any more. It must not serve again: its
+    /// place was given to others, who go on without what it holds.
+    pub left: bool,
+}
+
+/// Why a chain cannot be gone on with.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OpenError {
+    /// The store cannot be read, or what is in it is damaged.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The cluster file has other members or buckets, or cuts the ring in another way.
+    #[error(
+        "the cluster file has {0} than the cluster had when it first stored data or changed its \
+         buckets; they cannot be changed in that file since then: restore it"
+    )]
+    Changed(&'static str),
+    /// There is neither.
+    #[error("the data folder holds no chain of epochs, and no view was given to begin one with")]
+    Nothing,
+}
+
+/// Whether a chain is stored.
+///
+/// # Errors
+/// What the store says.
+pub fn is_begun(store: &impl Store) -> Result<bool, StoreError> {
+    Ok(read(store, layout::first_key())?.is_some())
+}
+
+/// Reads what is stored, or begins a chain with a view: the cluster file's, which counts until the
+/// chain has gone on, or the one that a server joins under. `None`: the chain must be stored.
+///
+/// # Errors
+/// [`OpenError`].
+pub fn open(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, OpenError> {
+    let Some(stored) = read_first(store)? else {
+        return file.map(|file| begin(node, file)).ok_or(OpenError::Nothing);
+    };
+    let mut first = stored.clone();
+    if let Some(file) = &file {
+        take_addresses(&mut first, &stored, file, false);
+    }
+    let mut chain = new(node, Arc::new(first));
+    let checkpoint = read(store, layout::checkpoint_key());
+    if let Some(view) = chain.checkpoint.read(checkpoint)? {
+        chain.view = Arc::new(view);
+    }
+    let settled = read_settled(store)?.max(Some(stored.epoch));
+    let was_member = read_records(store, &mut chain, settled)?;
+    if let Some(file) = &file {
+        // Who has moved by this file goes by it for the others as well: they may all have moved at
+        // once, and nobody would find a keeper to tell.
+        let has_moved = address_of(&chain.view, node) != address_of(file, node);
+        let held = chain.held.iter_mut().map(|(_, view)| view);
+        for view in held.chain([&mut chain.view]) {
+            take_addresses(Arc::make_mut(view), &stored, file, has_moved);
+        }
+    }
+    let votes = read(store, layout::votes_key(chain.newest().hash))?;
+    let voted = votes.is_some();
+    if let Some(votes) = votes {
+        chain.votes = layout::decode_votes(votes)?;
+    }
+    let sealed = read(store, layout::sealed_for_key())?;
+    chain.sealed = sealed.map_or(Ok(0), layout::decode_number)?;
+    let mut ignored = Vec::new();
+    if let Some(file) = file {
+        let is_first = chain.newest() == chain.first && !voted && chain.sealed == 0;
+        if is_first && (finds_all(&file, &stored) || is_empty(store)) {
+            if file.point() != chain.first {
+                return Ok(begin(node, file));
+            }
+        } else {
+            check(&stored, &file)?;
+            if is_first {
+                // Servers that have stored nothing yet would take it, and be alone with it.
+                return Err(OpenError::Changed("other buckets"));
+            }
+            ignored = differences(&stored, &file);
+        }
+    }
+    let mut batch = Batch::new();
+    let every = chain.checkpoint_epochs;
+    chain.checkpoint.renew(&chain.view, node, every, &mut batch);
+    Ok(Opened {
+        left: was_member && chain.view.member(node).is_none(),
+        ignored,
+        chain,
+        batch,
+    })
+}
+
+/// What a server that joins notes of the epochs that led to the view which its chain begins with:
+/// it may be asked again for a change that they made. Records that do not lead there are left out,
+/// and so are those of later epochs, which would count as held.
+pub fn earlier(view: &View, records: &[Bytes]) -> Batch {
+    let mut batch = Batch::new();
+    let mut last = view.tip.hash;
+    for bytes in records.iter().rev() {
+        if metadata::hash(bytes) == last
+            && let Ok(record) = EpochRecord::decode(bytes)
+            && record.number <= view.epoch
+        {
+            let (key, value) = (layout::record_key(record.number), layout::sealed(bytes));
+            batch.push(Change::Put(Family::Notes, key, value));
+            last = record.before;
+        }
+    }
+    batch
+}
+
+fn new(node: NodeId, view: Arc<View>) -> MetadataLog {
+    MetadataLog {
+        node,
+        first: view.point(),
+        checkpoint: Checkpoint::none(&view),
+        checkpoint_epochs: checkpoint::EVERY,
+        view,
+        held: Vec::new(),
+        votes: Acceptor::default(),
+        sealed: 0,
+        #[cfg(feature = "faults")]
+        fault: None,
+    }
+}
+
+fn begin(node: NodeId, view: View) -> Opened {
+    let value = layout::sealed(&codec::encode(&view));
+    Opened {
+        chain: new(node, Arc::new(view)),
+        batch: vec![Change::Put(Family::Notes, layout::first_key(), value)],
+        ignored: Vec::new(),
+        left: false,
+    }
+}
+
+fn read(store: &impl Store, key: Bytes) -> Result<Option<Bytes>, StoreError> {
+    store.read(Family::Notes, &[key]).pop().unwrap_or(Ok(None))
+}
+
+fn read_first(store: &impl Store) -> Result<Option<View>, StoreError> {
+    let Some(value) = read(store, layout::first_key())? else {
+        return Ok(None);
+    };
+    let view = codec::decode_view(&layout::unseal(value)?);
+    let damaged = |error| StoreError::Damaged(format!("the first view of the chain: {error}"));
+    view.map(Some).map_err(damaged)
+}
+
+fn read_settled(store: &impl Store) -> Result<Option<u64>, StoreError> {
+    let settled = read(store, layout::settled_key())?;
+    settled.map(layout::decode_number).transpose()
+}
+
+/// Goes along the records after the chain's view. The last one may not be acted under yet, nor the
+/// one before it if it begins the chain anew. Says whether this server ever was a member.
+fn read_records(
+    store: &impl Store,
+    chain: &mut MetadataLog,
+    settled: Option<u64>,
+) -> Result<bool, StoreError> {
+    let mut was_member = chain.view.member(chain.node).is_some();
+    let damaged = |why: String| StoreError::Damaged(format!("the chain of epochs: {why}"));
+    let mut span = Span {
+        from: layout::record_key(chain.view.epoch.saturating_add(1)),
+        until: after_prefix(&layout::record_key(u64::MAX)),
+        entries_max: PAGE,
+        bytes_max: PAGE_BYTES,
+    };
+    loop {
+        let slice = store.range(Family::Notes, &span)?;
+        let last = slice.entries.last().map(|(key, _)| key.clone());
+        for (_, value) in slice.entries {
+            let bytes = layout::unseal(value)?;
+            let record = EpochRecord::decode(&bytes).map_err(|error| damaged(error.to_string()))?;
+            let view = annulet_ring::metadata::apply(chain.end(), &record);
+            let view = Arc::new(view.map_err(|error| damaged(error.to_string()))?);
+            was_member |= view.member(chain.node).is_some();
+            if record.generation == chain.end().tip.generation
+                && let Some((_, before)) = std::mem::take(&mut chain.held).pop()
+            {
+                chain.view = before;
+            }
+            match settled >= Some(record.number) {
+                true => chain.view = view,
+                false => chain.held.push((bytes, view)),
+            }
+        }
+        match last.filter(|_| slice.cut) {
+            Some(last) => span = span.after(&last),
+            None => return Ok(was_member),
+        }
+    }
+}
+
+fn address_of(view: &View, node: NodeId) -> Option<&String> {
+    view.member(node).map(|member| &member.address)
+}
+
+/// Puts the members of a view where the file says: `all`, or but for those that the chain has moved
+/// since it began. A record that changes something else of a member repeats the address that it
+/// had.
+fn take_addresses(view: &mut View, first: &View, file: &View, all: bool) {
+    for at in 0..view.members.len() {
+        let Member { id, address, .. } = &view.members[at];
+        let counts = all || address_of(first, *id) == Some(address);
+        let now = address_of(file, *id);
+        if let Some(now) = now.filter(|now| counts && *now != address) {
+            view.members[at].address.clone_from(now);
+        }
+    }
+}
+
+/// Whether all that may be stored under one first view is found by another one, and is what it was:
+/// nothing is copied between the two. The number of a bucket that is missing would be given to
+/// another one, and with it what is stored.
+fn finds_all(view: &View, before: &View) -> bool {
+    let ring = |view: &View| (view.seed, view.table.partitions);
+    let never_changes = |b: &Bucket| (b.mode, b.replicas, b.merge, b.durability);
+    let is_kept = |bucket: &Bucket| {
+        let now = view.bucket(bucket.number);
+        now.is_some_and(|now| never_changes(now) == never_changes(bucket))
+    };
+    ring(view) == ring(before)
+        && view.members.ids() == before.members.ids()
+        && view.table.regions == before.table.regions
+        && before.buckets.iter().all(is_kept)
+}
+
+/// Whether no record is stored. One that cannot be read is one.
+fn is_empty(store: &impl Store) -> bool {
+    let first = store.range(Family::Records, &Span::prefix(&[], 1, usize::MAX));
+    first.is_ok_and(|first| first.entries.is_empty())
+}
+
+/// Refuses a file that is about other members, or another ring.
+fn check(stored: &View, file: &View) -> Result<(), OpenError> {
+    let without_address = |member: &Member| Member {
+        address: String::new(),
+        ..member.clone()
+    };
+    let members = |view: &View| view.members.iter().map(without_address).collect::<Vec<_>>();
+    if stored.cluster != file.cluster {
+        return Err(OpenError::Changed("another cluster id"));
+    }
+    if members(stored) != members(file) {
+        return Err(OpenError::Changed("other members"));
+    }
+    let ring = |view: &View| (view.seed, view.table.partitions);
+    if ring(stored) != ring(file) {
+        return Err(OpenError::Changed("another seed or number of partitions"));
+    }
+    Ok(())
+}
+
+/// What of the file would have to be changed through the chain.
+fn differences(stored: &View, file: &View) -> Vec<String> {
+    let mut ignored = Vec::new();
+    let mut note = |differs: bool, what: &str| {
+        if differs {
+            ignored.push(what.to_owned());
+        }
+    };
+    note(stored.buckets != file.buckets, "its buckets");
+    note(stored.epoch != file.epoch, "its epoch");
+    note(stored.name != file.name, "its name");
+    let longest = stored.value_bytes_max != file.value_bytes_max;
+    note(longest, "its value_bytes_max");
+    let lists = stored.table.list_length != file.table.list_length;
+    note(lists, "its list_length");
+    ignored
+}

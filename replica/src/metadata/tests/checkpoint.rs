@@ -1,0 +1,182 @@
+//! A view that is stored whole, and what a start makes of it.
+
+use super::super::checkpoint::EVERY;
+use super::*;
+use annulet_protocol::metadata::{MemberChange, MemberGone, SetBucket};
+
+/// The epoch that most of these tests go on to: some way past the first view that is stored.
+const LAST: u64 = EVERY + 20;
+
+/// Whether a step stores the view as a whole.
+fn stores(step: &Step) -> bool {
+    let key = layout::checkpoint_key();
+    let stores = |change: &Change| matches!(change, Change::Put(_, of, _) if *of == key);
+    step.batch.iter().any(stores)
+}
+
+/// Goes on until this epoch is acted under. Gives those whose view was stored whole.
+fn go_on(server: &mut Server, last: u64) -> Vec<u64> {
+    let mut stored = Vec::new();
+    while server.chain.view().epoch < last {
+        let now = server.chain.view();
+        let number = now.epoch + 1;
+        let set = SetBucket {
+            name: "default".into(),
+            ttl_ms: Some(number),
+            ..SetBucket::default()
+        };
+        let record =
+            annulet_ring::metadata::propose(now, ChangeId::default(), &BucketCommand::Set(set));
+        let step = server.offer(&[record.unwrap().encode()], number);
+        assert_eq!(server.chain.view().epoch, number);
+        stored.extend(stores(&step).then_some(number));
+    }
+    stored
+}
+
+fn flip(server: &Server, key: &Bytes) {
+    let flip = |bytes: &mut Vec<u8>| bytes[0] ^= 1;
+    server.store.damage(Family::Notes, key, flip);
+}
+
+/// What makes stored bytes unreadable.
+type Spoil = fn(&mut Vec<u8>);
+
+#[test]
+fn a_start_applies_only_what_came_after_it() {
+    let mut server = Server::new(1, &view(3, |_| {}));
+    go_on(&mut server, LAST);
+    let before = Arc::clone(server.chain.view());
+    // Whoever applies this record finds that it is damaged.
+    let early = layout::record_key(5);
+    flip(&server, &early);
+    server.reopen();
+    assert_eq!(server.chain.view(), &before);
+    flip(&server, &early);
+    let first = server.file.point();
+    let deltas = server.chain.deltas(&server.store, first).unwrap();
+    let all = (1, LAST as usize - 1);
+    assert_eq!(
+        (deltas.first, deltas.records.len()),
+        all,
+        "others ask for them"
+    );
+    go_on(&mut server, LAST + 1);
+}
+
+#[test]
+fn without_a_sound_one_all_records_are_applied_and_it_is_stored_anew() {
+    let damaged = |stored: &mut Vec<u8>| stored[30] ^= 1;
+    // As a version leaves it that knows more.
+    let newer = |stored: &mut Vec<u8>| {
+        // The view is a map, and gets one entry more.
+        stored.truncate(stored.len() - 4);
+        stored[16] += 1;
+        stored.extend(b"\xa4news\xc0");
+        let sealed = layout::sealed(stored);
+        *stored = sealed.to_vec();
+    };
+    let (key, early) = (layout::checkpoint_key(), layout::record_key(5));
+    let spoils: [Option<Spoil>; 3] = [Some(damaged), Some(newer), None];
+    for spoil in spoils {
+        let mut server = Server::new(1, &view(3, |_| {}));
+        go_on(&mut server, LAST);
+        let before = Arc::clone(server.chain.view());
+        match spoil {
+            Some(spoil) => server.store.damage(Family::Notes, &key, spoil),
+            // As the version before leaves it.
+            None => {
+                let gone = vec![Change::Delete(Family::Notes, key.clone())];
+                server.store.write(gone).unwrap();
+            }
+        }
+        let start = |server: &Server| open(&server.store, NodeId(1), Some(server.file.clone()));
+        flip(&server, &early);
+        let refused = start(&server);
+        assert!(matches!(refused, Err(OpenError::Store(_))), "{refused:?}");
+        flip(&server, &early);
+        let opened = start(&server).unwrap();
+        assert_eq!(opened.chain.view(), &before);
+        server.store.write(opened.batch).unwrap();
+        server.store.sync().unwrap();
+        flip(&server, &early);
+        server.reopen();
+        assert_eq!(server.chain.view(), &before);
+    }
+}
+
+#[test]
+fn servers_store_theirs_at_epochs_of_their_own() {
+    let first = view(3, |_| {});
+    let stored = [1, 2, 3].map(|node| {
+        let mut server = Server::new(node, &first);
+        server.chain.checkpoint_epochs = 8;
+        go_on(&mut server, 17)
+    });
+    assert_eq!(stored, [[7, 15], [6, 14], [5, 13]]);
+}
+
+#[test]
+fn a_crash_leaves_the_one_before_or_the_next() {
+    let mut server = Server::new(1, &view(3, |_| {}));
+    // The last epoch before it is the turn of server 1 again.
+    let last = 2 * EVERY - 2;
+    assert_eq!(go_on(&mut server, last), [EVERY - 1]);
+    let offer = ChainQuestion::Offer(Offer {
+        records: vec![create(server.chain.view(), "a")],
+        settled: last + 1,
+        ..Offer::question()
+    });
+    let step = server.chain.handle(&server.store, &offer).unwrap();
+    assert!(stores(&step), "with the record");
+    for is_synced in [false, true] {
+        server.store.write(step.batch.clone()).unwrap();
+        if is_synced {
+            server.store.sync().unwrap();
+        }
+        server.reopen();
+        let epoch = last + u64::from(is_synced);
+        assert_eq!(server.chain.view().epoch, epoch);
+    }
+}
+
+#[test]
+fn addresses_are_those_that_the_cluster_file_has_now() {
+    let mut server = Server::new(1, &view(3, |_| {}));
+    go_on(&mut server, LAST);
+    let elsewhere = "elsewhere:1";
+    server.file = view(3, |plan| plan.members[0].address = elsewhere.into());
+    let opened = open(&server.store, NodeId(1), Some(server.file.clone())).unwrap();
+    assert_eq!(opened.chain.view().members[0].address, elsewhere);
+    server.store.write(opened.batch).unwrap();
+    server.store.sync().unwrap();
+    server.reopen();
+    assert_eq!(server.chain.view().members[0].address, elsewhere);
+}
+
+#[test]
+fn who_has_left_long_ago_knows_it() {
+    let first = view(3, |_| {});
+    let mut server = Server::new(9, &first);
+    let member = Member {
+        id: NodeId(9),
+        address: "host-9:7400".into(),
+        state: MemberState::Joining,
+        ..first.members[0].clone()
+    };
+    let left = MemberChange::Left(MemberGone { id: member.id });
+    for change in [MemberChange::Joined(member), left] {
+        let now = server.chain.view().point();
+        let record = EpochRecord {
+            number: now.number + 1,
+            before: now.hash,
+            members: vec![change],
+            ..EpochRecord::default()
+        };
+        server.offer(&[record.encode()], now.number + 1);
+    }
+    go_on(&mut server, LAST);
+    let opened = open(&server.store, NodeId(9), None).unwrap();
+    assert_eq!(opened.chain.view().epoch, LAST);
+    assert!(opened.left, "it would join again under its id");
+}

@@ -1,0 +1,109 @@
+//! What the owners of a key are asked to compare: what stands there, without the values.
+//!
+//! Nearly always they have all of it. So values that lie apart are only read where somebody lacks
+//! them: else each value of an arc would be read twice when the arc changes hands, once to copy it
+//! and once for nothing.
+
+use crate::rebalance::entry::StreamedEntry;
+use crate::storage::layout;
+use crate::storage::layout::register as register_layout;
+use crate::storage::layout::siblings as siblings_layout;
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::message::{Answer, Operation, Read, RefusalKind};
+use annulet_protocol::record::Head;
+use annulet_protocol::register::message::ReadRegister;
+use annulet_protocol::siblings::message::Compare;
+use bytes::Bytes;
+use std::cmp::Ordering;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordDigest {
+    /// The head of a record.
+    Record(Head),
+    /// The fingerprint of concurrent values.
+    Siblings(u64),
+    /// The ballot of what was accepted.
+    Register(Option<Ballot>),
+}
+
+impl RecordDigest {
+    /// Reads it off the entry of a record of a bucket of this mode.
+    ///
+    /// # Errors
+    /// Why it is none.
+    pub(super) fn read(mode: Mode, entry: Bytes) -> Result<Self, String> {
+        Ok(match mode {
+            Mode::Lww => Self::Record(layout::decode(entry)?.head),
+            Mode::Siblings => {
+                let stored = siblings_layout::decode(entry)?;
+                Self::Siblings(stored.record.fingerprint())
+            }
+            Mode::Strong => {
+                let stored = register_layout::decode(entry)?;
+                Self::Register(stored.accepted().map(|accepted| accepted.ballot))
+            }
+        })
+    }
+
+    /// What asks an owner of the key whether it has all of it.
+    pub(crate) fn compares(self, bucket: u32, key: Bytes) -> Operation {
+        match self {
+            Self::Record(_) => Operation::Read(Read {
+                head_only: true,
+                ..Read::new(bucket, key)
+            }),
+            Self::Siblings(fingerprint) => Operation::Compare(Compare {
+                bucket,
+                key,
+                fingerprint,
+            }),
+            Self::Register(_) => Operation::ReadRegister(ReadRegister {
+                bucket,
+                key,
+                value_bytes_max: Some(0),
+                with_log: false,
+            }),
+        }
+    }
+
+    /// Whether an answer says that the owner has all of it. `None`: it says nothing.
+    pub(super) fn is_held(&self, answer: &Answer) -> Option<bool> {
+        let at_least = |ordering: Ordering| Some(ordering != Ordering::Less);
+        match (answer, self) {
+            (Answer::Written(_), _) => Some(true),
+            (Answer::Lacking(_), _) => Some(false),
+            (Answer::Absent(_), Self::Record(_)) => Some(false),
+            (Answer::FoundHead(head), Self::Record(own)) => at_least(head.freshness(own)),
+            (Answer::Found(record), Self::Record(own)) => at_least(record.head.freshness(own)),
+            (Answer::Promise(promise), Self::Register(own)) => {
+                let theirs = promise.accepted.as_ref().map(|shown| shown.ballot);
+                at_least(theirs.cmp(own))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether an answer says that the owner's disk is full. Of concurrent values it may mean that
+    /// there are too many of them.
+    pub(super) fn says_full(&self, answer: &Answer) -> bool {
+        match (answer, self) {
+            (_, Self::Siblings(_)) => false,
+            (Answer::Refused(refusal), _) => refusal.kind == RefusalKind::Full,
+            _ => false,
+        }
+    }
+}
+
+impl From<&StreamedEntry> for RecordDigest {
+    fn from(brought: &StreamedEntry) -> Self {
+        match brought {
+            StreamedEntry::Record(head, _) => Self::Record(*head),
+            StreamedEntry::Siblings(record) => Self::Siblings(record.fingerprint()),
+            StreamedEntry::Register(_, accepted) => {
+                Self::Register(accepted.as_ref().map(|(ballot, ..)| *ballot))
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! An entry as it is stored, read and checked: what is copied, and what is handed over at the end,
+//! or was kept for others.
+
+use crate::hints::store::HintRecord;
+use crate::rebalance::drain::digest::RecordDigest;
+use crate::storage::layout::register::{self as register_layout, StoredRegister};
+use crate::storage::layout::siblings as siblings_layout;
+use crate::storage::layout::{self, Stored, StoredValue};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::message::{Operation, Source, Write};
+use annulet_protocol::rebalance::CopiedEntry;
+use annulet_protocol::record::{Head, Record};
+use annulet_protocol::register::Damage;
+use annulet_protocol::register::message::Learn;
+use annulet_protocol::siblings::Siblings;
+use annulet_protocol::siblings::message::Merge;
+use bytes::Bytes;
+
+/// What an entry holds.
+#[derive(Clone, Debug, PartialEq)]
+pub enum StreamedEntry {
+    /// A head, with its value unless that has expired long ago.
+    Record(Head, Option<Bytes>),
+    /// Concurrent values.
+    Siblings(Siblings),
+    /// What was promised, and what was accepted with its value.
+    Register(Ballot, Option<(Ballot, StoredRegister, Bytes)>),
+}
+
+impl StreamedEntry {
+    /// Reads an entry of a bucket of this mode, and checks all of it.
+    ///
+    /// # Errors
+    /// Why it is none.
+    pub fn read(mode: Mode, copied: &CopiedEntry) -> Result<Self, String> {
+        let CopiedEntry { key, entry, value } = copied;
+        let (_, bucket, name) = parse_storage_key(key).ok_or("a storage key that is none")?;
+        let entry = entry.clone();
+        let apart = || value.clone().ok_or_else(|| "a value is missing".to_owned());
+        match mode {
+            Mode::Lww => read_record((bucket, name), entry, apart),
+            Mode::Siblings => read_siblings((bucket, name), entry, apart),
+            Mode::Strong => read_register((bucket, name), entry, apart),
+        }
+    }
+
+    /// What brings it to an owner of the key, as any repair does.
+    pub fn brings(&self, bucket: u32, key: Bytes) -> Operation {
+        let source = Source::Repair;
+        match self {
+            Self::Record(head, value) => Operation::Write(Write {
+                bucket,
+                key,
+                source,
+                record: Record {
+                    head: *head,
+                    value: value.clone().unwrap_or_default(),
+                },
+                gone: value.is_none(),
+            }),
+            Self::Siblings(record) => Operation::Merge(Merge {
+                bucket,
+                record: record.seal(bucket, &key),
+                key,
+                source,
+                owners: Vec::new(),
+            }),
+            Self::Register(_, Some((ballot, register, value))) => {
+                let StoredRegister { register, .. } = register;
+                Operation::Learn(Box::new(Learn {
+                    bucket,
+                    key,
+                    ballot: *ballot,
+                    head: register.head,
+                    log: register.log.clone(),
+                    value: value.clone(),
+                }))
+            }
+            // Whoever owns it now need not keep a promise of what nobody accepted.
+            Self::Register(_, None) => RecordDigest::from(self).compares(bucket, key),
+        }
+    }
+}
+
+impl From<HintRecord> for StreamedEntry {
+    fn from(kept: HintRecord) -> Self {
+        match kept {
+            HintRecord::Lww(Record { head, value }) => Self::Record(head, Some(value)),
+            HintRecord::Siblings { record, .. } => Self::Siblings(record),
+        }
+    }
+}
+
+fn read_record(
+    (bucket, name): (u32, &[u8]),
+    entry: Bytes,
+    apart: impl Fn() -> Result<Bytes, String>,
+) -> Result<StreamedEntry, String> {
+    let Stored { head, value } = layout::decode(entry)?;
+    let value = match value {
+        StoredValue::Inline(value) => value,
+        StoredValue::Apart(length) => layout::decode_value(apart()?, &head.version, length)?,
+        StoredValue::Gone => {
+            let sound = head.verify_expiry(bucket, name);
+            sound.map_err(|damage| damage.to_string())?;
+            return Ok(StreamedEntry::Record(head, None));
+        }
+    };
+    let record = Record { head, value };
+    let sound = record.verify(bucket, name);
+    sound.map_err(|damage| damage.to_string())?;
+    Ok(StreamedEntry::Record(head, Some(record.value)))
+}
+
+fn read_siblings(
+    (bucket, name): (u32, &[u8]),
+    entry: Bytes,
+    apart: impl Fn() -> Result<Bytes, String>,
+) -> Result<StreamedEntry, String> {
+    let stored = siblings_layout::decode(entry)?;
+    let record = match stored.apart {
+        None => stored.record,
+        Some(values) => siblings_layout::decode_values(apart()?, values)?,
+    };
+    let sound = record.iter().all(|s| s.write.is_sound(bucket, name));
+    match sound {
+        true => Ok(StreamedEntry::Siblings(record)),
+        false => Err("a value does not match its checksum".into()),
+    }
+}
+
+fn read_register(
+    (bucket, name): (u32, &[u8]),
+    entry: Bytes,
+    apart: impl Fn() -> Result<Bytes, String>,
+) -> Result<StreamedEntry, String> {
+    let stored = register_layout::decode(entry)?;
+    let Some(accepted) = stored.accepted() else {
+        return Ok(StreamedEntry::Register(stored.promised(), None));
+    };
+    let StoredRegister { register, value } = &accepted.value;
+    let head = &register.head;
+    let value = match value {
+        StoredValue::Inline(value) => value.clone(),
+        StoredValue::Apart(_) | StoredValue::Gone => register_layout::decode_value(apart()?, head)?,
+    };
+    let sound = register.verify(bucket, name);
+    let sound = sound.and_then(|()| head.verify_value(bucket, name, &value));
+    sound.map_err(|damage: Damage| damage.to_string())?;
+    let accepted = (accepted.ballot, accepted.value.clone(), value);
+    Ok(StreamedEntry::Register(stored.promised(), Some(accepted)))
+}

@@ -1,0 +1,320 @@
+//! Pages of what is copied: the same reading for whoever is asked and for whoever compares.
+
+use super::entry::StreamedEntry;
+use crate::storage::layout;
+use crate::storage::layout::register as register_layout;
+use crate::storage::layout::siblings as siblings_layout;
+use crate::storage::{Family, Slice, Span, Store, StoreError};
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
+use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::{Lists, ReplicaSet};
+use bytes::Bytes;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Most entries looked at for one page, those that are not copied among them.
+const EXAMINED_MAX: usize = 4_096;
+/// Entries read from the store at a time.
+const STEP: usize = 256;
+/// Entries of a page that are looked for at first; if there is room for more, twice as many then.
+/// How much lies apart is seen only in the entries.
+const FIRST: usize = 16;
+
+/// What the store has under a key.
+type Found = Result<Option<Bytes>, StoreError>;
+
+/// What is copied from whom to whom.
+#[derive(Clone, Copy, Debug)]
+pub struct Between<'a> {
+    /// The view of both.
+    pub view: &'a View,
+    /// Who owns it.
+    pub source: NodeId,
+    /// Who is to own it.
+    pub target: NodeId,
+}
+
+/// A part of an arc, as far as the store was looked at.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Gathered {
+    /// Storage keys and entries, without what lies apart.
+    pub entries: Vec<(Bytes, Bytes)>,
+    /// The storage key up to which was looked; `None`: to the end.
+    pub reached: Option<Bytes>,
+}
+
+impl Between<'_> {
+    /// Whether a key is owned by the one and to be owned by the other.
+    fn takes(&self, bucket: &Bucket, hash: KeyHash) -> bool {
+        let owners = ReplicaSet::of(self.view, bucket, hash);
+        let owns = |lists: &Lists, node| lists.iter().any(|list| list.nodes.contains(&node));
+        let next = owners.next.as_deref().unwrap_or(&owners.regions);
+        owns(&owners.regions, self.source) && owns(next, self.target)
+    }
+
+    /// What is in an arc after one storage key, up to another, as far as so many entries and bytes
+    /// go.
+    ///
+    /// # Errors
+    /// What the store says.
+    pub fn gather(
+        &self,
+        store: &impl Store,
+        (from, until): (KeyHash, KeyHash),
+        (after, last): (&Bytes, &Bytes),
+        (entries_max, bytes_max): (usize, usize),
+    ) -> Result<Gathered, StoreError> {
+        let mut found = Gathered::default();
+        let (mut bytes, mut examined) = (0, 0);
+        let mut after = after.clone();
+        loop {
+            if found.entries.len() >= entries_max {
+                found.reached = Some(after);
+                return Ok(found);
+            }
+            let span = Span::arc(from, until, entries_max.min(STEP), bytes_max).after(&after);
+            let Slice { entries, cut } = store.range(Family::Records, &span)?;
+            for (key, entry) in entries {
+                if !last.is_empty() && key > *last {
+                    found.reached = Some(last.clone());
+                    return Ok(found);
+                }
+                let full = found.entries.len() >= entries_max || bytes >= bytes_max;
+                if full || examined >= EXAMINED_MAX {
+                    found.reached = Some(after);
+                    return Ok(found);
+                }
+                examined += 1;
+                after = key.clone();
+                let Some((hash, number, _)) = parse_storage_key(&key) else {
+                    return Err(StoreError::Damaged("a storage key that is none".into()));
+                };
+                let bucket = self.view.bucket(number);
+                if bucket.is_some_and(|bucket| self.takes(bucket, hash)) {
+                    bytes += key.len() + entry.len();
+                    found.entries.push((key, entry));
+                }
+            }
+            if !cut {
+                found.reached = (!last.is_empty()).then(|| last.clone());
+                return Ok(found);
+            }
+        }
+    }
+
+    /// The digest of entries: the same where nothing would change if one were merged into the
+    /// other.
+    ///
+    /// # Errors
+    /// If one of them is damaged.
+    pub fn digest(&self, entries: &[(Bytes, Bytes)]) -> Result<u64, StoreError> {
+        let mut digest = Xxh3::new();
+        for (key, entry) in entries {
+            digest.update(&(key.len() as u64).to_be_bytes());
+            digest.update(key);
+            let bucket = parse_storage_key(key).and_then(|(_, number, _)| self.view.bucket(number));
+            // Which operations were overwritten is not compared, nor what a server notes for
+            // itself.
+            let mode = bucket.map(|bucket| bucket.mode);
+            let fingerprint = match mode {
+                Some(Mode::Siblings) => {
+                    let stored = siblings_layout::decode(entry.clone());
+                    stored.map_err(StoreError::Damaged)?.record.fingerprint()
+                }
+                Some(Mode::Strong) => ballots(entry.clone()).map_err(StoreError::Damaged)?,
+                Some(Mode::Lww) | None => xxhash_rust::xxh3::xxh3_64(entry),
+            };
+            digest.update(&fingerprint.to_be_bytes());
+        }
+        Ok(digest.digest())
+    }
+
+    /// Answers whoever copies an arc. `damaged` gets the storage key of what cannot be read.
+    ///
+    /// # Errors
+    /// What the store says. What is damaged refuses the page: what it would leave out must not be
+    /// taken for absent.
+    pub fn page(
+        &self,
+        store: &impl Store,
+        asked: &CopyArc,
+        damaged: &mut Vec<Bytes>,
+    ) -> Result<Copied, StoreError> {
+        let bytes_max = asked.bytes_max.clamp(1, PAGE_BYTES_MAX) as usize;
+        let arc = (asked.from, asked.until);
+        if asked.digest.is_some() {
+            let most = (PAGE_ENTRIES_MAX as usize, bytes_max);
+            let within = (&asked.after, &asked.last);
+            let Gathered { entries, reached } = self.gather(store, arc, within, most)?;
+            let whole = match (&reached, asked.last.is_empty()) {
+                (None, _) => true,
+                (Some(reached), false) => *reached == asked.last,
+                (Some(_), true) => false,
+            };
+            // What is damaged has no digest; below it is found by its key.
+            if whole && asked.digest == self.digest(&entries).ok() {
+                let entries = Vec::new();
+                return Ok(Copied { entries, reached });
+            }
+        }
+        let mut copied = Copied::default();
+        let (mut bytes, mut at_once) = (0, FIRST);
+        let mut after = asked.after.clone();
+        loop {
+            let within = (&after, &asked.last);
+            let most = (at_once, bytes_max - bytes);
+            let Gathered { entries, reached } = self.gather(store, arc, within, most)?;
+            let full = entries.len() == at_once;
+            let values = self.read_apart(store, &entries, bytes_max - bytes);
+            for ((key, entry), value) in entries.into_iter().zip(values) {
+                if bytes >= bytes_max {
+                    let last = copied.entries.last();
+                    copied.reached = last.map(|entry: &CopiedEntry| entry.key.clone());
+                    return Ok(copied);
+                }
+                let complete = complete((store, self.view), (key.clone(), entry), value);
+                if let Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) = complete {
+                    damaged.push(key);
+                }
+                if let Some(entry) = complete? {
+                    let value = entry.value.as_ref().map_or(0, Bytes::len);
+                    bytes += entry.key.len() + entry.entry.len() + value;
+                    copied.entries.push(entry);
+                }
+            }
+            at_once *= 2;
+            let room =
+                bytes < bytes_max && copied.entries.len() + at_once <= PAGE_ENTRIES_MAX as usize;
+            match reached {
+                Some(reached) if full && room && reached != asked.last => after = reached,
+                reached => {
+                    copied.reached = reached;
+                    return Ok(copied);
+                }
+            }
+        }
+    }
+
+    /// Reads at once what lies apart of entries, as far as so many bytes go: one by one, each would
+    /// have to be looked for anew. `None`: it was not read.
+    fn read_apart(
+        &self,
+        store: &impl Store,
+        entries: &[(Bytes, Bytes)],
+        bytes_max: usize,
+    ) -> Vec<Option<Found>> {
+        let (mut bytes, mut keys) = (0, Vec::new());
+        let asked: Vec<_> = entries
+            .iter()
+            .map(|(key, entry)| {
+                // What is damaged is found out when it is its turn.
+                let apart = apart_bytes(mode_of(self.view, key), entry).unwrap_or(0);
+                let is_asked = apart > 0 && bytes < bytes_max as u64;
+                bytes += (key.len() + entry.len()) as u64 + apart;
+                if is_asked {
+                    keys.push(key.clone());
+                }
+                is_asked
+            })
+            .collect();
+        let mut found = store.read(Family::Values, &keys).into_iter();
+        let mut value = |is_asked: bool| if is_asked { found.next() } else { None };
+        asked.into_iter().map(&mut value).collect()
+    }
+}
+
+/// What decides whether one acceptor takes anything from another one. The ballot that a proposer
+/// reserved does not: no copy has it.
+fn ballots(entry: Bytes) -> Result<u64, String> {
+    let stored = register_layout::decode(entry)?;
+    let accepted = stored.accepted().map(|accepted| accepted.ballot);
+    let mut digest = Xxh3::new();
+    for ballot in [stored.promised()].into_iter().chain(accepted) {
+        digest.update(&ballot.number.to_be_bytes());
+        digest.update(&ballot.proposer.0);
+    }
+    Ok(digest.digest())
+}
+
+/// One entry with what lies apart; `None`: there is nothing under the key.
+///
+/// # Errors
+/// What the store says.
+pub fn stored(
+    store: &impl Store,
+    view: &View,
+    key: &Bytes,
+) -> Result<Option<CopiedEntry>, StoreError> {
+    let entry = store.read(Family::Records, std::slice::from_ref(key)).pop();
+    match entry.unwrap_or(Ok(None))? {
+        Some(entry) => complete((store, view), (key.clone(), entry), None),
+        None => Ok(None),
+    }
+}
+
+/// Adds what lies apart, which was `found` already or is read now. It may be replaced between the
+/// two reads: then both are read again. `None`: there is nothing any more.
+fn complete(
+    (store, view): (&impl Store, &View),
+    (key, mut entry): (Bytes, Bytes),
+    mut found: Option<Found>,
+) -> Result<Option<CopiedEntry>, StoreError> {
+    /// One replacement after each read would need a writer faster than this loop, each time.
+    const ATTEMPTS: usize = 8;
+    let mode = mode_of(view, &key);
+    let keys = [key.clone()];
+    let mut why = String::new();
+    for _ in 0..ATTEMPTS {
+        if apart_bytes(mode, &entry)? == 0 {
+            let value = None;
+            return Ok(Some(CopiedEntry { key, entry, value }));
+        }
+        let value = found.take();
+        let value = value.or_else(|| store.read(Family::Values, &keys).pop());
+        let complete = CopiedEntry {
+            key: key.clone(),
+            entry,
+            value: value.unwrap_or(Ok(None))?,
+        };
+        // All of it is checked, as by whoever is told: who has it is to notice damage, too.
+        match StreamedEntry::read(mode, &complete) {
+            Ok(_) => return Ok(Some(complete)),
+            Err(damage) => why = damage,
+        }
+        let again = store.read(Family::Records, &keys).pop();
+        match again.unwrap_or(Ok(None))? {
+            // Nobody has replaced it: another look would find the same.
+            Some(again) if again == complete.entry => break,
+            Some(again) => entry = again,
+            None => return Ok(None),
+        }
+    }
+    Err(StoreError::Damaged(why))
+}
+
+/// The mode of the bucket of a storage key.
+pub(super) fn mode_of(view: &View, key: &[u8]) -> Mode {
+    let bucket = parse_storage_key(key).and_then(|(_, number, _)| view.bucket(number));
+    bucket.map_or(Mode::Lww, |bucket| bucket.mode)
+}
+
+/// Bytes of what lies apart of an entry of a bucket of this mode; 0: it is whole.
+///
+/// # Errors
+/// If it is damaged.
+pub(super) fn apart_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
+    let entry = entry.clone();
+    let bytes = match mode {
+        Mode::Lww => layout::decode(entry).map(|stored| stored.value.apart_bytes()),
+        Mode::Siblings => siblings_layout::decode(entry)
+            .map(|stored| stored.apart.map_or(0, |apart| apart.value_bytes)),
+        Mode::Strong => register_layout::decode(entry).map(|stored| {
+            let accepted = stored.accepted();
+            accepted.map_or(0, |accepted| accepted.value.value.apart_bytes())
+        }),
+    };
+    bytes.map_err(StoreError::Damaged)
+}

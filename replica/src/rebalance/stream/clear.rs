@@ -1,0 +1,91 @@
+//! What was gained begins with empty: what is left there of an earlier time goes first.
+
+use crate::rebalance::ownership::OwnershipChange;
+use crate::repair::unreadable::{self, Part};
+use crate::rules::Task;
+use crate::storage::{Family, Store, StoreError};
+use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::view::View;
+use bytes::Bytes;
+use std::cmp::Reverse;
+
+/// Most entries looked at in a step, and most arcs that go as a whole.
+const STEP: usize = 1_024;
+/// Most bytes looked at in a step.
+const STEP_BYTES: usize = 1 << 20;
+
+/// Where the look at what was gained stands.
+#[derive(Clone, Debug, Default)]
+pub struct RangeClearer {
+    at: Option<(OwnershipChange, Bytes)>,
+}
+
+impl RangeClearer {
+    /// The next tasks, all of which have to be done together. None: all is empty. `unready`: what
+    /// was gained and is not known to be empty, in any order. What was gained as a whole goes
+    /// first, and all of it together: one sync of the disk does for it, while clients wait.
+    ///
+    /// # Errors
+    /// What the store says.
+    pub fn step(
+        &mut self,
+        store: &impl Store,
+        view: &View,
+        unready: &[OwnershipChange],
+    ) -> Result<Vec<Task>, StoreError> {
+        let ready = |holding: &OwnershipChange, empty| Task::Ready {
+            holding: *holding,
+            note: holding.gained_note(),
+            empty,
+        };
+        let wholes = unready.iter().filter(|holding| holding.is_whole());
+        let mut wholes: Vec<_> = wholes.collect();
+        if !wholes.is_empty() {
+            self.at = None;
+            // The widest waits for no other: see `OwnershipChange::waits_for`.
+            wholes.sort_by_key(|holding| Reverse(holding.until.0 - holding.from.0));
+            let wholes = wholes.into_iter().take(STEP);
+            let ready = |holding| ready(holding, is_empty(store, holding));
+            return Ok(wholes.map(ready).collect());
+        }
+        let Some(holding) = unready.first().copied() else {
+            return Ok(Vec::new());
+        };
+        let after = match self.at.take() {
+            Some((of, after)) if of == holding => after,
+            _ => Bytes::new(),
+        };
+        // What cannot be read stays where it is, and is refused as damaged. If it is well later, it
+        // brings nothing back: the other owners have whatever is newer, tombstones among it. Once
+        // these are removed, that will not do: see "What is not there yet" in
+        // `docs/architecture.md`. It takes two faults: who loses an arc vacates all of it that can
+        // be read.
+        let Part {
+            entries, reached, ..
+        } = unreadable::read_on(store, holding, &after, (STEP, STEP_BYTES))?;
+        let covered = |key: &Bytes| {
+            let (hash, number, _) = parse_storage_key(key)?;
+            Some(holding.covers(view.bucket(number)?, hash))
+        };
+        let keys = entries.into_iter().map(|(key, _)| key);
+        let keys = keys.filter(|key| covered(key) == Some(true));
+        let mut tasks: Vec<_> = keys.map(|key| Task::Vacate { key, digest: None }).collect();
+        self.at = reached.map(|reached| (holding, reached));
+        if self.at.is_none() {
+            tasks.push(ready(&holding, false));
+        }
+        Ok(tasks)
+    }
+}
+
+/// Whether nothing at all lies in an arc, as in most that are gained. Then nothing is removed,
+/// since after the removal of an arc the store has to forget all that it has in memory. Until the
+/// arc is ready nothing is written there.
+///
+/// One that was handed over key by key is removed all the same: else each page that is copied would
+/// pass over all that was deleted there.
+fn is_empty(store: &impl Store, holding: &OwnershipChange) -> bool {
+    let span = holding.span(1, 1);
+    let is_empty = |family| store.is_surely_empty(family, &span);
+    is_empty(Family::Records) && is_empty(Family::Values)
+}

@@ -1,0 +1,753 @@
+//! Four servers, of which 1, 2 and 3 own the one partition of a ring, which 4 is to own in place of
+//! 3.
+
+mod clear;
+mod drain;
+mod kinds;
+mod pages;
+mod quarantine;
+mod turns;
+
+use super::clear::RangeClearer;
+use super::*;
+use crate::rebalance::ownership::RangeOwnership;
+use crate::rules::{Moment, Mutation, ReadAnswers, Replica};
+use crate::storage::memory::MemoryStore;
+use crate::storage::{Change, Family};
+use crate::testing::{opened, opened_in, three_of_four, two_regions};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::{Incarnation, OpId};
+use annulet_protocol::message::{Operation, Read, RefusalKind, Source, Write};
+use annulet_protocol::record::{Origin, Record};
+use annulet_protocol::register::message::Prepare;
+
+const NOW_MS: u64 = 1_000_000;
+const LWW: u32 = 1;
+const STRONG: u32 = 2;
+const NARROW: u32 = 3;
+
+struct Cluster {
+    view: View,
+    servers: Vec<(Replica, MemoryStore)>,
+    unready: Vec<OwnershipChange>,
+}
+
+fn view() -> View {
+    let bucket = |number, name: &str, mode, replicas| Bucket {
+        mode,
+        replicas,
+        ..Bucket::new(number, name)
+    };
+    three_of_four(vec![
+        bucket(LWW, "lww", Mode::Lww, 3),
+        bucket(STRONG, "strong", Mode::Strong, 3),
+        bucket(NARROW, "narrow", Mode::Lww, 2),
+    ])
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let server = |id: u64| {
+            let replica = Replica::new(NodeId(id), Incarnation([id as u8; 16]));
+            (replica, MemoryStore::default())
+        };
+        Self {
+            view: view(),
+            servers: (1..=4).map(server).collect(),
+            unready: Vec::new(),
+        }
+    }
+
+    /// The next epoch gives the partition this next list.
+    fn open(&mut self, next: &[u32]) {
+        self.view = opened(&self.view, next);
+    }
+
+    fn moment(&self) -> Moment<'_> {
+        Moment {
+            now_ms: NOW_MS,
+            stamp: Stamp::at(NOW_MS),
+            clock_trusted: true,
+            disk_full: false,
+            view: &self.view,
+            unready: &self.unready,
+        }
+    }
+
+    fn decide(&self, server: usize, mutations: &[Mutation]) -> Vec<Answer> {
+        let (replica, store) = &self.servers[server - 1];
+        let with_epoch = mutations.iter().map(|m| (self.view.epoch, m));
+        let decided = replica.decide(store, self.moment(), with_epoch).unwrap();
+        store.write(decided.batch).unwrap();
+        decided.answers
+    }
+
+    fn put(&self, server: usize, bucket: u32, key: &str, value: Option<&str>) {
+        let op = OpId {
+            client: Incarnation([9; 16]),
+            sequence: 1,
+            first_sent_ms: NOW_MS,
+        };
+        let stamp = Stamp::at(NOW_MS);
+        let origin = Origin { stamp, op };
+        let value = value.map(|value| Bytes::copy_from_slice(value.as_bytes()));
+        let write = Write {
+            bucket,
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            source: Source::Repair,
+            record: Record::seal(bucket, key.as_bytes(), origin, value, None),
+            gone: false,
+        };
+        let answers = self.decide(server, &[Mutation::Write(write)]);
+        assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
+    }
+
+    fn prepare(&self, server: usize, key: &str, number: u64) -> Answer {
+        let prepare = Prepare {
+            bucket: STRONG,
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            ballot: Ballot {
+                number,
+                proposer: Incarnation([8; 16]),
+            },
+            value_bytes_max: 0,
+        };
+        let answers = self.decide(server, &[Mutation::Prepare(prepare)]);
+        answers.into_iter().next().unwrap()
+    }
+
+    fn found(&self, server: usize, bucket: u32, key: &str) -> Answer {
+        let (replica, store) = &self.servers[server - 1];
+        let read = Read::new(bucket, Bytes::copy_from_slice(key.as_bytes()));
+        let read = replica.read(store, self.moment(), [(self.view.epoch, &read)]);
+        read.answers.into_iter().next().unwrap()
+    }
+
+    fn tell(&self, errand: &PageRequest) -> ReadAnswers {
+        let (replica, store) = &self.servers[errand.owner.0 as usize - 1];
+        let asked = [(self.view.epoch, &errand.asked)];
+        replica.copy(store, self.moment(), asked)
+    }
+
+    fn ask(&self, errand: &PageRequest) -> Answer {
+        let answers = self.tell(errand).answers;
+        answers.into_iter().next().unwrap()
+    }
+
+    fn next(&self, copier: &mut Streamer, server: usize, now_ms: u64) -> Option<PageRequest> {
+        let store = &self.servers[server - 1].1;
+        let own = NodeId(server as u64);
+        let mut next = copier.next(own, &self.unready, now_ms)?;
+        next.compare(store, &self.view).unwrap();
+        Some(next)
+    }
+
+    /// Takes a page. Gives how many entries came.
+    fn take(&self, copier: &mut Streamer, server: usize, errand: &PageRequest) -> usize {
+        let Answer::Copied(page) = self.ask(errand) else {
+            copier.handle_failure(errand);
+            return 0;
+        };
+        let count = page.entries.len();
+        let tasks = copier.handle_answer(errand, page);
+        let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
+        let answers = self.decide(server, &mutations);
+        copier.handle_done(errand, &tasks, &answers);
+        count
+    }
+
+    /// Copies all that a server is to own from those that answer. Gives how many entries came.
+    fn copy(&self, copier: &mut Streamer, server: usize) -> usize {
+        copier.follow(&self.view, NodeId(server as u64));
+        let mut count = 0;
+        while let Some(errand) = self.next(copier, server, NOW_MS) {
+            count += self.take(copier, server, &errand);
+        }
+        count
+    }
+
+    fn done(&self, copier: &Streamer, server: usize) -> bool {
+        !copier.done(&self.view, NodeId(server as u64)).is_empty()
+    }
+}
+
+fn damaged(entry: &Bytes) -> Bytes {
+    let mut entry = entry.to_vec();
+    entry[9] ^= 1;
+    entry.into()
+}
+
+#[test]
+fn a_newcomer_has_all_that_a_majority_has_and_keeps_its_promises() {
+    let mut cluster = Cluster::new();
+    cluster.put(1, LWW, "a", Some("of one"));
+    cluster.put(3, LWW, "b", None);
+    let long = "x".repeat(10_000);
+    cluster.put(2, LWW, "c", Some(&long));
+    cluster.put(2, NARROW, "d", Some("not its own"));
+    let promised = Stamp::at(NOW_MS).0 + 5;
+    assert!(matches!(
+        cluster.prepare(2, "s", promised),
+        Answer::Promise(_)
+    ));
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    assert!(!cluster.done(&copier, 4));
+    assert!(cluster.copy(&mut copier, 4) >= 4);
+    assert!(cluster.done(&copier, 4));
+    for (key, value) in [("a", Some("of one")), ("b", None), ("c", Some(&long[..]))] {
+        let Answer::Found(record) = cluster.found(4, LWW, key) else {
+            panic!("`{key}` was not copied");
+        };
+        assert_eq!(record.value, value.unwrap_or_default(), "{key}");
+    }
+    let keys = cluster.servers[3].1.entries(Family::Records);
+    assert!(
+        keys.iter().all(|(key, _)| !key.ends_with(b"d")),
+        "it has two owners"
+    );
+    let lower = cluster.prepare(4, "s", promised - 1);
+    assert!(matches!(lower, Answer::Outbid(_)), "{lower:?}");
+}
+
+#[test]
+fn an_owner_that_stays_is_sent_only_what_is_different() {
+    let mut cluster = Cluster::new();
+    for key in ["a", "b", "c"] {
+        (1..=3).for_each(|server| cluster.put(server, LWW, key, Some("v")));
+    }
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    assert_eq!(cluster.copy(&mut copier, 1), 0, "all have the same");
+    assert!(cluster.done(&copier, 1));
+    cluster.put(3, LWW, "d", Some("v"));
+    let mut again = Streamer::default();
+    assert!(cluster.copy(&mut again, 1) > 0);
+    assert!(matches!(cluster.found(1, LWW, "d"), Answer::Found(_)));
+}
+
+#[test]
+fn many_partitions_are_asked_of_all_owners_at_once_and_of_none_too_much() {
+    for (owners, most) in [(&[0][..], OF_ONE_MAX), (&[0, 1, 2], UNDER_WAY_MAX)] {
+        let mut cluster = Cluster::new();
+        cluster.view.table.regions[0].set(0, owners);
+        cluster.open(&[0, 1, 3]);
+        (0..5).for_each(|_| cluster.view.table.halve());
+        assert_eq!(cluster.view.table.joint.len(), 32);
+        let mut copier = Streamer::default();
+        copier.follow(&cluster.view, NodeId(4));
+        let mut asked = BTreeMap::<_, usize>::new();
+        while let Some(errand) = copier.next(NodeId(4), &[], NOW_MS) {
+            *asked.entry(errand.owner).or_default() += 1;
+        }
+        assert_eq!(asked.values().sum::<usize>(), most, "{asked:?}");
+        assert_eq!(asked.len(), owners.len(), "{asked:?}");
+        let few = |pages: &usize| *pages <= OF_ONE_MAX;
+        assert!(asked.values().all(few), "{asked:?}");
+    }
+}
+
+#[test]
+fn a_newcomer_begins_with_owners_in_its_own_region() {
+    let before = two_regions(vec![Bucket::new(LWW, "lww")]);
+    let mut view = opened_in("south", &before, &[3, 4, 6]);
+    (0..4).for_each(|_| view.table.halve());
+    let mut copier = Streamer::default();
+    copier.follow(&view, NodeId(7));
+    let next = || copier.next(NodeId(7), &[], NOW_MS);
+    let asked: Vec<_> = std::iter::from_fn(next).map(|e| e.owner.0).collect();
+    assert_eq!(asked.len(), UNDER_WAY_MAX);
+    assert!(
+        asked.iter().all(|owner| (4..=6).contains(owner)),
+        "{asked:?}"
+    );
+}
+
+#[test]
+fn what_one_owner_nearby_tells_is_asked_of_no_other_region_unless_nothing_comes_of_it() {
+    let mut before = two_regions(vec![Bucket::new(LWW, "lww")]);
+    before.table.regions[1].set(0, &[3]);
+    let mut view = opened_in("south", &before, &[3, 6]);
+    (0..4).for_each(|_| view.table.halve());
+    let next = |copier: &mut Streamer| -> Vec<PageRequest> {
+        std::iter::from_fn(|| copier.next(NodeId(7), &[], NOW_MS)).collect()
+    };
+    for fails in [true, false] {
+        let mut copier = Streamer::default();
+        copier.follow(&view, NodeId(7));
+        let near = next(&mut copier);
+        assert_eq!(near.len(), OF_ONE_MAX);
+        assert!(near.iter().all(|errand| errand.owner == NodeId(4)));
+        match fails {
+            true => copier.handle_failure(&near[0]),
+            false => copier.put_off(&near[0], NOW_MS),
+        }
+        let after = next(&mut copier);
+        let [other, far] = &after[..] else {
+            panic!("{after:?}");
+        };
+        assert_eq!(other.owner, NodeId(4), "it is asked for another arc");
+        assert_ne!(far.owner, NodeId(4));
+        assert_eq!(far.asked.from, near[0].asked.from);
+    }
+}
+
+#[test]
+fn a_majority_of_every_prefix_is_asked_and_who_is_away_is_waited_for() {
+    let mut cluster = Cluster::new();
+    cluster.put(1, LWW, "a", Some("v"));
+    cluster.open(&[0, 3, 2]);
+    let mut copier = Streamer {
+        failures_max: 2,
+        ..Streamer::default()
+    };
+    copier.follow(&cluster.view, NodeId(4));
+    let mut failures = 0;
+    for now_ms in (NOW_MS..).step_by(1_000).take(10) {
+        let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+            break;
+        };
+        assert_eq!(cluster.next(&mut copier, 4, now_ms), None, "one at a time");
+        assert!(
+            !cluster.done(&copier, 4) || failures >= 2,
+            "2 may still answer"
+        );
+        match errand.owner == NodeId(2) {
+            true => copier.handle_failure(&errand),
+            false => _ = cluster.take(&mut copier, 4, &errand),
+        }
+        failures += u32::from(errand.owner == NodeId(2));
+    }
+    assert!(failures > 2, "it is asked on and on");
+    // Of the two owners of `narrow`, 1 and 2, both are a majority.
+    assert!(!cluster.done(&copier, 4), "2 owns what has two owners");
+    cluster
+        .view
+        .buckets
+        .retain(|bucket| bucket.number != NARROW);
+    assert!(cluster.done(&copier, 4));
+}
+
+#[test]
+fn a_majority_of_each_region_is_asked_whichever_list_changes() {
+    let before = two_regions(vec![Bucket::new(LWW, "lww")]);
+    let view = opened_in("south", &before, &[3, 4, 6]);
+    for (own, told, done) in [
+        (7, &[1, 2, 3, 4][..], false),
+        (7, &[1, 4, 5, 6], false),
+        (7, &[1, 2, 4, 5], true),
+        // Who stays compares, be it in the other region, and has what it has itself.
+        (1, &[4, 5, 6], false),
+        (1, &[2, 3, 4], false),
+        (1, &[2, 4, 6], true),
+        (4, &[1, 3, 5], true),
+    ] {
+        let mut copier = Streamer {
+            failures_max: 1,
+            ..Streamer::default()
+        };
+        copier.follow(&view, NodeId(own));
+        for (job, progress) in &mut copier.jobs {
+            match told.contains(&job.source.0) {
+                true => progress.over = true,
+                false => progress.failures = 1,
+            }
+        }
+        let over = !copier.done(&view, NodeId(own)).is_empty();
+        assert_eq!(over, done, "{own} was told by {told:?}");
+    }
+    let mut copier = Streamer::default();
+    copier.follow(&view, NodeId(6));
+    assert!(copier.jobs.is_empty(), "who goes copies nothing");
+}
+
+#[test]
+fn of_whom_the_loss_is_accepted_nobody_waits_and_a_majority_of_the_others_is_asked_still() {
+    for (lost, others_do) in [(&[2][..], &[1, 3][..]), (&[1, 2], &[3])] {
+        let mut cluster = Cluster::new();
+        cluster.put(1, LWW, "a", Some("v"));
+        cluster.open(&[0, 3, 2]);
+        let mut copier = Streamer {
+            failures_max: 1,
+            ..Streamer::default()
+        };
+        copier.follow(&cluster.view, NodeId(4));
+        let mut asked = BTreeSet::new();
+        for now_ms in (NOW_MS..).step_by(1_000).take(12) {
+            let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+                break;
+            };
+            match lost.contains(&errand.owner.0) {
+                true => copier.handle_failure(&errand),
+                false => _ = cluster.take(&mut copier, 4, &errand),
+            }
+            asked.insert(errand.owner.0);
+        }
+        assert_eq!(asked.len(), 3, "everybody is asked");
+        assert!(!cluster.done(&copier, 4), "they may come back");
+        for id in lost {
+            cluster.view.members[*id as usize - 1].state = MemberState::Lost;
+        }
+        assert!(cluster.done(&copier, 4));
+        // Those that are left are asked all the same.
+        let set = |copier: &mut Streamer, owner: u64, over: bool| {
+            let mut jobs = copier.jobs.iter_mut();
+            let known = jobs.find(|(job, _)| job.source == NodeId(owner));
+            known.unwrap().1.over = over;
+        };
+        for other in others_do {
+            set(&mut copier, *other, false);
+            assert!(!cluster.done(&copier, 4), "{other} was not asked");
+            set(&mut copier, *other, true);
+        }
+        // One that is back does not stand for one that is left.
+        if let [other] = others_do {
+            set(&mut copier, lost[0], true);
+            set(&mut copier, *other, false);
+            assert!(!cluster.done(&copier, 4), "{other} was not asked");
+        }
+    }
+}
+
+#[test]
+fn a_move_goes_on_without_a_damaged_acceptor_where_the_others_are_a_quorum() {
+    for (next, others_do) in [(&[0, 1, 3][..], true), (&[0, 1], false)] {
+        let mut cluster = Cluster::new();
+        // Of two owners, one that tells nothing would be missed.
+        let buckets = &mut cluster.view.buckets;
+        buckets.retain(|bucket| bucket.number != NARROW);
+        let promised = Stamp::at(NOW_MS).0;
+        for server in 1..=3 {
+            cluster.prepare(server, "s", promised);
+        }
+        let store = &cluster.servers[0].1;
+        let (key, entry) = store.entries(Family::Records).remove(0);
+        let entry = damaged(&entry);
+        let damage = Change::Put(Family::Records, key, entry.clone());
+        store.write(vec![damage]).unwrap();
+        cluster.open(next);
+        for server in next.iter().map(|index| *index as usize + 1) {
+            let mut copier = Streamer {
+                failures_max: 1,
+                ..Streamer::default()
+            };
+            cluster.copy(&mut copier, server);
+            let over = others_do || server != 1;
+            assert_eq!(cluster.done(&copier, server), over, "{server} of {next:?}");
+        }
+        let left = cluster.servers[0].1.entries(Family::Records).remove(0).1;
+        assert_eq!(left, entry, "what it had promised is not made up");
+        let answer = cluster.prepare(1, "s", promised + 1);
+        assert!(matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged));
+    }
+}
+
+#[test]
+fn who_cannot_read_what_too_few_others_have_is_named() {
+    for (bucket, expected) in [(LWW, vec![]), (NARROW, vec![NodeId(1)])] {
+        let mut cluster = Cluster::new();
+        cluster.view.buckets.retain(|one| one.number == bucket);
+        (1..=2).for_each(|server| cluster.put(server, bucket, "a", Some("v")));
+        let store = &cluster.servers[0].1;
+        let (key, entry) = store.entries(Family::Records).remove(0);
+        let damage = Change::Put(Family::Records, key.clone(), damaged(&entry));
+        store.write(vec![damage]).unwrap();
+        // It gets the place of 2.
+        cluster.open(&[0, 3, 2]);
+        let mut copier = Streamer::default();
+        copier.follow(&cluster.view, NodeId(4));
+        let mut news = 0;
+        for now_ms in (NOW_MS..).step_by(1_000).take(12) {
+            let Some(errand) = cluster.next(&mut copier, 4, now_ms) else {
+                break;
+            };
+            match cluster.ask(&errand) {
+                Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged => {
+                    news += u32::from(copier.handle_damage(&errand));
+                }
+                _ => _ = cluster.take(&mut copier, 4, &errand),
+            }
+        }
+        assert_eq!(news, 1, "it is told once");
+        assert_eq!(cluster.done(&copier, 4), expected.is_empty());
+        let named = copier.damaged(&cluster.view, NodeId(4));
+        assert_eq!(Vec::from_iter(named), expected);
+        // Once it can read it again, nothing is in the way.
+        let store = &cluster.servers[0].1;
+        let mended = Change::Put(Family::Records, key, entry);
+        store.write(vec![mended]).unwrap();
+        let errand = cluster.next(&mut copier, 4, NOW_MS + 100_000).unwrap();
+        cluster.take(&mut copier, 4, &errand);
+        assert!(copier.damaged(&cluster.view, NodeId(4)).is_empty());
+        assert!(cluster.done(&copier, 4));
+    }
+}
+
+#[test]
+fn who_could_not_read_is_asked_again_before_all_else_is_copied() {
+    let mut cluster = Cluster::new();
+    cluster.open(&[0, 1, 3]);
+    (0..5).for_each(|_| cluster.view.table.halve());
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let first = copier.next(NodeId(4), &[], NOW_MS).unwrap();
+    copier.handle_damage(&first);
+    let mut is_asked = |now_ms| {
+        let errand = copier.next(NodeId(4), &[], now_ms).unwrap();
+        copier.put_off(&errand, now_ms);
+        errand == first
+    };
+    assert!(!is_asked(NOW_MS + 1_000), "others were never asked");
+    assert!(is_asked(NOW_MS + 100_000));
+    assert!(!is_asked(NOW_MS + 101_000), "others have their turn, too");
+}
+
+#[test]
+fn only_those_who_act_under_the_very_lists_tell_and_take() {
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("v")));
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&errand) else {
+        panic!("it tells");
+    };
+    cluster.open(&[0, 3, 2]);
+    let refused = |answer: &Answer| match answer {
+        Answer::Refused(refusal) => refusal.kind,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(refused(&cluster.ask(&errand)), RefusalKind::StaleEpoch);
+    let tasks = copier.handle_answer(&errand, page);
+    let mutations: Vec<_> = tasks.iter().cloned().map(Mutation::Task).collect();
+    let answers = cluster.decide(4, &mutations);
+    assert_eq!(refused(&answers[0]), RefusalKind::StaleEpoch);
+    let early = PageRequest {
+        asked: CopyArc {
+            since: cluster.view.epoch + 1,
+            ..errand.asked.clone()
+        },
+        ..errand
+    };
+    assert_eq!(refused(&cluster.ask(&early)), RefusalKind::Behind);
+}
+
+#[test]
+fn a_copy_goes_on_after_a_restart_and_over_a_doubling() {
+    let mut cluster = Cluster::new();
+    let long = "x".repeat(60_000);
+    for name in (0..40).map(|number| format!("key {number}")) {
+        (1..=3).for_each(|server| cluster.put(server, LWW, &name, Some(&long)));
+    }
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let first = cluster.take(&mut copier, 4, &errand);
+    assert!((2..40).contains(&first), "a page has an end: {first}");
+    let states = copier.states(&cluster.view, NodeId(4));
+    let [state] = states[..] else {
+        panic!("{states:?}")
+    };
+    assert!((1..1_000_000).contains(&state.copied_ppm), "{state:?}");
+    assert!(
+        !state.over && state.since == cluster.view.epoch,
+        "{state:?}"
+    );
+    assert_eq!(copier.states(&cluster.view, NodeId(3)), [], "it leaves");
+    cluster.view.epoch += 1;
+    cluster.view.table.halve();
+    let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
+    let rest = cluster.copy(&mut copier, 4);
+    assert_eq!(first + rest, 40);
+    let states = copier.states(&cluster.view, NodeId(4));
+    let whole = |state: &annulet_protocol::status::CopyState| state.copied_ppm == 1_000_000;
+    assert!(states.len() == 2 && states.iter().all(whole), "{states:?}");
+    assert!(states.iter().all(|state| state.over));
+    assert_eq!(
+        copier.done(&cluster.view, NodeId(4)).len(),
+        2,
+        "both halves"
+    );
+    cluster.view.epoch += 1;
+    let epoch = cluster.view.epoch;
+    for partition in 0..2 {
+        cluster.view.table.settle(partition, true, epoch);
+    }
+    let stale = copier.follow(&cluster.view, NodeId(4));
+    assert_eq!(
+        stale.len(),
+        6,
+        "nothing is left of three owners of two halves"
+    );
+}
+
+#[test]
+fn a_new_owner_is_as_far_as_with_the_first_that_it_asks() {
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|server| cluster.put(server, LWW, "k", Some("v")));
+    cluster.open(&[0, 1, 3]);
+    for (own, copied_ppm) in [(4, 1_000_000), (1, 500_000)] {
+        let mut copier = Streamer::default();
+        copier.follow(&cluster.view, NodeId(own as u64));
+        let errand = cluster.next(&mut copier, own, NOW_MS).unwrap();
+        cluster.take(&mut copier, own, &errand);
+        let state = copier.states(&cluster.view, NodeId(own as u64))[0];
+        assert_eq!((state.copied_ppm, state.over), (copied_ppm, false), "{own}");
+    }
+}
+
+#[test]
+fn what_was_gained_is_emptied_before_anything_is_answered_or_taken() {
+    let mut cluster = Cluster::new();
+    let before = cluster.view.clone();
+    cluster.put(1, LWW, "a", Some("v"));
+    cluster.open(&[0, 1, 3]);
+    cluster.put(4, LWW, "of old", Some("v"));
+    let gained = RangeOwnership::between(&before, &cluster.view, NodeId(4));
+    cluster.unready = gained.unready;
+    let found = cluster.found(4, LWW, "of old");
+    assert!(matches!(found, Answer::Refused(refusal) if refusal.kind == RefusalKind::Behind));
+    let mut copier = Streamer::default();
+    assert_eq!(cluster.copy(&mut copier, 4), 0, "it waits");
+    let store = &cluster.servers[3].1;
+    let tasks = RangeClearer::default().step(store, &cluster.view, &cluster.unready);
+    let mutations: Vec<_> = tasks.unwrap().into_iter().map(Mutation::Task).collect();
+    cluster.decide(4, &mutations);
+    cluster.unready.clear();
+    assert!(matches!(cluster.found(4, LWW, "of old"), Answer::Absent(_)));
+    assert_eq!(cluster.copy(&mut copier, 4), 1);
+}
+
+#[test]
+fn what_does_not_lie_where_it_is_said_to_is_not_taken() {
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("v")));
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(mut page) = cluster.ask(&errand) else {
+        panic!("it tells");
+    };
+    let mut key = page.entries[0].key.to_vec();
+    key[7] ^= 1;
+    page.entries[0].key = key.into();
+    let tasks = copier.handle_answer(&errand, page);
+    let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
+    let answers = cluster.decide(4, &mutations);
+    let Answer::Refused(refusal) = &answers[0] else {
+        panic!("it was taken: {answers:?}");
+    };
+    assert_eq!(refusal.kind, RefusalKind::BadChecksum);
+}
+
+#[test]
+fn a_page_of_which_something_was_refused_is_not_noted_as_copied() {
+    let mut cluster = Cluster::new();
+    for key in ["a", "b"] {
+        (1..=3).for_each(|server| cluster.put(server, LWW, key, Some("v")));
+    }
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    while let Some(errand) = cluster.next(&mut copier, 4, NOW_MS) {
+        let Answer::Copied(mut page) = cluster.ask(&errand) else {
+            panic!("it tells");
+        };
+        assert_eq!(page.reached, None, "it is the last page");
+        assert_eq!(page.entries.len(), 2);
+        page.entries[0].entry = damaged(&page.entries[0].entry);
+        let tasks = copier.handle_answer(&errand, page);
+        // What another page brings in the same batch, before and after, changes nothing.
+        let sound = Mutation::Task(Task::Note {
+            key: Bytes::from_static(b"another"),
+            value: None,
+            durable: false,
+            rests_on: 0,
+        });
+        let own = tasks.iter().cloned().map(Mutation::Task);
+        let mutations: Vec<_> = [sound.clone()]
+            .into_iter()
+            .chain(own)
+            .chain([sound])
+            .collect();
+        let answers = cluster.decide(4, &mutations);
+        copier.handle_done(&errand, &tasks, &answers[1..=tasks.len()]);
+        assert!(!cluster.done(&copier, 4));
+    }
+    let mut copier = Streamer::load(&cluster.servers[3].1).unwrap();
+    copier.follow(&cluster.view, NodeId(4));
+    assert!(!cluster.done(&copier, 4), "one of them was never taken");
+    let taken = cluster.servers[3].1.entries(Family::Records);
+    assert_eq!(taken.len(), 1, "the other one was");
+    // Told once more, and well this time, it is taken.
+    assert!(cluster.copy(&mut copier, 4) > 0);
+    assert!(cluster.done(&copier, 4));
+}
+
+#[test]
+fn what_is_left_of_an_earlier_time_is_no_answer_for_whoever_asks_every_server() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "a", Some("of old"));
+    cluster.view.table.regions[0].set(0, &[0, 1, 3]);
+    let (replica, store) = &cluster.servers[2];
+    let read = Read {
+        hinted: true,
+        ..Read::new(LWW, "a".into())
+    };
+    let read = replica.read(store, cluster.moment(), [(cluster.view.epoch, &read)]);
+    assert!(matches!(read.answers[..], [Answer::Absent(_)]), "{read:?}");
+}
+
+#[test]
+fn a_full_disk_takes_no_copies() {
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|server| cluster.put(server, LWW, "k", Some("v")));
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let Answer::Copied(page) = cluster.ask(&errand) else {
+        panic!("no page")
+    };
+    let tasks = copier.handle_answer(&errand, page);
+    let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
+    let (replica, store) = &cluster.servers[3];
+    let moment = Moment {
+        disk_full: true,
+        ..cluster.moment()
+    };
+    let asked = mutations.iter().map(|m| (cluster.view.epoch, m));
+    let decided = replica.decide(store, moment, asked).unwrap();
+    let refused =
+        |answer: &Answer| matches!(answer, Answer::Refused(r) if r.kind == RefusalKind::Full);
+    assert!(refused(&decided.answers[0]));
+    assert!(
+        decided.batch.is_empty(),
+        "nor is it noted how far the copy is"
+    );
+}
+
+#[test]
+fn a_newcomer_does_not_go_on_without_what_it_cannot_read() {
+    let mut cluster = Cluster::new();
+    for server in 1..=3 {
+        cluster.prepare(server, "s", Stamp::at(NOW_MS).0);
+    }
+    let (key, entry) = cluster.servers[0].1.entries(Family::Records).remove(0);
+    let damage = Change::Put(Family::Records, key, damaged(&entry));
+    cluster.servers[3].1.write(vec![damage]).unwrap();
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer {
+        failures_max: 1,
+        ..Streamer::default()
+    };
+    cluster.copy(&mut copier, 4);
+    assert!(!cluster.done(&copier, 4));
+    let named = copier.damaged(&cluster.view, NodeId(4));
+    assert_eq!(Vec::from_iter(named), [NodeId(4)]);
+}

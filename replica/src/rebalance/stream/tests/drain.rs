@@ -1,0 +1,629 @@
+//! What server 3 has lost is handed over to those who own it now.
+
+use super::pages::Counted;
+use super::*;
+use crate::rebalance::drain::{Drain, Ended, Round};
+use crate::rebalance::ownership;
+use crate::repair::sweep::Sweep;
+use crate::storage::layout;
+use crate::testing::Torn;
+use annulet_protocol::hash::storage_key;
+use annulet_protocol::message::{Refusal, RefusalKind};
+use annulet_protocol::register::message::Learn;
+use annulet_protocol::register::{Change as Turned, Condition, NewValue, Register, Turn};
+use std::cell::Cell;
+
+const LOSER: NodeId = NodeId(3);
+const LATER_MS: u64 = NOW_MS + 60_000;
+
+/// The next epoch gives the partitions these lists. Gives what server 3 loses by that.
+pub(super) fn settle(cluster: &mut Cluster, lists: &[&[u32]]) -> RangeOwnership {
+    let before = cluster.view.clone();
+    cluster.view.epoch += 1;
+    let table = &mut cluster.view.table;
+    for (partition, list) in (0..).zip(lists) {
+        table.regions[0].set(partition, list);
+    }
+    table.epoch = cluster.view.epoch;
+    RangeOwnership::between(&before, &cluster.view, LOSER)
+}
+
+/// Begins a round at server 3.
+pub(super) fn begin(
+    cluster: &Cluster,
+    handover: &mut Drain,
+    noted: &RangeOwnership,
+    now_ms: u64,
+) -> Round {
+    let store = &cluster.servers[2].1;
+    let round = handover.round(store, &cluster.view, LOSER, noted, now_ms);
+    round.unwrap().expect("there is something to do")
+}
+
+/// Asks the owners that are not silent, and goes on until the round is over.
+pub(super) fn carry_out(cluster: &Cluster, round: Round, silent: Option<NodeId>) -> Ended {
+    carry_out_from(&cluster.servers[2].1, cluster, round, silent)
+}
+
+/// The same of what this store has.
+fn carry_out_from(
+    store: &impl Store,
+    cluster: &Cluster,
+    mut round: Round,
+    silent: Option<NodeId>,
+) -> Ended {
+    loop {
+        ask(cluster, &mut round, silent);
+        match round.end(store, &cluster.view) {
+            Ok(next) => round = next,
+            Err(ended) => return ended,
+        }
+    }
+}
+
+fn ask(cluster: &Cluster, round: &mut Round, silent: Option<NodeId>) {
+    for (owner, operations) in round.questions().collect::<Vec<_>>() {
+        if Some(owner) != silent {
+            let operations = operations.into_iter();
+            let answers: Vec<_> = operations.map(|o| answer(cluster, owner, o)).collect();
+            round.take(owner, &answers);
+        }
+    }
+}
+
+fn answer(cluster: &Cluster, owner: NodeId, operation: Operation) -> Answer {
+    let decide = |change| cluster.decide(owner.0 as usize, &[change]).remove(0);
+    match operation {
+        Operation::Read(read) => {
+            let (replica, store) = &cluster.servers[owner.0 as usize - 1];
+            let asked = [(cluster.view.epoch, &read)];
+            let mut read = replica.read(store, cluster.moment(), asked);
+            read.answers.remove(0)
+        }
+        Operation::Write(write) => decide(Mutation::Write(write)),
+        Operation::Compare(compare) => decide(Mutation::Compare(compare)),
+        Operation::Merge(merge) => decide(Mutation::Merge(merge)),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Does at server 3 what a round came to.
+pub(super) fn conclude(cluster: &Cluster, handover: &mut Drain, ended: Ended, now_ms: u64) {
+    let tasks = handover.handle_end(ended, now_ms);
+    let mutations: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
+    cluster.decide(3, &mutations);
+}
+
+#[test]
+fn what_was_lost_is_brought_to_its_owners_before_it_goes() {
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|server| cluster.put(server, LWW, "a", Some("everywhere")));
+    cluster.put(3, LWW, "b", Some("here alone"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let ended = carry_out(&cluster, round, None);
+    conclude(&cluster, &mut handover, ended, NOW_MS);
+    for server in [1, 2, 4] {
+        assert!(
+            matches!(cluster.found(server, LWW, "b"), Answer::Found(_)),
+            "{server}"
+        );
+    }
+    assert!(store.entries(Family::Records).is_empty(), "it has gone");
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+    assert_eq!(ownership::damaged(store).unwrap(), []);
+}
+
+#[test]
+fn what_was_found_out_before_it_was_lost_neither_keeps_it_nor_brings_it_back() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "k", Some("v"));
+    let (key, entry) = cluster.servers[2].1.entries(Family::Records).remove(0);
+    let head = layout::decode(entry).unwrap().head;
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let expired = Mutation::Task(Task::Expire {
+        key: key.clone(),
+        head,
+    });
+    let value = Some(Bytes::from_static(b"v"));
+    let restored = Mutation::Task(Task::Restore {
+        key,
+        copy: Some(crate::repair::corruption::Copy { head, value }),
+    });
+    let mut handover = Drain::default();
+    let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let ended = carry_out(&cluster, round, None);
+    // Before it goes, in one batch with that, and after it.
+    cluster.decide(3, std::slice::from_ref(&expired));
+    let tasks = handover.handle_end(ended, NOW_MS).into_iter();
+    let last = [expired, restored.clone()];
+    let mutations: Vec<_> = tasks.map(Mutation::Task).chain(last).collect();
+    cluster.decide(3, &mutations);
+    cluster.decide(3, &[restored]);
+    assert_eq!(cluster.servers[2].1.entries(Family::Records), []);
+}
+
+#[test]
+fn what_cannot_be_read_any_more_once_others_have_it_stays_and_is_noted() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "k", Some("v"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let (replica, store) = &cluster.servers[2];
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let ended = carry_out(&cluster, round, None);
+    let tasks = handover.handle_end(ended, NOW_MS).into_iter();
+    let mutations: Vec<_> = tasks.map(Mutation::Task).collect();
+    let keys = [store.entries(Family::Records).remove(0).0];
+    let closed = Torn::closed(store, Family::Records, &keys);
+    let with_epoch = mutations.iter().map(|m| (cluster.view.epoch, m));
+    let decided = replica.decide(&closed, cluster.moment(), with_epoch);
+    store.write(decided.unwrap().batch).unwrap();
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+    assert_eq!(store.entries(Family::Records).len(), 1);
+    let hash = cluster.view.hash(LWW, b"k");
+    assert_eq!(
+        ownership::damaged(store).unwrap(),
+        [OwnershipChange::at(hash)]
+    );
+}
+
+#[test]
+fn what_nobody_takes_stays() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "b", Some("here alone"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let mut handover = Drain::default();
+    let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let store = &cluster.servers[2].1;
+    let ended = round.end(store, &cluster.view).unwrap_err();
+    assert_eq!(handover.handle_end(ended, NOW_MS), []);
+    let pause = handover.round(store, &cluster.view, LOSER, &noted, NOW_MS + 1);
+    assert!(pause.unwrap().is_none());
+    begin(&cluster, &mut handover, &noted, LATER_MS);
+}
+
+#[test]
+fn what_was_lost_once_more_meanwhile_is_looked_at_once_more() {
+    let mut cluster = Cluster::new();
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let mut pass = |cluster: &Cluster| {
+        let round = begin(cluster, &mut handover, &noted, NOW_MS);
+        let ended = round.end(store, &cluster.view).unwrap_err();
+        let tasks = handover.handle_end(ended, NOW_MS);
+        tasks.into_iter().map(Mutation::Task).collect::<Vec<_>>()
+    };
+    let tasks = pass(&cluster);
+    // It was gained and lost again before the tasks were done.
+    let mut later = Cluster::new();
+    later.view = cluster.view.clone();
+    later.view.epoch += 2;
+    later.view.table.epoch = later.view.epoch;
+    let decide = |view: &Cluster, tasks: &[Mutation]| {
+        let with_epoch = tasks.iter().map(|task| (view.view.epoch, task));
+        let decided = cluster.servers[2]
+            .0
+            .decide(store, view.moment(), with_epoch);
+        store.write(decided.unwrap().batch).unwrap();
+    };
+    decide(&later, &tasks);
+    assert_eq!(RangeOwnership::load(store).unwrap(), noted);
+    let tasks = pass(&later);
+    decide(&later, &tasks);
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+}
+
+#[test]
+fn what_is_brought_at_once_is_bounded_by_what_lies_apart_too() {
+    let mut cluster = Cluster::new();
+    let long = "x".repeat(1 << 20);
+    let keys: Vec<_> = (0..10).map(|number| format!("key {number}")).collect();
+    for key in &keys {
+        cluster.put(3, LWW, key, Some(&long));
+    }
+    cluster.put(3, LWW, "short", Some("v"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let mut sent = 0;
+    let ended = loop {
+        for (owner, operations) in round.questions() {
+            let brings = |asked: &&Operation| matches!(asked, Operation::Write(_));
+            let brought = operations.iter().filter(brings).count();
+            assert!(brought <= 1, "{owner} is brought {brought} records at once");
+            sent += brought;
+        }
+        ask(&cluster, &mut round, None);
+        match round.end(store, &cluster.view) {
+            Ok(next) => round = next,
+            Err(ended) => break ended,
+        }
+    };
+    assert_eq!(sent, 3 * 11);
+    conclude(&cluster, &mut handover, ended, NOW_MS);
+    for key in keys.iter().map(String::as_str).chain(["short"]) {
+        assert!(matches!(cluster.found(4, LWW, key), Answer::Found(_)));
+    }
+    assert!(store.entries(Family::Records).is_empty());
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+}
+
+#[test]
+fn what_is_of_no_bucket_any_more_is_brought_to_nobody_and_is_not_taken_for_damaged() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "k", Some("v"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let mut handover = Drain::default();
+    let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    ask(&cluster, &mut round, None);
+    cluster.view.buckets.retain(|bucket| bucket.number != LWW);
+    let ended = round.end(&cluster.servers[2].1, &cluster.view);
+    let ended = ended.expect_err("nothing is brought");
+    assert_eq!(ended.damaged(), <[Bytes; 0]>::default());
+}
+
+#[test]
+fn under_other_lists_nothing_more_is_brought_and_all_is_looked_at_anew() {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "k", Some("v"));
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let mut handover = Drain::default();
+    let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    ask(&cluster, &mut round, None);
+    settle(&mut cluster, &[&[0, 3, 1]]);
+    let ended = round.end(&cluster.servers[2].1, &cluster.view);
+    let ended = ended.expect_err("nothing is brought");
+    assert_eq!(handover.handle_end(ended, NOW_MS), []);
+    begin(&cluster, &mut handover, &noted, LATER_MS);
+}
+
+#[test]
+fn values_that_all_owners_have_are_not_read_again() {
+    let mut cluster = Cluster::new();
+    let long = "x".repeat(10_000);
+    for server in 1..=3 {
+        (0..5).for_each(|number| cluster.put(server, LWW, &format!("{number}"), Some(&long)));
+    }
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    // Servers 1 and 2 are a quorum without server 4.
+    let mut handover = Drain::default();
+    let counted = Counted(store, Cell::new(0), Cell::new(0));
+    let round = handover.round(&counted, &cluster.view, LOSER, &noted, NOW_MS);
+    let round = round.unwrap().expect("there is something to do");
+    let ended = carry_out_from(&counted, &cluster, round, Some(NodeId(4)));
+    assert_eq!(counted.2.get(), 0);
+    conclude(&cluster, &mut handover, ended, NOW_MS);
+    assert!(store.entries(Family::Records).is_empty(), "they have gone");
+}
+
+#[test]
+fn what_is_damaged_holds_nothing_else_up() {
+    let long = "x".repeat(10_000);
+    let probe = Cluster::new();
+    probe.put(3, LWW, "b", Some("v"));
+    let length = probe.servers[2].1.entries(Family::Records)[0].1.len();
+    // A byte of a record, or of a value that lies apart.
+    let bytes = (0..length).map(|at| (Family::Records, at, "v"));
+    for (family, at, value) in bytes.chain([(Family::Values, 9, &long[..])]) {
+        let mut cluster = Cluster::new();
+        cluster.put(3, LWW, "b", Some(value));
+        let store = &cluster.servers[2].1;
+        let (key, entry) = store.entries(family).remove(0);
+        let mut entry = entry.to_vec();
+        entry[at] ^= 1;
+        let damage = Change::Put(family, key.clone(), entry.into());
+        store.write(vec![damage]).unwrap();
+        for healthy in ["a", "c"] {
+            cluster.put(3, LWW, healthy, Some("v"));
+        }
+        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let store = &cluster.servers[2].1;
+        store.write(noted.notes()).unwrap();
+        let mut handover = Drain::default();
+        let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+        let ended = carry_out(&cluster, round, None);
+        assert_eq!(ended.damaged(), std::slice::from_ref(&key), "byte {at}");
+        conclude(&cluster, &mut handover, ended, NOW_MS);
+        for healthy in ["a", "c"] {
+            assert!(matches!(cluster.found(4, LWW, healthy), Answer::Found(_)));
+        }
+        let left = store.entries(Family::Records).into_iter();
+        assert_eq!(left.map(|(key, _)| key).collect::<Vec<_>>(), [key]);
+        assert_eq!(
+            RangeOwnership::load(store).unwrap(),
+            RangeOwnership::default()
+        );
+        assert_eq!(ownership::damaged(store).unwrap(), noted.lost);
+    }
+}
+
+#[test]
+fn what_cannot_be_read_is_looked_at_twice_and_passed_over_with_nothing_beside_it() {
+    for part in [0..20, 150..170, 280..300] {
+        let mut cluster = Cluster::new();
+        for number in 0..300 {
+            cluster.put(3, LWW, &format!("key {number}"), Some("v"));
+        }
+        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let store = &cluster.servers[2].1;
+        store.write(noted.notes()).unwrap();
+        let keys = || {
+            let entries = store.entries(Family::Records).into_iter();
+            entries.map(|(key, _)| key).collect::<Vec<_>>()
+        };
+        let lost = keys()[part].to_vec();
+        let torn = Torn::new(store, &lost);
+        let mut handover = Drain::default();
+        let mut told = 0;
+        for now_ms in (NOW_MS..).step_by(10_000).take(50) {
+            if RangeOwnership::load(store).unwrap() != noted {
+                break;
+            }
+            let round = handover.round(&torn, &cluster.view, LOSER, &noted, now_ms);
+            let round = round.unwrap().expect("there is something to do");
+            let ended = carry_out(&cluster, round, None);
+            told += usize::from(ended.unreadable().is_some());
+            conclude(&cluster, &mut handover, ended, now_ms);
+        }
+        assert_eq!(
+            RangeOwnership::load(store).unwrap(),
+            RangeOwnership::default()
+        );
+        assert_eq!(ownership::damaged(store).unwrap(), noted.lost);
+        assert_eq!(told, 2);
+        assert_eq!(keys(), lost);
+        let taken = cluster.servers[3].1.entries(Family::Records);
+        assert_eq!(taken.len(), 280);
+
+        // So it is when the arc is gained and lost once more.
+        store.write(noted.notes()).unwrap();
+        let again = handover.round(&torn, &cluster.view, LOSER, &noted, NOW_MS + 1_000_000);
+        let (mut round, mut told) = (again.unwrap().expect("there is something to do"), 0);
+        while told == 0 {
+            let ended = carry_out(&cluster, round, None);
+            told += usize::from(ended.unreadable().is_some());
+            conclude(&cluster, &mut handover, ended, NOW_MS + 1_000_000);
+            let next = handover.round(&torn, &cluster.view, LOSER, &noted, NOW_MS + 1_100_000);
+            round = next.unwrap().expect("it is looked at twice");
+        }
+        assert_eq!(RangeOwnership::load(store).unwrap(), noted);
+    }
+}
+
+#[test]
+fn what_cannot_be_read_and_may_be_well_is_tried_until_it_can_be() {
+    let long = "x".repeat(10_000);
+    for family in [Family::Records, Family::Values] {
+        let mut cluster = Cluster::new();
+        cluster.put(3, LWW, "b", Some(&long));
+        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let store = &cluster.servers[2].1;
+        store.write(noted.notes()).unwrap();
+        let keys = [store.entries(family).remove(0).0];
+        let closed = Torn::closed(store, family, &keys);
+        let mut handover = Drain::default();
+        for now_ms in (NOW_MS..LATER_MS).step_by(10_000) {
+            let round = handover.round(&closed, &cluster.view, LOSER, &noted, now_ms);
+            let round = round.unwrap().expect("it is tried again");
+            let ended = carry_out_from(&closed, &cluster, round, None);
+            conclude(&cluster, &mut handover, ended, now_ms);
+            assert_eq!(RangeOwnership::load(store).unwrap(), noted, "{family:?}");
+        }
+        let round = begin(&cluster, &mut handover, &noted, LATER_MS);
+        let ended = carry_out(&cluster, round, None);
+        conclude(&cluster, &mut handover, ended, LATER_MS);
+        assert!(matches!(cluster.found(4, LWW, "b"), Answer::Found(_)));
+        assert_eq!(
+            RangeOwnership::load(store).unwrap(),
+            RangeOwnership::default()
+        );
+    }
+}
+
+#[test]
+fn what_cannot_be_read_keeps_nothing_else_from_being_swept() {
+    let mut cluster = Cluster::new();
+    for number in 0..40 {
+        cluster.put(1, LWW, &format!("key {number}"), Some("v"));
+    }
+    // What is of no bucket any more is removed.
+    cluster.view.buckets.retain(|bucket| bucket.number != LWW);
+    let store = &cluster.servers[0].1;
+    let entries = store.entries(Family::Records).into_iter();
+    let keys: Vec<_> = entries.map(|(key, _)| key).collect();
+    let torn = Torn::new(store, &keys[10..20]);
+    let (mut sweep, mut removed, mut over) = (Sweep::default(), 0, false);
+    while !over {
+        if let Ok(found) = sweep.step(&torn, &cluster.view, NOW_MS) {
+            removed += found.tasks.len();
+            over = found.over;
+        }
+    }
+    assert_eq!(removed, 30);
+}
+
+#[test]
+fn an_arc_that_nobody_takes_holds_no_other_one_up() {
+    let mut cluster = Cluster::new();
+    cluster.view.table.halve();
+    for partition in 0..2 {
+        cluster.view.table.regions[0].set(partition, &[2, 0, 1]);
+    }
+    let key_in = |partition| {
+        let names = (0..).map(|number: u32| format!("key {number}"));
+        let lies = |name: &String| {
+            let hash = cluster.view.hash(NARROW, name.as_bytes());
+            hash.partition(2) == partition
+        };
+        names.into_iter().find(lies).unwrap()
+    };
+    let keys = [key_in(0), key_in(1)];
+    keys.iter()
+        .for_each(|key| cluster.put(3, NARROW, key, Some("v")));
+    // What has two owners is now of 4 and 1 in the first half, and of 2 and 1 in the second.
+    let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
+    assert_eq!(noted.lost.len(), 2, "{noted:?}");
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    for now_ms in [NOW_MS, NOW_MS + 10_000] {
+        let noted = RangeOwnership::load(store).unwrap();
+        let round = begin(&cluster, &mut handover, &noted, now_ms);
+        let ended = carry_out(&cluster, round, Some(NodeId(4)));
+        conclude(&cluster, &mut handover, ended, now_ms);
+    }
+    let found = cluster.found(2, NARROW, &keys[1]);
+    assert!(matches!(found, Answer::Found(_)), "{found:?}");
+    let hash = cluster.view.hash(NARROW, keys[0].as_bytes());
+    let stuck = storage_key(hash, NARROW, keys[0].as_bytes());
+    let left = store.entries(Family::Records).into_iter();
+    assert_eq!(left.map(|(key, _)| key).collect::<Vec<_>>(), [stuck]);
+    // It is tried again, and goes as soon as it can.
+    let noted = RangeOwnership::load(store).unwrap();
+    assert_eq!(noted.lost.len(), 1);
+    let round = begin(&cluster, &mut handover, &noted, LATER_MS);
+    let ended = carry_out(&cluster, round, None);
+    conclude(&cluster, &mut handover, ended, LATER_MS);
+    assert!(matches!(
+        cluster.found(4, NARROW, &keys[0]),
+        Answer::Found(_)
+    ));
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+}
+
+#[test]
+fn who_was_given_up_brings_its_records_but_nothing_that_was_decided_by_ballots() {
+    for is_gone in [false, true] {
+        check_given_up(is_gone);
+    }
+}
+
+/// Server 3 was given up. `is_gone`: when it comes back it is no member any more.
+fn check_given_up(is_gone: bool) {
+    let mut cluster = Cluster::new();
+    cluster.put(3, LWW, "b", Some("here alone"));
+    let ballot = Ballot {
+        number: 9,
+        proposer: Incarnation([8; 16]),
+    };
+    let turn = Turn {
+        ballot,
+        op: OpId {
+            client: Incarnation([9; 16]),
+            sequence: 1,
+            first_sent_ms: NOW_MS,
+        },
+        since: None,
+        now_ms: NOW_MS,
+    };
+    let change = Turned::Set {
+        value: Bytes::from_static(b"older"),
+        expires_at_ms: None,
+        condition: Condition::Always,
+    };
+    let changed = Register::unwritten(STRONG, b"s").change((STRONG, b"s"), &turn, &change);
+    let NewValue::Is(value) = changed.value else {
+        panic!("it was set");
+    };
+    let learn = Mutation::Learn(Box::new(Learn {
+        bucket: STRONG,
+        key: Bytes::from_static(b"s"),
+        ballot,
+        head: changed.register.head,
+        log: changed.register.log,
+        value,
+    }));
+    let answers = cluster.decide(3, &[learn]);
+    assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");
+    cluster.view.members[2].state = MemberState::Lost;
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    if is_gone {
+        cluster.view.members.remove(2);
+        // Server 4 stands in its place among the members.
+        settle(&mut cluster, &[&[0, 1, 2]]);
+    }
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    // No owner is asked about a register, nor sent one: that would not be answered here.
+    let ended = carry_out(&cluster, round, None);
+    conclude(&cluster, &mut handover, ended, NOW_MS);
+    for server in [1, 2, 4] {
+        let found = cluster.found(server, LWW, "b");
+        assert!(matches!(found, Answer::Found(_)), "{server}: {found:?}");
+    }
+    assert!(store.entries(Family::Records).is_empty(), "it has gone");
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+}
+
+#[test]
+fn an_owner_whose_disk_is_full_is_brought_deletes_and_not_all_that_it_lacks() {
+    let mut cluster = Cluster::new();
+    let long = "x".repeat(1 << 20);
+    for number in 0..10 {
+        cluster.put(3, LWW, &format!("key {number}"), Some(&long));
+    }
+    // They come after the first value.
+    for key in ["gone", "gone too"] {
+        cluster.put(3, LWW, key, None);
+    }
+    let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+    let mut handover = Drain::default();
+    let mut round = begin(&cluster, &mut handover, &noted, NOW_MS);
+    let mut refused = 0;
+    let ended = loop {
+        for (owner, operations) in round.questions().collect::<Vec<_>>() {
+            let mut answers = Vec::new();
+            for operation in operations {
+                let is_value =
+                    matches!(&operation, Operation::Write(w) if !w.record.value.is_empty());
+                answers.push(match is_value && owner == NodeId(4) {
+                    true => Answer::Refused(Refusal::new(RefusalKind::Full, "no room")),
+                    false => answer(&cluster, owner, operation),
+                });
+            }
+            refused += answers
+                .iter()
+                .filter(|a| matches!(a, Answer::Refused(_)))
+                .count();
+            round.take(owner, &answers);
+        }
+        match round.end(&cluster.servers[2].1, &cluster.view) {
+            Ok(next) => round = next,
+            Err(ended) => break ended,
+        }
+    };
+    assert_eq!(refused, 1);
+    conclude(&cluster, &mut handover, ended, NOW_MS);
+    assert_eq!(cluster.servers[3].1.entries(Family::Records).len(), 2);
+}

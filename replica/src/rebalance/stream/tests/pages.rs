@@ -1,0 +1,99 @@
+//! What a page costs whoever tells it.
+
+use super::*;
+use crate::rebalance::page::stored;
+use crate::storage::{Batch, Slice, Span};
+use std::cell::Cell;
+
+/// A store that counts the entries that are looked at, and the values that are read.
+pub(super) struct Counted<'a>(
+    pub(super) &'a MemoryStore,
+    pub(super) Cell<usize>,
+    pub(super) Cell<usize>,
+);
+
+impl Store for Counted<'_> {
+    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
+        if family == Family::Values {
+            self.2.update(|count| count + keys.len());
+        }
+        self.0.read(family, keys)
+    }
+
+    fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
+        let slice = self.0.range(family, span)?;
+        self.1.update(|count| count + slice.entries.len());
+        Ok(slice)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.0.write(batch)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.0.sync()
+    }
+}
+
+#[test]
+fn a_page_of_long_values_looks_at_few_entries_that_it_does_not_tell() {
+    let mut cluster = Cluster::new();
+    let long = "x".repeat(10_000);
+    for number in 0..300 {
+        cluster.put(1, LWW, &format!("key {number}"), Some(&long));
+    }
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(4));
+    let errand = cluster.next(&mut copier, 4, NOW_MS).unwrap();
+    let between = Between {
+        view: &cluster.view,
+        source: NodeId(1),
+        target: NodeId(4),
+    };
+    let mut asked = errand.asked;
+    let (mut told, mut pages) = (0, 0);
+    loop {
+        let store = Counted(&cluster.servers[0].1, Cell::new(0), Cell::new(0));
+        let page = between.page(&store, &asked, &mut Vec::new()).unwrap();
+        let (count, looked_at) = (page.entries.len(), store.1.get());
+        assert!(page.bytes() < PAGE_BYTES + 20_000);
+        assert!(looked_at <= 2 * count + 16, "{looked_at} for {count}");
+        (told, pages) = (told + count, pages + 1);
+        match page.reached {
+            Some(reached) => asked.after = reached,
+            None => break,
+        }
+    }
+    assert_eq!(told, 300);
+    assert!(pages > 10, "{pages}");
+}
+
+#[test]
+fn a_damaged_value_is_read_once_and_takes_no_more_memory_than_another() {
+    let cluster = Cluster::new();
+    cluster.put(1, LWW, "k", Some(&"x".repeat(10_000)));
+    let store = &cluster.servers[0].1;
+    let key = store.entries(Family::Values).remove(0).0;
+    store.damage(Family::Values, &key, |bytes| bytes[100] ^= 1);
+    let store = Counted(store, Cell::new(0), Cell::new(0));
+    let entry = stored(&store, &cluster.view, &key);
+    assert!(matches!(entry, Err(StoreError::Damaged(_))), "{entry:?}");
+    assert_eq!(store.2.get(), 1);
+}
+
+#[test]
+fn who_cannot_read_what_it_has_asks_for_all_of_it() {
+    let mut cluster = Cluster::new();
+    cluster.open(&[0, 1, 3]);
+    let mut copier = Streamer::default();
+    copier.follow(&cluster.view, NodeId(1));
+    let mut errand = copier.next(NodeId(1), &[], NOW_MS).unwrap();
+    let store = &cluster.servers[0].1;
+    // No storage key is that short.
+    let key = Bytes::copy_from_slice(&errand.asked.from.0.to_be_bytes());
+    let damage = Change::Put(Family::Records, key, Bytes::new());
+    store.write(vec![damage]).unwrap();
+    errand.compare(store, &cluster.view).unwrap();
+    assert_eq!(errand.asked.digest, None);
+}

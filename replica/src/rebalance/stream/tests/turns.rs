@@ -1,0 +1,119 @@
+//! Which records, arcs and owners have their turn while server 3 hands over what it has lost.
+
+use super::drain::{begin, carry_out, conclude, settle};
+use super::*;
+use crate::rebalance::drain::{Drain, ROUND_MAX, Round};
+use crate::storage::layout::siblings::{Marks, encode};
+use annulet_protocol::hash::storage_key;
+use annulet_protocol::siblings::Siblings;
+
+const SIBLINGS: u32 = 4;
+
+/// The most that an owner is asked at once.
+fn most(round: &Round) -> usize {
+    let counts = round.questions().map(|(_, operations)| operations.len());
+    counts.max().unwrap_or(0)
+}
+
+#[test]
+fn a_round_has_many_records_but_fewer_of_concurrent_values() {
+    for (bucket, expected) in [(LWW, ROUND_MAX), (SIBLINGS, 128)] {
+        let mut cluster = Cluster::new();
+        cluster.view.buckets.push(Bucket {
+            mode: Mode::Siblings,
+            replicas: 3,
+            ..Bucket::new(SIBLINGS, "siblings")
+        });
+        for name in (0..ROUND_MAX + 100).map(|number| format!("key {number}")) {
+            if bucket == LWW {
+                cluster.put(3, LWW, &name, Some("v"));
+                continue;
+            }
+            let hash = cluster.view.hash(SIBLINGS, name.as_bytes());
+            let key = storage_key(hash, SIBLINGS, name.as_bytes());
+            let (entry, _) = encode(&Siblings::default(), Marks::default());
+            let put = Change::Put(Family::Records, key, entry);
+            cluster.servers[2].1.write(vec![put]).unwrap();
+        }
+        let noted = settle(&mut cluster, &[&[0, 1, 3]]);
+        let store = &cluster.servers[2].1;
+        store.write(noted.notes()).unwrap();
+        let (mut handover, mut found) = (Drain::default(), 0);
+        for _ in 0..20 {
+            if RangeOwnership::load(store).unwrap() != noted {
+                break;
+            }
+            let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+            found = found.max(most(&round));
+            let ended = carry_out(&cluster, round, None);
+            conclude(&cluster, &mut handover, ended, NOW_MS);
+        }
+        assert_eq!(found, expected);
+        assert!(
+            store.entries(Family::Records).is_empty(),
+            "none was left out"
+        );
+    }
+}
+
+#[test]
+fn a_long_arc_that_nobody_takes_keeps_no_other_one_waiting() {
+    let mut cluster = Cluster::new();
+    cluster.view.table.halve();
+    for partition in 0..2 {
+        cluster.view.table.regions[0].set(partition, &[2, 0, 1]);
+    }
+    for number in 0..3 * ROUND_MAX {
+        cluster.put(3, NARROW, &format!("key {number}"), Some("v"));
+    }
+    // What has two owners is now of 4 and 1 in the first half, and of 2 and 1 in the second.
+    let noted = settle(&mut cluster, &[&[3, 0, 1], &[1, 0, 3]]);
+    let store = &cluster.servers[2].1;
+    store.write(noted.notes()).unwrap();
+    let mut handover = Drain::default();
+    let mut now_ms = NOW_MS;
+    let mut pass = |silent| {
+        now_ms += 10_000;
+        let noted = RangeOwnership::load(store).unwrap();
+        let round = begin(&cluster, &mut handover, &noted, now_ms);
+        let most = most(&round);
+        let ended = carry_out(&cluster, round, silent);
+        conclude(&cluster, &mut handover, ended, now_ms);
+        most
+    };
+    // One round of the first half, and two of the second.
+    (0..3).for_each(|_| _ = pass(Some(NodeId(4))));
+    assert_eq!(RangeOwnership::load(store).unwrap().lost, noted.lost[..1]);
+    let rest = pass(None);
+    assert!(rest < ROUND_MAX, "it goes on where it was: {rest}");
+    assert_eq!(pass(None), ROUND_MAX, "and looks at the others again");
+    assert_eq!(
+        RangeOwnership::load(store).unwrap(),
+        RangeOwnership::default()
+    );
+}
+
+#[test]
+fn who_did_not_answer_is_passed_over_for_a_while_where_the_others_do() {
+    for (bucket, soon, later) in [
+        (LWW, &[1, 2][..], &[1, 2, 4][..]),
+        (NARROW, &[1, 4], &[1, 4]),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.view.table.regions[0].set(0, &[2, 0, 1]);
+        for number in 0..=ROUND_MAX {
+            cluster.put(3, bucket, &format!("key {number}"), Some("v"));
+        }
+        let noted = settle(&mut cluster, &[&[3, 0, 1]]);
+        let mut handover = Drain::default();
+        let round = begin(&cluster, &mut handover, &noted, NOW_MS);
+        let ended = carry_out(&cluster, round, Some(NodeId(4)));
+        conclude(&cluster, &mut handover, ended, NOW_MS);
+        for (after_ms, expected) in [(5_000, soon), (60_000, later)] {
+            let mut handover = handover.clone();
+            let round = begin(&cluster, &mut handover, &noted, NOW_MS + after_ms);
+            let asked: Vec<_> = round.questions().map(|(owner, _)| owner.0).collect();
+            assert_eq!(asked, expected, "{bucket} after {after_ms} ms");
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! What somebody asks for becomes a record on top of a view, if it still can be.
+
+use super::{ApplyError, apply, voters};
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::level::Level;
+use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
+use annulet_protocol::metadata::{
+    BucketChange, BucketCommand, BucketGone, BucketSettings, DeleteBucket, EpochRecord,
+    MemberChange, MemberSettings, SetBucket,
+};
+use annulet_protocol::view::{Member, MemberState, View};
+use std::collections::BTreeSet;
+
+/// Why what somebody asks for cannot be.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    /// It is so already, or is not as the asker thinks.
+    #[error("{0}")]
+    Conflict(String),
+    /// It breaks a rule.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The record that makes a change of a bucket on top of a view. The keepers stay.
+///
+/// # Errors
+/// [`Rejection`].
+pub fn propose(
+    view: &View,
+    change: ChangeId,
+    command: &BucketCommand,
+) -> Result<EpochRecord, Rejection> {
+    check(
+        view,
+        EpochRecord {
+            buckets: vec![bucket_change(view, command)?],
+            ..after(view, change)
+        },
+    )
+}
+
+/// The record that makes a change of a member, or of how many own each partition, on top of a view.
+/// Who leaves is no keeper any more. `lost`: members that do not answer, in order of id, of which
+/// none becomes a keeper.
+///
+/// # Errors
+/// [`Rejection`].
+pub fn propose_member(
+    view: &View,
+    change: ChangeId,
+    command: &MemberCommand,
+    lost: &[NodeId],
+) -> Result<EpochRecord, Rejection> {
+    let record = member_record(view, after(view, change), command)?;
+    let mut members = view.members.clone();
+    for change in &record.members {
+        if let MemberChange::Set(MemberSettings { id, state, .. }) = change {
+            members
+                .iter_mut()
+                .filter(|member| member.id == *id)
+                .for_each(|member| member.state = *state);
+        }
+    }
+    // Who is not concerned stays: more of them are made in their own time.
+    let is_active = |keeper: &NodeId| {
+        let active = |member: &Member| member.id == *keeper && member.state == MemberState::Active;
+        members.iter().any(active)
+    };
+    let keepers = match view.tip.keepers.iter().all(is_active) {
+        true => view.tip.keepers.clone(),
+        false => voters::follow(&members, &view.tip.keepers, lost),
+    };
+    check(
+        view,
+        EpochRecord {
+            keepers: voters::if_others(&keepers, view),
+            ..record
+        },
+    )
+}
+
+/// The record that admits a server. It may have the address of the member that it replaces, which
+/// nobody reaches any more ([`taken_by`]).
+///
+/// # Errors
+/// [`Rejection`].
+pub fn propose_join(
+    view: &View,
+    change: ChangeId,
+    member: &Member,
+    replaces: Option<NodeId>,
+) -> Result<EpochRecord, Rejection> {
+    if let Some(id) = replaces.filter(|id| view.member(*id).is_none()) {
+        return Err(Rejection::Conflict(format!("there is no member {id}")));
+    }
+    check(
+        view,
+        EpochRecord {
+            members: vec![joined(view, member, replaces)?],
+            ..after(view, change)
+        },
+    )
+}
+
+/// The member that a newcomer would drive from its address. That is not the one that it replaces,
+/// nor any that had the address before that one and is still to go: nobody reaches them any more.
+pub fn taken_by<'a>(
+    view: &'a View,
+    newcomer: &Member,
+    replaces: Option<NodeId>,
+) -> Option<&'a Member> {
+    let is_there = |member: &&Member| member.address == newcomer.address;
+    let mut there = view.members.iter().filter(is_there);
+    let is_replaced = |member: &Member| Some(member.id) == replaces;
+    let takes_over = there.clone().any(is_replaced);
+    there.find(|member| !(is_replaced(member) || takes_over && member.state.is_to_go()))
+}
+
+/// The record that lets members that have shown that they hold the view own their share.
+/// `None`: none of them is still joining.
+#[must_use]
+pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<EpochRecord> {
+    let joining = |member: &&Member| member.state == MemberState::Joining;
+    let joining = view.members.iter().filter(joining);
+    let ready = joining.filter(|member| ready.contains(&member.id));
+    let active = |member: &Member| {
+        let state = MemberState::Active;
+        MemberChange::Set(settings(member, state))
+    };
+    let members: Vec<_> = ready
+        .map(active)
+        .take(annulet_protocol::limits::MEMBER_CHANGES_MAX)
+        .collect();
+    // They become keepers by a later record: these must exist to be asked.
+    (!members.is_empty()).then(|| EpochRecord {
+        members,
+        ..after(view, change)
+    })
+}
+
+fn after(view: &View, change: ChangeId) -> EpochRecord {
+    EpochRecord {
+        generation: view.tip.generation,
+        number: view.epoch.saturating_add(1),
+        before: view.tip.hash,
+        change,
+        ..EpochRecord::default()
+    }
+}
+
+fn check(view: &View, record: EpochRecord) -> Result<EpochRecord, Rejection> {
+    match apply(view, &record) {
+        Ok(_) => Ok(record),
+        Err(ApplyError::Unsound { why, .. }) => Err(Rejection::Invalid(why)),
+        Err(error) => Err(Rejection::Invalid(error.to_string())),
+    }
+}
+
+fn settings(member: &Member, state: MemberState) -> MemberSettings {
+    MemberSettings {
+        id: member.id,
+        address: member.address.clone(),
+        capacity: member.capacity,
+        zone: member.zone.clone(),
+        state,
+    }
+}
+
+/// Adds to a record that changes nothing yet what is asked for.
+fn member_record(
+    view: &View,
+    record: EpochRecord,
+    command: &MemberCommand,
+) -> Result<EpochRecord, Rejection> {
+    let known = |id: NodeId| {
+        let member = view.member(id);
+        member.ok_or_else(|| Rejection::Conflict(format!("there is no member {id}")))
+    };
+    let change = match command {
+        MemberCommand::Join(member) => joined(view, member, None)?,
+        MemberCommand::Set(SetMember {
+            id,
+            address,
+            capacity,
+            zone,
+        }) => {
+            let member = known(*id)?;
+            let settings = settings(member, member.state);
+            MemberChange::Set(MemberSettings {
+                address: address.clone().unwrap_or(settings.address),
+                capacity: capacity.unwrap_or(settings.capacity),
+                zone: zone.clone().unwrap_or(settings.zone),
+                ..settings
+            })
+        }
+        MemberCommand::Leave(LeaveMember { id }) => {
+            let member = known(*id)?;
+            if member.state.is_to_go() {
+                return Err(Rejection::Conflict(format!("member {id} leaves already")));
+            }
+            check_left(view, *id)?;
+            MemberChange::Set(settings(member, MemberState::Leaving))
+        }
+        MemberCommand::AcceptLoss(LeaveMember { id }) => {
+            let member = known(*id)?;
+            if member.state == MemberState::Lost {
+                return Err(Rejection::Conflict(format!(
+                    "member {id} is given up already"
+                )));
+            }
+            check_left(view, *id)?;
+            MemberChange::Set(settings(member, MemberState::Lost))
+        }
+        MemberCommand::ListLength(SetListLength { length }) => {
+            return Ok(EpochRecord {
+                list_length: Some(*length),
+                ..record
+            });
+        }
+        MemberCommand::Unknown => return Err(unknown()),
+    };
+    Ok(EpochRecord {
+        members: vec![change],
+        ..record
+    })
+}
+
+/// Somebody is left to own something without this member.
+fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
+    let stays = |other: &Member| other.id != id && other.state == MemberState::Active;
+    match view.members.iter().any(stays) {
+        true => Ok(()),
+        false => {
+            let why = format!("nobody would be left to own anything without member {id}");
+            Err(Rejection::Invalid(why))
+        }
+    }
+}
+
+fn joined(
+    view: &View,
+    member: &Member,
+    replaces: Option<NodeId>,
+) -> Result<MemberChange, Rejection> {
+    let conflict = |why: String| Err(Rejection::Conflict(why));
+    if view.member(member.id).is_some() {
+        return conflict(format!("there is a member {} already", member.id));
+    }
+    if let Some(Member { id, address, .. }) = taken_by(view, member, replaces) {
+        return conflict(format!("member {id} has the address {address}"));
+    }
+    let regions = view.members.iter().map(|other| other.region.as_str());
+    let regions: BTreeSet<_> = regions.collect();
+    // It would begin a region of its own, and own everything there.
+    if member.region.is_empty() && !regions.contains("") {
+        let regions = Vec::from_iter(regions).join(", ");
+        return Err(Rejection::Invalid(format!(
+            "it has no region, and all others have one: set `region` to where it is (so far there \
+             are: {regions})"
+        )));
+    }
+    Ok(MemberChange::Joined(Member {
+        state: MemberState::Joining,
+        ..member.clone()
+    }))
+}
+
+fn unknown() -> Rejection {
+    Rejection::Invalid("this version does not know such a change".into())
+}
+
+fn bucket_change(view: &View, command: &BucketCommand) -> Result<BucketChange, Rejection> {
+    let named = |name: &str, number: Option<u32>| {
+        let found = view.bucket_named(name);
+        let found = found.filter(|bucket| number.is_none_or(|number| bucket.number == number));
+        found.ok_or_else(|| Rejection::Conflict(format!("there is no bucket `{name}` any more")))
+    };
+    Ok(match command {
+        BucketCommand::Create(bucket) if view.bucket_named(&bucket.name).is_some() => {
+            let why = format!("there is a bucket `{}` already", bucket.name);
+            return Err(Rejection::Conflict(why));
+        }
+        BucketCommand::Create(bucket) => {
+            check_levels(bucket.mode, [bucket.read_level, bucket.write_level])?;
+            BucketChange::Created(Bucket {
+                number: view.tip.next_bucket,
+                ..bucket.clone()
+            })
+        }
+        BucketCommand::Set(SetBucket {
+            name,
+            number,
+            read_level,
+            write_level,
+            ttl_ms,
+        }) => {
+            let bucket = named(name, *number)?;
+            check_levels(bucket.mode, read_level.iter().chain(write_level).copied())?;
+            let ttl_ms = ttl_ms.map_or(bucket.ttl_ms, |ms| (ms > 0).then_some(ms));
+            BucketChange::Set(BucketSettings {
+                number: bucket.number,
+                read_level: read_level.unwrap_or(bucket.read_level),
+                write_level: write_level.unwrap_or(bucket.write_level),
+                ttl_ms,
+            })
+        }
+        BucketCommand::Delete(DeleteBucket { name, number }) => {
+            let number = named(name, *number)?.number;
+            BucketChange::Deleted(BucketGone { number })
+        }
+        BucketCommand::Unknown => return Err(unknown()),
+    })
+}
+
+/// Operations of a strong bucket are all of a majority: another level would do nothing there.
+fn check_levels(mode: Mode, levels: impl IntoIterator<Item = Level>) -> Result<(), Rejection> {
+    let mut levels = levels.into_iter();
+    match levels.find(|level| mode == Mode::Strong && *level != Level::Quorum) {
+        None => Ok(()),
+        Some(level) => {
+            let why = format!(
+                "a strong bucket takes no level, and this one is to have `{level}`: all that is \
+                 done there needs a majority of the owners"
+            );
+            Err(Rejection::Invalid(why))
+        }
+    }
+}

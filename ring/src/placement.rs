@@ -1,0 +1,5 @@
+//! HEADER
+
+pub mod loss;
+pub mod planner;
+pub mod replicas;

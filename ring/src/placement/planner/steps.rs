@@ -1,0 +1,497 @@
+//! From the lists as they are towards those that a plan wants, a few moves at a time.
+//!
+//! A move changes every prefix of a list by at most one owner, so that any one node may die during
+//! it, in buckets of any number of replicas: it puts one owner in another's place, adds one, drops
+//! one, or lets two change places. A list that differs in more takes several moves, one after the
+//! other.
+//!
+//! On that way no zone has more owners in a list than some zone has in the first or the last one:
+//! where these have all their owners in different zones, every list between them has, too, and a
+//! zone that fails takes one owner along at most.
+//!
+//! Whoever plans anew takes the moves under way as done ([`Present::after`]), and a plan that is
+//! carried out to a part leads on to a table as good (see [`rebalance()`](super::rebalance())): no
+//! plan has to be kept.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use super::{NONE, Present, RegionPlan};
+use crate::quorum::is_enough_to_copy;
+
+/// One list that is to become another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    /// Name of the region.
+    pub region: String,
+    /// The partition.
+    pub partition: u32,
+    /// Member indices of the owners to be.
+    pub next: Vec<u32>,
+}
+
+/// How much may move at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// Moves in the whole cluster.
+    pub total: usize,
+    /// Moves that bring the same node something it does not have.
+    pub arriving: usize,
+    /// Moves of lists in which the same node stands, and so gives copies away.
+    pub giving: usize,
+}
+
+/// Whether a member is to own anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeStatus {
+    /// It is to own its share.
+    Stays,
+    /// It is to own nothing any more.
+    Leaves,
+    /// The same, and it does not answer: nobody may wait for it.
+    Lost,
+    /// The same, and what only it had is given up, too.
+    GivenUp,
+    /// It is to own its share, and does not answer: it may come back.
+    Away,
+    /// It is to own its share, and its disk is filling up.
+    Filling,
+}
+
+impl NodeStatus {
+    fn answers(self) -> bool {
+        match self {
+            Self::Stays | Self::Leaves | Self::Filling => true,
+            Self::Lost | Self::GivenUp | Self::Away => false,
+        }
+    }
+
+    fn is_to_own(self) -> bool {
+        match self {
+            Self::Stays | Self::Away | Self::Filling => true,
+            Self::Leaves | Self::Lost | Self::GivenUp => false,
+        }
+    }
+
+    /// Whether nobody may wait for it.
+    fn is_lost(self) -> bool {
+        matches!(self, Self::Lost | Self::GivenUp)
+    }
+}
+
+impl Present {
+    /// The list of a partition, without the empty places.
+    pub(crate) fn list(&self, partition: u32) -> &[u32] {
+        let start = partition as usize * self.length;
+        let list = self.owners.get(start..start + self.length);
+        let list = list.unwrap_or_default();
+        let length = list.iter().position(|owner| *owner == NONE);
+        &list[..length.unwrap_or(list.len())]
+    }
+
+    /// The lists as they are when these moves are over. Moves of other regions, or of partitions
+    /// that there are not, change nothing.
+    #[must_use]
+    pub fn after(&self, moves: &[Move]) -> Self {
+        let here = || moves.iter().filter(|one| one.region == self.region);
+        let longest = here().map(|one| one.next.len()).max().unwrap_or(0);
+        let length = self.length.max(longest);
+        let mut owners = self.owners.clone();
+        if length > self.length {
+            let padded = self.owners.chunks(self.length).flat_map(|list| {
+                let missing = std::iter::repeat_n(NONE, length - self.length);
+                list.iter().copied().chain(missing)
+            });
+            owners = padded.collect();
+        }
+        for Move {
+            partition, next, ..
+        } in here()
+        {
+            let start = *partition as usize * length;
+            if let Some(list) = owners.get_mut(start..start + length) {
+                list.fill(NONE);
+                list[..next.len()].copy_from_slice(next);
+            }
+        }
+        Self {
+            region: self.region.clone(),
+            length,
+            owners,
+        }
+    }
+}
+
+/// When a move can be over, the soonest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Prospect {
+    /// As soon as its copies are.
+    Open,
+    /// When a lost owner is back, or given up with what only it had.
+    HeldUp,
+    /// When an owner is back that is away, or another region has replaced one that is lost.
+    Waits,
+}
+
+/// How urgent a move is, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// The list is too short.
+    Lacks,
+    /// An owner is to own nothing any more.
+    Leaves,
+    /// Load is to be spread.
+    Balance,
+    /// Only the order changes: nothing is copied in buckets that use the whole list.
+    Order,
+}
+
+/// Further moves towards a plan that may begin beside those that are under way, the most urgent
+/// first. The present lists are those before the moves under way, and in as many partitions as the
+/// plan's; `replicas` are those that buckets have. Who is lost goes before anybody else comes or
+/// goes: every owner to be has to say that it has all it should. No move begins towards a node that
+/// does not answer, nor one that could not be over before a node that may come back is there, nor
+/// one that would take a quorum away from those that answer, nor one that takes something from who
+/// has it to a disk that is filling up. What only a lost node had begins last, for what other
+/// buckets have there, and counts for nothing in the limits from then on. `zone`: that of each
+/// member, also of who is to own nothing any more.
+pub fn moves<Z: PartialEq>(
+    present: &[Present],
+    wanted: &[RegionPlan],
+    under_way: &[Move],
+    limits: Limits,
+    replicas: &BTreeSet<u8>,
+    standing: impl Fn(u32) -> NodeStatus,
+    zone: impl Fn(u32) -> Z,
+) -> Vec<Move> {
+    let situation = Situation {
+        present,
+        replicas,
+        standing: &standing,
+    };
+    let mut candidates = Vec::new();
+    let mut budget = Budget::new(limits);
+    let busy: HashSet<_> = under_way.iter().map(|one| one.partition).collect();
+    for plan in wanted {
+        let lists = present.iter().find(|lists| lists.region == plan.region);
+        for (partition, want) in unlike(plan, lists) {
+            let have = lists.map_or(&[][..], |lists| lists.list(partition));
+            if have == want {
+                continue;
+            }
+            budget.differ(have, want);
+            if busy.contains(&partition) {
+                continue;
+            }
+            let one = Move {
+                region: plan.region.clone(),
+                partition,
+                next: step(have, want, &standing, &zone),
+            };
+            let answers = |node: &u32| standing(*node).answers();
+            if arrivals(have, &one.next).all(answers)
+                && keeps_quorums(have, &one.next, &standing)
+                && !crowds(have, &one.next, &standing)
+            {
+                let urgency = urgency(have, want, &standing);
+                candidates.push((situation.prospect(&one), urgency, have, one));
+            }
+        }
+    }
+    let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
+    for lists in present.iter().filter(|lists| !planned(lists)) {
+        // Nobody is left in the region: its lists end.
+        let partitions = lists.owners.len() / lists.length.max(1);
+        for partition in 0..partitions as u32 {
+            let have = lists.list(partition);
+            budget.differ(have, &[]);
+            if have.is_empty() || busy.contains(&partition) {
+                continue;
+            }
+            let one = Move {
+                region: lists.region.clone(),
+                partition,
+                next: step(have, &[], &standing, &zone),
+            };
+            candidates.push((situation.prospect(&one), Urgency::Leaves, have, one));
+        }
+    }
+    candidates.retain(|(prospect, ..)| match prospect {
+        Prospect::Open => true,
+        // It leaves room for what is not held up.
+        Prospect::HeldUp => under_way.len() < limits.total,
+        Prospect::Waits => false,
+    });
+    candidates.sort_by_key(|(prospect, urgency, ..)| (*prospect, *urgency));
+    situation.note(&mut budget, under_way);
+    let mut chosen = budget.choose(&candidates, true);
+    if budget.total == 0 {
+        // Nodes that hold what they should are to change places.
+        chosen = budget.choose(&candidates, false);
+    }
+    chosen
+}
+
+/// The lists of a plan, without long runs of them that are as the present ones: nearly all are, and
+/// to compare many at once takes a fraction of the time.
+fn unlike<'a>(
+    plan: &'a RegionPlan,
+    present: Option<&'a Present>,
+) -> impl Iterator<Item = (u32, &'a [u32])> {
+    /// Lists of a run.
+    const RUN: usize = 64;
+    let length = plan.length.max(1);
+    let present = present.filter(|lists| lists.length == length);
+    let runs = plan.owners.chunks(RUN * length).enumerate();
+    let runs = runs.filter(move |(at, run)| {
+        let places = at * RUN * length..at * RUN * length + run.len();
+        present.and_then(|lists| lists.owners.get(places)) != Some(run)
+    });
+    runs.flat_map(move |(at, run)| ((at * RUN) as u32..).zip(run.chunks(length)))
+}
+
+/// The lists as they are, and what is known of those that own them.
+struct Situation<'a, S> {
+    present: &'a [Present],
+    replicas: &'a BTreeSet<u8>,
+    standing: &'a S,
+}
+
+impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
+    /// Notes what moves already. What cannot be over now must not keep others from their turn.
+    fn note(&self, budget: &mut Budget, under_way: &[Move]) {
+        for one in under_way {
+            let lists = self.present.iter().find(|lists| lists.region == one.region);
+            let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
+            match self.prospect(one) {
+                Prospect::Open => budget.spend(have, &one.next),
+                Prospect::HeldUp | Prospect::Waits => budget.expect(have, &one.next),
+            }
+        }
+    }
+
+    /// When a move can be over: when every owner to be, in every region, says that it has copied
+    /// what it should from those that have it.
+    fn prospect(&self, one: &Move) -> Prospect {
+        let others = self
+            .present
+            .iter()
+            .filter(|lists| lists.region != one.region);
+        let mut others = others.flat_map(|lists| lists.list(one.partition));
+        let is_away = |owner: &u32| (self.standing)(*owner) == NodeStatus::Away;
+        let is_lost = |owner: &u32| (self.standing)(*owner) == NodeStatus::Lost;
+        let copies = self.can_copy(one.partition, NodeStatus::answers);
+        if others.any(|owner| is_away(owner) || is_lost(owner))
+            || one.next.iter().any(is_away)
+            || !copies && self.can_copy(one.partition, |standing| !standing.is_lost())
+        {
+            Prospect::Waits
+        } else if !copies || one.next.iter().any(is_lost) {
+            Prospect::HeldUp
+        } else {
+            Prospect::Open
+        }
+    }
+
+    /// Whether all that buckets have in a partition can be copied from owners that stand so.
+    fn can_copy(&self, partition: u32, stands: impl Fn(NodeStatus) -> bool) -> bool {
+        let has = |owner| stands((self.standing)(owner));
+        let is_given_up = |owner| (self.standing)(owner) == NodeStatus::GivenUp;
+        self.present.iter().all(|lists| {
+            let list = lists.list(partition);
+            let mut replicas = self.replicas.iter().copied().map(usize::from);
+            replicas.all(|replicas| is_enough_to_copy(list, replicas, has, is_given_up))
+        })
+    }
+}
+
+/// Whether those that answer have a quorum of the next list wherever they have one of the list as
+/// it is, in buckets of any number of replicas: while a list is joint, both are needed. Of a list
+/// that ends nobody needs one.
+fn keeps_quorums(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
+    let has = |list: &[u32], replicas: usize| {
+        let list = &list[..list.len().min(replicas)];
+        let there = list.iter().filter(|owner| standing(**owner).answers());
+        list.is_empty() || there.count() > list.len() / 2
+    };
+    let mut replicas = 1..=have.len().max(next.len());
+    replicas.all(|replicas| !has(have, replicas) || has(next, replicas))
+}
+
+/// Whether a node whose disk is filling up is to have what another one has. Copies that are missing
+/// come to it all the same, in the place of who is lost and where lists are too short: too few of
+/// them are worse than little room.
+fn crowds(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
+    let fills_up = |node: &u32| standing(*node) == NodeStatus::Filling;
+    let has = |node: &u32| !standing(*node).is_lost();
+    arrivals(have, next).any(fills_up) && arrivals(next, have).any(has)
+}
+
+fn urgency(have: &[u32], want: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> Urgency {
+    if have.len() < want.len() {
+        Urgency::Lacks
+    } else if have.iter().any(|owner| !standing(*owner).is_to_own()) {
+        Urgency::Leaves
+    } else if want.iter().any(|owner| !have.contains(owner)) || have.len() > want.len() {
+        Urgency::Balance
+    } else {
+        Urgency::Order
+    }
+}
+
+/// The next list on the way from one that is not the other yet.
+fn step<Z: PartialEq>(
+    have: &[u32],
+    want: &[u32],
+    standing: &impl Fn(u32) -> NodeStatus,
+    zone: &impl Fn(u32) -> Z,
+) -> Vec<u32> {
+    let first = |lost: NodeStatus| have.iter().position(|owner| standing(*owner) == lost);
+    // Nobody has to hear from who is given up, so that one can stay for another move.
+    let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::GivenUp));
+    let goes = lost.or_else(|| match have.len() < want.len() {
+        // One more comes before anybody goes.
+        true => None,
+        false => have.iter().position(|owner| !want.contains(owner)),
+    });
+    let mut next = have.to_vec();
+    match (newcomer(have, want, goes, zone), goes) {
+        (Some(comes), Some(goes)) => next[goes] = want[comes],
+        (Some(comes), None) => next.insert(comes.min(have.len()), want[comes]),
+        (None, Some(goes)) => {
+            next.remove(goes);
+        }
+        (None, None) => {
+            let wrong = have.iter().zip(want).position(|(a, b)| a != b).unwrap_or(0);
+            if let Some(from) = have.iter().position(|owner| *owner == want[wrong]) {
+                next.swap(wrong, from);
+            }
+        }
+    }
+    next
+}
+
+/// Where in `want` the next newcomer stands; it takes the place at `goes`, if anybody goes. Its
+/// zone then has no more owners in the list than some zone has in `have` or in `want`.
+///
+/// `None`: nobody is to come, or nobody may yet. The latter is only where the list is to get
+/// shorter, so that the place can go first: were the zones of all newcomers full, none of them
+/// would have more owners in the end, and the zone of who goes would have fewer.
+fn newcomer<Z: PartialEq>(
+    have: &[u32],
+    want: &[u32],
+    goes: Option<usize>,
+    zone: &impl Fn(u32) -> Z,
+) -> Option<usize> {
+    let in_zone_of = |member: u32, list: &[u32]| {
+        let of = zone(member);
+        list.iter().filter(|owner| zone(**owner) == of).count()
+    };
+    let fits = |at: &usize| {
+        let comes = want[*at];
+        let takes_over = goes.is_some_and(|goes| zone(have[goes]) == zone(comes));
+        let beside = in_zone_of(comes, have) - usize::from(takes_over);
+        let has_more = |list: &[u32]| list.iter().any(|owner| in_zone_of(*owner, list) > beside);
+        has_more(have) || has_more(want)
+    };
+    // Best the one that stands there in the end.
+    let there = goes.filter(|at| *at < want.len());
+    let places = there.into_iter().chain(0..want.len());
+    places.filter(|at| !have.contains(&want[*at])).find(fits)
+}
+
+/// A move that could begin, and the list that there is.
+type Possible<'a> = (Prospect, Urgency, &'a [u32], Move);
+
+/// What may still begin.
+struct Budget {
+    limits: Limits,
+    total: usize,
+    arriving: HashMap<u32, usize>,
+    giving: HashMap<u32, usize>,
+    /// How much more each member is to hold than it does; of those not named, nothing.
+    lacking: HashMap<u32, i64>,
+}
+
+impl Budget {
+    fn new(limits: Limits) -> Self {
+        Self {
+            limits,
+            total: 0,
+            arriving: HashMap::new(),
+            giving: HashMap::new(),
+            lacking: HashMap::new(),
+        }
+    }
+
+    /// Notes a list that is to be another in the end. What does not differ, which is nearly all of
+    /// a table, changes nothing of who lacks how much.
+    fn differ(&mut self, have: &[u32], want: &[u32]) {
+        want.iter().for_each(|owner| self.lack(*owner, 1));
+        have.iter().for_each(|owner| self.lack(*owner, -1));
+    }
+
+    /// The first of these that may begin, at most one of a partition. `in_order`: only such as give
+    /// to who holds too little, since who does not must first give something away: else a plan that
+    /// is made anew each time would have the same nodes give and take for long.
+    fn choose(&mut self, possible: &[Possible], in_order: bool) -> Vec<Move> {
+        let mut taken = HashSet::new();
+        let mut chosen = Vec::new();
+        for (_, urgency, have, one) in possible {
+            let lacks = |node: &u32| self.lacking.get(node).is_some_and(|lacking| *lacking > 0);
+            let waits = in_order && *urgency != Urgency::Lacks;
+            let waits = waits && !arrivals(have, &one.next).all(lacks);
+            if waits || taken.contains(&one.partition) || !self.allows(have, &one.next) {
+                continue;
+            }
+            taken.insert(one.partition);
+            self.spend(have, &one.next);
+            chosen.push(one.clone());
+        }
+        chosen
+    }
+
+    /// Whether so much may move beside what moves already.
+    fn allows(&self, have: &[u32], next: &[u32]) -> bool {
+        let below = |counts: &HashMap<u32, usize>, node: &u32, most: usize| {
+            counts.get(node).copied().unwrap_or(0) < most
+        };
+        let Limits {
+            total,
+            arriving,
+            giving,
+        } = self.limits;
+        let mut come = arrivals(have, next).peekable();
+        let copies = come.peek().is_some();
+        self.total < total
+            && come.all(|node| below(&self.arriving, node, arriving))
+            && (!copies || have.iter().all(|node| below(&self.giving, node, giving)))
+    }
+
+    fn spend(&mut self, have: &[u32], next: &[u32]) {
+        self.expect(have, next);
+        self.total += 1;
+        let mut copies = false;
+        for node in arrivals(have, next) {
+            *self.arriving.entry(*node).or_default() += 1;
+            copies = true;
+        }
+        for node in have.iter().filter(|_| copies) {
+            *self.giving.entry(*node).or_default() += 1;
+        }
+    }
+
+    /// Notes who will hold more by a move, and who less.
+    fn expect(&mut self, have: &[u32], next: &[u32]) {
+        arrivals(have, next).for_each(|node| self.lack(*node, -1));
+        arrivals(next, have).for_each(|node| self.lack(*node, 1));
+    }
+
+    fn lack(&mut self, node: u32, change: i64) {
+        *self.lacking.entry(node).or_default() += change;
+    }
+}
+
+/// Who is to own what it does not yet.
+fn arrivals<'a>(have: &'a [u32], next: &'a [u32]) -> impl Iterator<Item = &'a u32> {
+    next.iter().filter(|owner| !have.contains(owner))
+}

@@ -1,0 +1,478 @@
+use super::*;
+use crate::cluster::Plan;
+use crate::metadata::{apply, propose_join, propose_member};
+use crate::placement::planner::Limits;
+use crate::rebalance::reconcile::Missing;
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::ids::ClusterId;
+use annulet_protocol::members::{LeaveMember, MemberCommand};
+use annulet_protocol::metadata::{ListPlace, MemberChange, MemberGone};
+use annulet_protocol::view::Member;
+
+const LIMITS: Limits = Limits {
+    total: 16,
+    arriving: 4,
+    giving: 8,
+};
+/// Who comes to three others.
+const NEWCOMER: NodeId = NodeId(4);
+
+fn member(id: u64) -> Member {
+    Member {
+        id: NodeId(id),
+        address: format!("host-{id}:7400"),
+        capacity: 1,
+        zone: String::new(),
+        region: String::new(),
+        state: MemberState::Active,
+    }
+}
+
+fn first(servers: u64) -> View {
+    let plan = Plan {
+        cluster: ClusterId([7; 16]),
+        name: "test".into(),
+        seed: 1,
+        epoch: 1,
+        value_bytes_max: 1_000,
+        partitions: 4,
+        list_length: 3,
+        members: (1..=servers).map(member).collect(),
+        buckets: vec![Bucket::new(1, "default")],
+    };
+    plan.view().unwrap()
+}
+
+fn after(view: &View, record: &EpochRecord) -> Arc<View> {
+    Arc::new(apply(view, record).unwrap())
+}
+
+/// The newcomer has joined, and owns nothing yet.
+fn joined() -> Arc<View> {
+    let view = first(3);
+    let record = propose_join(&view, ChangeId::default(), &member(NEWCOMER.0), None);
+    after(&view, &record.unwrap())
+}
+
+/// It is to own its share.
+fn active() -> Arc<View> {
+    followed(&joined())
+}
+
+/// Some of that moves.
+fn moving() -> Arc<View> {
+    let view = followed(&active());
+    assert!(!view.table.joint.is_empty());
+    view
+}
+
+/// It is to leave before any of that.
+fn leaving() -> Arc<View> {
+    leaving_from(&active())
+}
+
+fn leaving_from(view: &View) -> Arc<View> {
+    let leave = MemberCommand::Leave(LeaveMember { id: NEWCOMER });
+    let record = propose_member(view, ChangeId::default(), &leave, &[]);
+    after(view, &record.unwrap())
+}
+
+/// What follows a view by itself while all are there.
+fn followed(view: &Arc<View>) -> Arc<View> {
+    let says = |_, question: &ChainQuestion| Some(answer(view, question));
+    let record = look(&mut Controller::default(), view, 0, says);
+    after(view, &record.unwrap())
+}
+
+/// The answer of who holds a view, has copied nothing, and has nothing to hand over.
+fn answer(view: &View, question: &ChainQuestion) -> ChainAnswer {
+    match question {
+        ChainQuestion::Copies(_) => ChainAnswer::Copied(CopiesOver {
+            epoch: view.ordinal(),
+            partitions: view.table.partitions,
+            ..CopiesOver::default()
+        }),
+        _ => ChainAnswer::Holds(view.point()),
+    }
+}
+
+/// A whole look. `says`: what a member answers; nothing: it is not there.
+fn look(
+    controller: &mut Controller,
+    view: &Arc<View>,
+    now_ms: u64,
+    says: impl Fn(NodeId, &ChainQuestion) -> Option<ChainAnswer>,
+) -> Option<EpochRecord> {
+    let change = ChangeId([1; 16]);
+    let (mut look, mut next) = Look::begin(controller, Arc::clone(view), change, now_ms);
+    loop {
+        next = match next {
+            Effect::Ask(members, question) => {
+                let said = |id: NodeId| Some((id, says(id, &question)?));
+                let answers = members.into_iter().filter_map(said).collect();
+                look.handle_answers(controller, answers, now_ms)
+            }
+            Effect::Plan(found) => {
+                let missing = Missing {
+                    lost: &found.lost,
+                    silent: &found.silent,
+                    absent: &[],
+                    filling: &found.filling,
+                };
+                let over = (&found.done[..], &found.handed[..]);
+                let record = reconcile::follow_uncut(view, change, over, missing, LIMITS);
+                look.handle_plan(record.unwrap())
+            }
+            Effect::Done(record) => return record,
+        };
+    }
+}
+
+#[test]
+fn the_first_keeper_that_is_there_leads() {
+    let view = first(6);
+    assert_eq!(view.tip.keepers, [1, 2, 3, 4, 5].map(NodeId));
+    let leaders = |there: &[u64]| -> Vec<u64> {
+        let is_heard = |node: NodeId| there.contains(&node.0);
+        let leads = |id: &u64| leads(&view, NodeId(*id), is_heard);
+        there.iter().copied().filter(leads).collect()
+    };
+    assert_eq!(leaders(&[1, 2, 3, 4, 5, 6]), [1]);
+    assert_eq!(leaders(&[3, 5, 6]), [3]);
+    assert!(leaders(&[6]).is_empty(), "it is no keeper");
+}
+
+#[test]
+fn who_has_joined_is_to_own_its_share_once_it_holds_the_view() {
+    let (before, view) = (first(3), joined());
+    let state = |held: &View| {
+        let says = |_, question: &ChainQuestion| Some(answer(held, question));
+        let record = look(&mut Controller::default(), &view, 0, says);
+        let next = record.map_or_else(|| Arc::clone(&view), |record| after(&view, &record));
+        next.member(NEWCOMER).map(|member| member.state)
+    };
+    assert_eq!(state(&before), Some(MemberState::Joining));
+    assert_eq!(state(&view), Some(MemberState::Active));
+}
+
+#[test]
+fn a_move_is_over_when_every_owner_to_be_says_so() {
+    let view = moving();
+    let joint = &view.table.joint[0];
+    let place = ListPlace {
+        partition: joint.partition,
+        since: view.table.lists_epoch(joint.partition),
+    };
+    let is_closed = |without: Option<NodeId>| {
+        let says = |id: NodeId, question: &ChainQuestion| {
+            let mut answer = answer(&view, question);
+            if let ChainAnswer::Copied(said) = &mut answer {
+                said.over.extend((without != Some(id)).then_some(place));
+            }
+            Some(answer)
+        };
+        let record = look(&mut Controller::default(), &view, 0, says);
+        record.is_some_and(|record| record.lists.contains(&ListChange::Closed(place)))
+    };
+    assert!(is_closed(None));
+    let owners = reconcile::awaited(&view, joint);
+    assert_eq!(owners.len(), 3);
+    for owner in owners {
+        assert!(!is_closed(Some(owner)), "{owner} has not copied it");
+    }
+}
+
+#[test]
+fn those_that_are_copied_from_are_asked_as_well() {
+    let mut view = View::clone(&moving());
+    // Who gives its place to the newcomer in one partition may be asked for another one.
+    let joint = &mut view.table.joint;
+    joint.retain(|joint| joint.next.contains(&3));
+    joint.truncate(1);
+    let mut controller = Controller::default();
+    let begun = Look::begin(&mut controller, Arc::new(view), ChangeId::default(), 0);
+    let (mut look, _) = begun;
+    let next = look.handle_answers(&mut controller, Vec::new(), 0);
+    let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+        panic!("{next:?}")
+    };
+    assert_eq!(asked[..], [1, 2, 3, 4].map(NodeId));
+}
+
+#[test]
+fn who_leaves_is_gone_when_it_has_handed_over_what_it_had() {
+    let view = leaving();
+    let is_gone = |epoch, hands_over| {
+        let says = |_, question: &ChainQuestion| {
+            let mut answer = answer(&view, question);
+            if let ChainAnswer::Copied(said) = &mut answer {
+                (said.epoch, said.hands_over) = (epoch, hands_over);
+            }
+            Some(answer)
+        };
+        let record = look(&mut Controller::default(), &view, 0, says);
+        record.is_some_and(|record| record.members == [left()])
+    };
+    assert!(!is_gone(view.ordinal(), true));
+    assert!(!is_gone(view.ordinal() - 1, false), "it may lose more yet");
+    assert!(is_gone(view.ordinal(), false));
+}
+
+fn left() -> MemberChange {
+    MemberChange::Left(MemberGone { id: NEWCOMER })
+}
+
+/// Whether who leaves is gone after a look. `is_there`: it says that it has still to hand over.
+fn is_gone(controller: &mut Controller, view: &Arc<View>, now_ms: u64, is_there: bool) -> bool {
+    let says = |id: NodeId, question: &ChainQuestion| {
+        let mut answer = answer(view, question);
+        if let ChainAnswer::Copied(said) = &mut answer {
+            said.hands_over = true;
+        }
+        (is_there || id != NEWCOMER).then_some(answer)
+    };
+    let record = look(controller, view, now_ms, says);
+    record.is_some_and(|record| record.members == [left()])
+}
+
+#[test]
+fn nobody_waits_for_ever_for_who_leaves_and_does_not_answer() {
+    let (view, mut controller) = (leaving(), Controller::default());
+    let mut is_gone = |now_ms| is_gone(&mut controller, &view, now_ms, false);
+    assert!(!is_gone(0));
+    assert!(!is_gone(SILENT_MS - 1));
+    assert!(is_gone(SILENT_MS));
+}
+
+#[test]
+fn moves_wait_no_longer_for_who_leaves_than_for_others() {
+    let (owns, emptied) = (leaving_from(&moving()), leaving());
+    let mut controller = Controller::default();
+    for (now_ms, is_there) in [(0, true), (1, false), (SILENT_MS + 1, false)] {
+        let says = |id, question: &ChainQuestion| {
+            (is_there || id != NEWCOMER).then(|| answer(&owns, question))
+        };
+        look(&mut controller, &owns, now_ms, says);
+    }
+    let lost = |view: &Arc<View>| {
+        let (mut controller, view) = (controller.clone(), Arc::clone(view));
+        let (look, _) = Look::begin(&mut controller, view, ChangeId([1; 16]), SILENT_MS + 1);
+        controller.findings(&look).lost
+    };
+    assert_eq!(lost(&owns), [NEWCOMER]);
+    assert!(lost(&emptied).is_empty(), "it has more time to hand over");
+}
+
+#[test]
+fn who_had_still_to_hand_over_may_start_again_unless_it_was_given_up() {
+    let mut given_up = View::clone(&leaving());
+    given_up.members[3].state = MemberState::Lost;
+    for (view, most_ms) in [(leaving(), HANDING_MS), (Arc::new(given_up), SILENT_MS)] {
+        let mut controller = Controller::default();
+        let mut is_gone = |now_ms, is_there| is_gone(&mut controller, &view, now_ms, is_there);
+        assert!(!is_gone(0, true));
+        assert!(!is_gone(1, false));
+        assert!(!is_gone(SILENT_MS, true), "it is back");
+        let since_ms = SILENT_MS + 1;
+        for now_ms in (since_ms..since_ms + most_ms).step_by(5_000) {
+            assert!(!is_gone(now_ms, false), "{now_ms}");
+        }
+        assert!(is_gone(since_ms + most_ms, false));
+    }
+}
+
+#[test]
+fn a_silence_of_before_a_long_rest_does_not_count() {
+    let view = leaving();
+    let mut controller = Controller::default();
+    let mut is_gone = |now_ms| {
+        let says =
+            |id: NodeId, asked: &ChainQuestion| (id != NEWCOMER).then(|| answer(&view, asked));
+        let record = look(&mut controller, &view, now_ms, says);
+        record.is_some_and(|record| record.members == [left()])
+    };
+    assert!(!is_gone(0));
+    // Another keeper has led, and may have heard it all the time.
+    let later = 100 * SILENT_MS;
+    assert!(!is_gone(later));
+    assert!(!is_gone(later + SILENT_MS - 1));
+    assert!(is_gone(later + SILENT_MS));
+}
+
+/// Those that a look asks what they have copied. Nobody answers, which takes so long.
+fn asked(controller: &mut Controller, view: &Arc<View>, now_ms: u64, took_ms: u64) -> Vec<NodeId> {
+    let change = ChangeId::default();
+    let (mut look, _) = Look::begin(controller, Arc::clone(view), change, now_ms);
+    let next = look.handle_answers(controller, Vec::new(), now_ms);
+    look.handle_answers(controller, Vec::new(), now_ms + took_ms);
+    match next {
+        Effect::Ask(asked, ChainQuestion::Copies(_)) => asked,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn who_is_away_is_asked_seldom_and_a_few_at_a_time() {
+    let view = Arc::new(first(200));
+    let away: Vec<_> = (1..=100).map(NodeId).collect();
+    let mut controller = Controller::default();
+    controller.note(&away, &[], 0);
+    assert_eq!(
+        asked(&mut controller, &view, 1_000, 2_000),
+        away[..AWAY_MAX]
+    );
+    let again_ms = 3_000 + AWAY_REST * 2_000;
+    for now_ms in [3_050, again_ms - 1] {
+        assert!(asked(&mut controller, &view, now_ms, 0).is_empty());
+    }
+    let next = asked(&mut controller, &view, again_ms, 0);
+    let others = &away[AWAY_MAX..];
+    assert!(others.iter().all(|node| next.contains(node)), "by turns");
+    // Where they are refused at once, they hold nobody up.
+    assert_eq!(asked(&mut controller, &view, again_ms, 0).len(), AWAY_MAX);
+}
+
+#[test]
+fn owners_are_asked_in_every_look_but_for_those_that_do_not_answer() {
+    let view = moving();
+    let owners = reconcile::awaited(&view, &view.table.joint[0]);
+    let (away, others) = owners.split_first().unwrap();
+    let mut controller = Controller::default();
+    controller.note(&[*away], &[], 0);
+    controller.again_ms = 10_000;
+    for (now_ms, is_asked) in [(2_000, false), (9_999, false), (10_000, true)] {
+        let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
+        let (mut look, _) = begun;
+        let next = look.handle_answers(&mut controller, Vec::new(), now_ms);
+        let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+            panic!("{next:?}")
+        };
+        assert!(others.iter().all(|owner| asked.contains(owner)));
+        assert_eq!(asked.contains(away), is_asked, "{now_ms}");
+    }
+}
+
+#[test]
+fn who_joins_and_does_not_answer_is_asked_with_the_others_that_are_away() {
+    let view = joined();
+    let mut controller = Controller::default();
+    look(&mut controller, &view, 0, |_, _| None);
+    let (_, first) = Look::begin(&mut controller, Arc::clone(&view), ChangeId::default(), 1);
+    assert!(matches!(first, Effect::Ask(asked, _) if asked.is_empty()));
+    let mut is_active = || {
+        let says = |_, question: &ChainQuestion| Some(answer(&view, question));
+        let record = look(&mut controller, &view, 1, says);
+        let next = record.map(|record| after(&view, &record));
+        let member = next.and_then(|next| next.member(NEWCOMER).cloned());
+        member.is_some_and(|member| member.state == MemberState::Active)
+    };
+    assert!(!is_active(), "it is only seen to be back");
+    assert!(is_active());
+}
+
+#[test]
+fn nothing_begins_to_move_to_who_does_not_answer() {
+    let view = active();
+    let moves = |is_there: bool| {
+        let says = |id: NodeId, question: &ChainQuestion| {
+            (is_there || id != NEWCOMER).then(|| answer(&view, question))
+        };
+        let record = look(&mut Controller::default(), &view, 0, says);
+        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEWCOMER))
+    };
+    assert!(moves(true));
+    assert!(!moves(false));
+}
+
+#[test]
+fn nothing_begins_to_move_to_a_disk_that_fills_up_until_there_is_room() {
+    let view = active();
+    let moves = |controller: &mut Controller, fills_up: bool| {
+        let says = |id: NodeId, question: &ChainQuestion| {
+            let mut answer = answer(&view, question);
+            if let ChainAnswer::Copied(said) = &mut answer {
+                said.fills_up = fills_up && id == NEWCOMER;
+            }
+            Some(answer)
+        };
+        let record = look(controller, &view, 0, says);
+        record.is_some_and(|record| owners_moved(&view, &record).contains(&NEWCOMER))
+    };
+    let mut controller = Controller::default();
+    for _ in 0..2 {
+        assert!(!moves(&mut controller, true));
+        controller.handle_end(&view, false, 0);
+        assert!(!controller.is_done_with(&view), "there may be room later");
+    }
+    assert!(moves(&mut controller, false));
+}
+
+#[test]
+fn disks_that_fill_up_are_asked_a_few_at_a_time_and_nothing_is_planned_until_there_is_room() {
+    let view = Arc::new(first(200));
+    let says = |nodes: &[NodeId], fills_up| {
+        let said = CopiesOver {
+            fills_up,
+            ..CopiesOver::default()
+        };
+        let answer = |node: &NodeId| (*node, ChainAnswer::Copied(said.clone()));
+        nodes.iter().map(answer).collect::<Vec<_>>()
+    };
+    let filling: Vec<_> = (1..=100).map(NodeId).collect();
+    let mut controller = Controller::default();
+    controller.note(&filling, &says(&filling, true), 0);
+    controller.handle_end(&view, false, 0);
+    let mut look = |now_ms, fills_up| {
+        let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
+        let (mut look, _) = begun;
+        let next = look.handle_answers(&mut controller, Vec::new(), now_ms);
+        let Effect::Ask(asked, ChainQuestion::Copies(_)) = &next else {
+            panic!("{next:?}")
+        };
+        let answers = says(asked, fills_up);
+        let next = look.handle_answers(&mut controller, answers, now_ms);
+        (asked.clone(), next)
+    };
+    let (first, next) = look(1, true);
+    assert_eq!(
+        (&first[..], next),
+        (&filling[..AWAY_MAX], Effect::Done(None))
+    );
+    let (second, next) = look(2, true);
+    assert!(filling[AWAY_MAX..].iter().all(|node| second.contains(node)));
+    assert_eq!(next, Effect::Done(None));
+    let (_, next) = look(3, false);
+    assert!(matches!(next, Effect::Plan(_)), "there is room: {next:?}");
+}
+
+#[test]
+fn looks_get_rarer_while_what_is_under_way_is_not_over() {
+    let view = moving();
+    let mut controller = Controller::default();
+    assert_eq!(controller.handle_end(&view, true, 0), SOON_MS);
+    let pauses = [50, 100, 200, 400, 800, 1_000, 1_000];
+    assert_eq!(
+        pauses.map(|_| controller.handle_end(&view, false, 0)),
+        pauses
+    );
+    let long = controller.handle_end(&view, true, 300);
+    assert_eq!(long, 300, "a look that takes long is not made more often");
+    assert_eq!(controller.handle_end(&view, false, 0), SOON_MS);
+}
+
+#[test]
+fn a_view_that_nothing_follows_is_not_looked_at_again() {
+    let view = first(3);
+    let rests = |view: &View, silent: &[NodeId]| {
+        let mut controller = Controller::default();
+        controller.note(silent, &[], 0);
+        assert_eq!(controller.handle_end(view, false, 0), EVERY_MS);
+        assert!(!controller.is_done_with(&joined()), "it is another view");
+        controller.is_done_with(view)
+    };
+    assert!(rests(&view, &[]));
+    assert!(!rests(&view, &[NodeId(2)]), "it may come back");
+    let mut few = view.clone();
+    few.tip.keepers.truncate(1);
+    assert!(!rests(&few, &[]), "others may become keepers yet");
+}

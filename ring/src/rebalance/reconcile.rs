@@ -1,0 +1,409 @@
+//! What should follow a view without anybody asking for it: so every member comes to own its share,
+//! and who leaves comes to own nothing.
+//!
+//! There is no plan that has to be kept. Each time the table is planned anew from the view as it
+//! is, with the moves under way taken as done; so whoever proposes comes to the same, and a change
+//! of mind in the middle costs hardly more than what was begun.
+
+use crate::metadata::voters;
+use crate::placement::planner::{
+    self, Candidate, Limits, Move, NodeStatus, PlanError, Present, TableSpec,
+};
+use crate::placement::replicas::{current_lists, next_lists, replica_counts};
+use crate::quorum::is_enough_to_copy;
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX, MEMBER_CHANGES_MAX};
+use annulet_protocol::metadata::{
+    EpochRecord, ListChange, ListPlace, MemberChange, MemberGone, NextList, Step,
+};
+use annulet_protocol::placement::{Joint, RegionTable};
+use annulet_protocol::view::{Member, MemberState, View};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Members that do not answer, or have little room, each time in order of id.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Missing<'a> {
+    /// They have not for long: nobody waits for those of them that are to leave, and nothing is
+    /// aimed at the others any more.
+    pub lost: &'a [NodeId],
+    /// They did not when they were asked last: nothing is given to them that takes a quorum away
+    /// from those who answer. The lost ones are among them.
+    pub silent: &'a [NodeId],
+    /// They were not heard of lately: none of them becomes a keeper.
+    pub absent: &'a [NodeId],
+    /// Their disks are filling up: what others have does not go to them.
+    pub filling: &'a [NodeId],
+}
+
+impl Missing<'_> {
+    fn is_lost(self, node: NodeId) -> bool {
+        self.lost.binary_search(&node).is_ok()
+    }
+
+    fn is_silent(self, node: NodeId) -> bool {
+        self.silent.binary_search(&node).is_ok()
+    }
+
+    fn fills_up(self, node: NodeId) -> bool {
+        self.filling.binary_search(&node).is_ok()
+    }
+}
+
+/// The record that should follow a view; `None`: everything is as it should be, or has to wait for
+/// moves that are under way. `done`: joint partitions whose copies are over. `handed`: those of
+/// [`emptied`] that have handed over all that they had. `limits`: how much may move at a time.
+///
+/// # Errors
+/// [`PlanError`]: there is no table for the members that are to own something, so nothing moves.
+pub fn follow(
+    view: &View,
+    change: ChangeId,
+    over: (&[u32], &[NodeId]),
+    missing: Missing<'_>,
+    limits: Limits,
+) -> Result<Option<EpochRecord>, PlanError> {
+    if is_to_double(view) {
+        let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
+        let doubles = true;
+        return Ok(Some(EpochRecord {
+            doubles,
+            ..begun(view, change, &keepers)
+        }));
+    }
+    follow_uncut(view, change, over, missing, limits)
+}
+
+/// The same in as many partitions as there are, however few: for those who look at what becomes of
+/// each of them.
+///
+/// # Errors
+/// As [`follow`].
+pub fn follow_uncut(
+    view: &View,
+    change: ChangeId,
+    (done, handed): (&[u32], &[NodeId]),
+    missing: Missing<'_>,
+    limits: Limits,
+) -> Result<Option<EpochRecord>, PlanError> {
+    debug_assert!(missing.lost.is_sorted() && missing.silent.is_sorted());
+    debug_assert!(missing.filling.is_sorted());
+    let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
+    let mut record = begun(view, change, &keepers);
+    let mut after = view.clone();
+    record.lists = settle(&mut after, done, missing, record.number);
+    // They are applied before the lists change.
+    record.members = gone(view, &keepers, |node| {
+        handed.contains(&node) || missing.is_lost(node)
+    });
+    let opened = open(&after, missing, limits)?;
+    // What cannot be over now counts for nothing in the limits, and there may be much of it.
+    let room = JOINT_MAX.saturating_sub(after.table.joint.len());
+    let room = room.min(LIST_CHANGES_MAX - record.lists.len());
+    record.lists.extend(opened.into_iter().take(room));
+    let changes = !record.lists.is_empty() || !record.members.is_empty();
+    Ok((changes || !record.keepers.is_empty()).then_some(record))
+}
+
+/// A record on top of a view that changes nothing yet but the keepers.
+fn begun(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
+    EpochRecord {
+        generation: view.tip.generation,
+        number: view.epoch.saturating_add(1),
+        before: view.tip.hash,
+        keepers: voters::if_others(keepers, view),
+        change,
+        ..EpochRecord::default()
+    }
+}
+
+/// Whether others are to be keepers once those that are absent are there: there are too few, or too
+/// many in one place.
+pub fn lacks_keepers(view: &View) -> bool {
+    let keepers = &view.tip.keepers;
+    voters::follow(&view.members, keepers, &[]) != *keepers
+}
+
+/// Whether the members that own something hold too few partition replicas each.
+fn is_to_double(view: &View) -> bool {
+    let active = view
+        .members
+        .iter()
+        .filter(|m| m.state == MemberState::Active);
+    let wanted = planner::partitions_for(active.count(), list_length(view));
+    view.table.partitions < wanted && view.table.joint.len() <= JOINT_MAX / 2
+}
+
+/// Owners that each list is to have, where there are so many members.
+pub(crate) fn list_length(view: &View) -> usize {
+    let longest = view.table.regions.iter().map(|table| table.length).max();
+    match view.table.list_length {
+        0 => usize::from(longest.unwrap_or(1)),
+        length => usize::from(length),
+    }
+}
+
+/// Makes partitions stable: those that are done, and as they were those that were to go to somebody
+/// who is lost or is to own nothing any more, would have fewer owners than they are to have by
+/// now, or wait for somebody who is lost and can go first, be it out of another region's list.
+fn settle(view: &mut View, done: &[u32], missing: Missing<'_>, epoch: u64) -> Vec<ListChange> {
+    let stays = |index: &u32| {
+        let member = view.members.get(*index as usize);
+        member.is_some_and(|m| m.state == MemberState::Active && !missing.is_lost(m.id))
+    };
+    let arrives = |joint: &Joint, index: &u32| {
+        let table = view.table.regions.iter().find(|t| t.region == joint.region);
+        let mut owners = table.into_iter().flat_map(|t| t.list(joint.partition));
+        !owners.any(|owner| owner == *index as usize)
+    };
+    let length = list_length(view);
+    let mut due = BTreeMap::<&str, usize>::new();
+    for Joint { region, .. } in &view.table.joint {
+        let is_here = |m: &&Member| m.state == MemberState::Active && m.region == *region;
+        let count = || view.members.iter().filter(is_here).take(length).count();
+        due.entry(region).or_insert_with(count);
+    }
+    let is_short = |joint: &Joint| {
+        let table = view.table.regions.iter().find(|t| t.region == joint.region);
+        let current = table.map_or(0, |table| table.list(joint.partition).count());
+        let due = due.get(joint.region.as_str()).copied().unwrap_or(0);
+        joint.next.len() < due && joint.next.len() < current
+    };
+    let is_lost = |index: usize| standing(view, missing, index) == NodeStatus::Lost;
+    let waits = |joint: &Joint| {
+        let (mut stay, mut go) = (0, 0);
+        for table in &view.table.regions {
+            let is_here = table.region == joint.region;
+            for owner in table.list(joint.partition).filter(|owner| is_lost(*owner)) {
+                match is_here && !joint.next.contains(&(owner as u32)) {
+                    true => go += 1,
+                    false => stay += 1,
+                }
+            }
+        }
+        // Lists change by one owner at a time: of two that are lost one stays in any case.
+        go == 0 && stay > 0
+    };
+    let changes = view.table.joint.iter().filter_map(|joint| {
+        let place = ListPlace {
+            partition: joint.partition,
+            since: view.table.lists_epoch(joint.partition),
+        };
+        let in_vain = joint.next.iter().any(|i| arrives(joint, i) && !stays(i));
+        match done.contains(&joint.partition) {
+            _ if is_short(joint) => Some(ListChange::Aborted(place)),
+            true => Some(ListChange::Closed(place)),
+            false if in_vain || waits(joint) => Some(ListChange::Aborted(place)),
+            false => None,
+        }
+    });
+    let changes: Vec<_> = changes.take(LIST_CHANGES_MAX).collect();
+    for change in &changes {
+        let takes = matches!(change, ListChange::Closed(_));
+        view.table.settle(change.partition(), takes, epoch);
+    }
+    changes
+}
+
+/// The owners to be that have to say that they have all they should. Not those that are given up
+/// and stand in the list as it is: where two of a list are lost, one stays in the next.
+pub fn awaited(view: &View, joint: &Joint) -> Vec<NodeId> {
+    let current = current_lists(view, joint.partition).into_iter().flatten();
+    let current: BTreeSet<_> = current.collect();
+    let next = next_lists(view, joint).into_iter().flatten();
+    next.filter(|node| !(is_in(view, *node, MemberState::Lost) && current.contains(node)))
+        .collect()
+}
+
+fn is_in(view: &View, node: NodeId, state: MemberState) -> bool {
+    let member = view.member(node);
+    member.is_some_and(|member| member.state == state)
+}
+
+/// Members that do not answer and may come back, and how many moves wait for each of them: none is
+/// over before all its [`awaited`] have said that they have copied what they should, for which
+/// there must be enough owners to ask; and none begins that one of them would hold up.
+///
+/// # Errors
+/// As [`follow`].
+pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>, PlanError> {
+    let mut waiting = BTreeMap::new();
+    if silent.is_empty() {
+        return Ok(waiting);
+    }
+    let at_once = Limits {
+        total: usize::MAX,
+        arriving: usize::MAX,
+        giving: usize::MAX,
+    };
+    // What would begin if everybody answered.
+    let opened = open(view, Missing::default(), at_once)?;
+    let opened = opened.into_iter().filter_map(|change| joint(view, change));
+    let silent: BTreeSet<_> = silent.iter().copied().collect();
+    let replicas = replica_counts(view);
+    for joint in view.table.joint.iter().cloned().chain(opened) {
+        let mut needed = lacking(view, joint.partition, &replicas, &silent);
+        needed.extend(awaited(view, &joint));
+        needed.retain(|node| silent.contains(node) && is_in(view, *node, MemberState::Active));
+        for node in needed {
+            *waiting.entry(node).or_default() += 1;
+        }
+    }
+    Ok(waiting)
+}
+
+/// The owners of a partition in buckets of which too little can be copied while these are silent.
+fn lacking(
+    view: &View,
+    partition: u32,
+    replicas: &BTreeSet<u8>,
+    silent: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    let answers = |node: NodeId| !silent.contains(&node);
+    let is_given_up = |node: NodeId| is_in(view, node, MemberState::Lost);
+    let mut lacking = BTreeSet::new();
+    for list in current_lists(view, partition) {
+        for replicas in replicas.iter().copied().map(usize::from) {
+            if !is_enough_to_copy(&list, replicas, answers, is_given_up) {
+                lacking.extend(list.iter().take(replicas).copied());
+            }
+        }
+    }
+    lacking
+}
+
+/// What a partition is to become by a change of a list. `None`: the change begins no move.
+fn joint(view: &View, change: ListChange) -> Option<Joint> {
+    let ListChange::Opened(next) = change else {
+        return None;
+    };
+    let table = view.table.regions.iter().find(|t| t.region == next.region);
+    let current = table.into_iter().flat_map(|t| t.list(next.partition));
+    let current: Vec<_> = current.map(|index| index as u32).collect();
+    Some(Joint {
+        partition: next.partition,
+        next: next.step.apply(&current)?.to_vec(),
+        region: next.region,
+    })
+}
+
+/// Members that are to leave and stand in no list any more. They may still have to hand over what
+/// they owned.
+pub fn emptied(view: &View) -> Vec<NodeId> {
+    let leaves = |member: &Member| member.state.is_to_go();
+    if !view.members.iter().any(leaves) {
+        return Vec::new();
+    }
+    let mut owns = vec![false; view.members.len()];
+    let lists = view.table.regions.iter().flat_map(RegionTable::places);
+    let next = view
+        .table
+        .joint
+        .iter()
+        .flat_map(|joint| joint.next.iter().copied());
+    for index in lists.chain(next) {
+        if let Some(owns) = owns.get_mut(index as usize) {
+            *owns = true;
+        }
+    }
+    let members = view.members.iter().zip(owns);
+    let emptied = members.filter(|(member, owns)| leaves(member) && !owns);
+    emptied.map(|(member, _)| member.id).collect()
+}
+
+/// Members that were to leave, own nothing any more, keep no epochs, and have `done` all else.
+fn gone(view: &View, keepers: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<MemberChange> {
+    let emptied = emptied(view).into_iter();
+    let gone = emptied.filter(|node| !keepers.contains(node) && done(*node));
+    let gone = gone.map(|id| MemberChange::Left(MemberGone { id }));
+    gone.take(MEMBER_CHANGES_MAX).collect()
+}
+
+fn standing(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
+    let Some(Member { id, state, .. }) = view.members.get(index) else {
+        return NodeStatus::Leaves;
+    };
+    match *state {
+        MemberState::Active if missing.is_silent(*id) => NodeStatus::Away,
+        MemberState::Active if missing.fills_up(*id) => NodeStatus::Filling,
+        MemberState::Active => NodeStatus::Stays,
+        MemberState::Lost => NodeStatus::GivenUp,
+        _ if missing.is_lost(*id) => NodeStatus::Lost,
+        MemberState::Joining | MemberState::Leaving => NodeStatus::Leaves,
+    }
+}
+
+/// Further lists that may begin to change.
+fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListChange>, PlanError> {
+    let candidate = |member: &Member| Candidate {
+        capacity: member.capacity,
+        zone: member.zone.clone(),
+        region: member.region.clone(),
+    };
+    let stays = |member: &Member| member.state == MemberState::Active;
+    let members = view.members.iter();
+    let members: Vec<_> = members.map(|m| stays(m).then(|| candidate(m))).collect();
+    let wish = TableSpec {
+        partitions: view.table.partitions,
+        list_length: list_length(view),
+    };
+    let present: Vec<_> = view.table.regions.iter().map(present).collect();
+    let under_way: Vec<_> = view.table.joint.iter().map(under_way).collect();
+    let then: Cow<'_, [_]> = match under_way.is_empty() {
+        true => Cow::Borrowed(&present),
+        false => present.iter().map(|now| now.after(&under_way)).collect(),
+    };
+    let wanted = planner::rebalance(&then, &members, &wish)?;
+    let limits = Limits {
+        total: limits.total.min(JOINT_MAX),
+        ..limits
+    };
+    let standing = |index: u32| standing(view, missing, index as usize);
+    let zone = |index: u32| view.members.get(index as usize).map(|member| &member.zone);
+    let replicas = replica_counts(view);
+    let moves = planner::moves(
+        &present, &wanted, &under_way, limits, &replicas, standing, zone,
+    );
+    // The last owner of all waits for one in another region.
+    let is_owned = |one: &Move| {
+        let others = view
+            .table
+            .regions
+            .iter()
+            .filter(|table| table.region != one.region);
+        let mut owners = others.flat_map(|table| table.list(one.partition));
+        !one.next.is_empty() || owners.next().is_some()
+    };
+    let opened = moves.into_iter().filter(is_owned).filter_map(|one| {
+        let lists = present.iter().find(|lists| lists.region == one.region);
+        let have = lists.map_or(&[][..], |lists| lists.list(one.partition));
+        let step = Step::between(have, &one.next);
+        debug_assert!(
+            step.is_some(),
+            "a move is one step: {have:?}, {:?}",
+            one.next
+        );
+        Some(ListChange::Opened(NextList {
+            partition: one.partition,
+            region: one.region,
+            step: step?,
+        }))
+    });
+    Ok(opened.collect())
+}
+
+pub(crate) fn present(table: &RegionTable) -> Present {
+    Present {
+        region: table.region.clone(),
+        length: usize::from(table.length),
+        owners: table.unpacked(),
+    }
+}
+
+pub(crate) fn under_way(joint: &Joint) -> Move {
+    Move {
+        region: joint.region.clone(),
+        partition: joint.partition,
+        next: joint.next.clone(),
+    }
+}

@@ -1,0 +1,472 @@
+//! What a server does by itself, while no client waits: it hands over what it keeps for others,
+//! copies what it comes to own, sends on what was minted here, looks at all that it stores, and
+//! brings back what is damaged. The decisions are the replica's; this gives them time, threads and
+//! connections.
+
+pub(crate) mod hints;
+mod rebalance;
+pub(crate) mod repair;
+mod request;
+pub(crate) mod safe_to_stop;
+
+use crate::clock;
+use crate::config::Limits;
+use crate::http::State;
+use crate::random;
+use crate::storage::Usage;
+use crate::storage::wrap::Plain;
+use annulet_protocol::hash::parse_storage_key;
+use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::DiskState;
+use annulet_protocol::status::{DAMAGED_MAX, StatusReport};
+use annulet_replica::hints::replay::Replayer;
+use annulet_replica::hints::store::{self, StoredHint, Tally};
+use annulet_replica::rebalance::rate::RateMeter;
+use annulet_replica::rebalance::stream::Streamer;
+use annulet_replica::repair::sweep::Sweep;
+use annulet_replica::rules::Mutation;
+use annulet_replica::storage::{Store, StoreError};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// All that is stored is looked at in about this time, however much it is: before hints are too
+/// old.
+const SWEPT_WITHIN_MS: u64 = 3 * 24 * 3_600_000;
+/// Steps between two looks at how much is stored: the store goes through its files for that.
+const STEPS_ALIKE: u32 = 256;
+/// Time between two looks at everything.
+const BETWEEN_SWEEPS: Duration = Duration::from_secs(60);
+/// Time between two looks whether the disk is full.
+const BETWEEN_RECLAIMS: Duration = Duration::from_secs(1);
+/// Pages of copies in the write lane. Those that are there together share a sync, which takes as
+/// long for many as for one.
+const PAGES_WRITTEN_MAX: u32 = 8;
+/// The same beside clients: one that is written, one that is next.
+const PAGES_BESIDE_MAX: u32 = 2;
+/// Time between two looks at the store's files, of which there may be very many.
+const BETWEEN_TENDING: Duration = Duration::from_secs(60);
+/// How long to wait after the write lane had no room.
+const FULL: Duration = Duration::from_secs(1);
+/// How long to wait after a fault of ours.
+const AFTER_FAULT: Duration = Duration::from_secs(1);
+
+/// A part of the upkeep.
+type Part = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
+/// All of them, by their names in the log.
+const PARTS: [(&str, Part); 9] = [
+    ("deliver", |state| Box::pin(hints::replay::run(state))),
+    ("aside", |state| Box::pin(hints::quarantine::run(state))),
+    ("sweep", |state| Box::pin(sweep(state))),
+    ("reclaim", |state| Box::pin(reclaim(state))),
+    ("tend", |state| Box::pin(tend(state))),
+    ("restore", |state| Box::pin(repair::corruption::run(state))),
+    ("spread", |state| Box::pin(repair::siblings::run(state))),
+    ("copy", |state| Box::pin(rebalance::run(state))),
+    ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
+];
+
+/// What the parts of the upkeep share with the rest of the server.
+#[derive(Debug)]
+pub(crate) struct Background {
+    courier: Mutex<Replayer>,
+    copier: Mutex<Streamer>,
+    pace: Mutex<RateMeter>,
+    /// What pages of copies go through.
+    pub(crate) gate: rebalance::throttle::StreamThrottle,
+    /// Pages whose records are written at a time: so many are ahead of what a client writes.
+    written: Written,
+    /// Held by who lists what was set aside.
+    listing: Arc<tokio::sync::Mutex<()>>,
+    /// What was said last about a stop of this server.
+    pub(crate) stop: safe_to_stop::Last,
+}
+
+/// How many pages are written at a time.
+#[derive(Debug)]
+struct Written(Semaphore);
+
+impl Default for Written {
+    fn default() -> Self {
+        Self(Semaphore::new(PAGES_WRITTEN_MAX as usize))
+    }
+}
+
+impl Written {
+    /// Waits until a page may be written, which it may while this is held. `None`: never.
+    async fn turn(&self, has_clients: bool) -> Option<SemaphorePermit<'_>> {
+        let places = match has_clients {
+            true => PAGES_WRITTEN_MAX / PAGES_BESIDE_MAX,
+            false => 1,
+        };
+        self.0.acquire_many(places).await.ok()
+    }
+}
+
+impl Background {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        Self {
+            courier: Mutex::default(),
+            copier: Mutex::default(),
+            pace: Mutex::default(),
+            gate: rebalance::throttle::StreamThrottle::new(limits.copy_bytes_per_second_min),
+            written: Written::default(),
+            listing: Arc::default(),
+            stop: safe_to_stop::Last::default(),
+        }
+    }
+
+    /// A peer was heard of: what waits for it can go at once.
+    pub(crate) fn heard_of(&self, peer: NodeId) {
+        self.courier().handle_sign_of_life(peer);
+    }
+
+    /// A panic elsewhere does not tear it, so a poisoned lock is still good.
+    fn courier(&self) -> MutexGuard<'_, Replayer> {
+        self.courier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How far copies are. A page is taken or not, so a poisoned lock is still good.
+    pub(crate) fn copier(&self) -> MutexGuard<'_, Streamer> {
+        self.copier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How fast copies are. It is for people only, so a poisoned lock is still good.
+    fn pace(&self) -> MutexGuard<'_, RateMeter> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Does all of it for ever.
+pub(crate) async fn run(state: Arc<State>) {
+    join_all(PARTS.map(|(name, part)| keep_on(&state, name, part))).await;
+}
+
+/// Does one part for ever. It ends only if the store fails, or by a fault of ours. Then it begins
+/// anew: a server that does without it would look well.
+async fn keep_on(state: &Arc<State>, name: &str, part: Part) {
+    loop {
+        // What a panic said is on standard error.
+        let _ = AssertUnwindSafe(part(state)).catch_unwind().await;
+        if state.pipeline.failed().is_some() {
+            return;
+        }
+        tracing::error!(
+            part = name,
+            "a fault has ended a part of what this server does by itself, which begins anew: \
+             report it"
+        );
+        tokio::time::sleep(AFTER_FAULT).await;
+    }
+}
+
+/// Time between two steps of the look at all that is stored, which have 1,024 entries or 1 MiB
+/// each: the usual one, or less if there is so much that it would take too long.
+fn sweep_pause_ms(usage: Usage, usual_ms: u64) -> u64 {
+    let steps = (usage.keys >> 10).max(usage.tables >> 20).max(1);
+    usual_ms.min(SWEPT_WITHIN_MS / steps)
+}
+
+/// Looks at all that is stored, a step at a time.
+async fn sweep(state: &Arc<State>) {
+    let Limits {
+        sweep_ms,
+        expired_kept_ms,
+        ..
+    } = state.limits;
+    let mut sweep = Sweep::new(expired_kept_ms).beginning_anywhere(random::spread());
+    let (mut pause_ms, mut steps) = (sweep_ms, 0u32);
+    loop {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        // By a clock that is ahead, what is alive would be removed as expired.
+        if !state.peers.clock_holds() {
+            continue;
+        }
+        let weighs = steps.is_multiple_of(STEPS_ALIKE);
+        steps = steps.wrapping_add(1);
+        let stepped = in_store(state, move |state| {
+            let view = &state.view();
+            let store = Plain(state.pipeline.engine());
+            let found = sweep.step(&store, view, clock::now_ms());
+            let pause_ms = match weighs {
+                true => sweep_pause_ms(state.pipeline.engine().usage(), sweep_ms),
+                false => pause_ms,
+            };
+            (sweep, found, pause_ms)
+        });
+        let found;
+        (sweep, found, pause_ms) = match stepped.await {
+            Some(stepped) => stepped,
+            None => return,
+        };
+        match found {
+            Ok(found) => {
+                state.pipeline.note_damaged(&found.damaged);
+                let tasks = found.tasks.into_iter().map(Mutation::Task).collect();
+                note(state, tasks).await;
+                if found.over {
+                    tokio::time::sleep(BETWEEN_SWEEPS).await;
+                }
+            }
+            Err(error) => {
+                state.metrics.damaged.inc();
+                tracing::error!(
+                    %error,
+                    "a part of the store cannot be looked at. Look after this server's disk"
+                );
+            }
+        }
+    }
+}
+
+/// Sees now and then to what the store does in the background.
+async fn tend(state: &Arc<State>) {
+    loop {
+        let tended = in_store(state, |state| state.pipeline.engine().tend());
+        if tended.await.is_none() {
+            return;
+        }
+        tokio::time::sleep(BETWEEN_TENDING).await;
+    }
+}
+
+/// While the disk is full, gives back the room of what is deleted: else deletes would make none
+/// until more is written, and nothing more is.
+async fn reclaim(state: &Arc<State>) {
+    let mut last = None;
+    loop {
+        tokio::time::sleep(BETWEEN_RECLAIMS).await;
+        let reclaimed = in_store(state, move |state| {
+            let engine = state.pipeline.engine();
+            let (disk, changes) = (state.pipeline.disk(), engine.changes());
+            if disk.state() != DiskState::Full || last == Some(changes) {
+                return last;
+            }
+            let room = disk.room().map_or(0, |room| room.free);
+            match engine.reclaim(room) {
+                Ok(true) => {}
+                // There may be room for it later.
+                Ok(false) => return last,
+                Err(error) => {
+                    tracing::error!(%error, "the room of what is deleted cannot be given back");
+                }
+            }
+            Some(changes)
+        });
+        last = match reclaimed.await {
+            Some(changes) => changes,
+            None => return,
+        };
+    }
+}
+
+/// Notes what was found out, however long the write lane is full. If the store fails, nothing more
+/// is noted, and the server ends.
+async fn note(state: &State, mutations: Vec<Mutation>) {
+    if mutations.is_empty() {
+        return;
+    }
+    while let Ok(None) = state.pipeline.note(mutations.clone()).await {
+        tokio::time::sleep(FULL).await;
+    }
+}
+
+/// Does something with the store on a thread that may wait for the disk. `None`: the runtime ends.
+async fn in_store<T: Send + 'static>(
+    state: &Arc<State>,
+    work: impl FnOnce(&State) -> T + Send + 'static,
+) -> Option<T> {
+    let state = state.clone();
+    tokio::task::spawn_blocking(move || work(&state)).await.ok()
+}
+
+/// How this server is, for people.
+///
+/// # Errors
+/// What the store says.
+pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReport, StoreError> {
+    let report = in_store(state, |state| {
+        let view = state.view();
+        let usage = state.pipeline.engine().usage();
+        let rate = state.upkeep.pace().rate();
+        let copier = state.upkeep.copier();
+        let damaged = copier.damaged(&view, state.node).into_iter();
+        StatusReport {
+            node: state.node,
+            epoch: view.epoch,
+            stored_bytes: usage.memtables + usage.tables + usage.blobs,
+            copies: copier.states(&view, state.node),
+            copied_bytes_per_second: rate.bytes,
+            copied_ppm_per_second: rate.copied_ppm,
+            damaged: damaged.take(DAMAGED_MAX).collect(),
+        }
+    });
+    let ends = || StoreError::Failed("the server stops".into());
+    report.await.ok_or_else(ends)
+}
+
+/// What is kept for others, for people.
+///
+/// # Errors
+/// What the store says.
+pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError> {
+    let turn = Arc::clone(&state.upkeep.listing).lock_owned().await;
+    let report = in_store(state, move |state| {
+        // It goes on if the caller does not wait.
+        let _turn = turn;
+        let store = Plain(state.pipeline.engine());
+        let tally = Tally::of(&store)?;
+        let aside_listed = list_aside(&store)?;
+        let waiting = tally.waiting.iter();
+        Ok(HintsReport {
+            node: state.node,
+            bytes: tally.bytes,
+            bytes_max: state.limits.hint_bytes,
+            waiting: waiting
+                .map(|(owner, count)| HintsWaiting {
+                    owner: *owner,
+                    count: *count,
+                })
+                .collect(),
+            aside: tally.aside,
+            aside_listed,
+        })
+    });
+    let ends = || Err(StoreError::Failed("the server stops".into()));
+    report.await.unwrap_or_else(ends)
+}
+
+/// The first of what was set aside.
+fn list_aside(store: &impl Store) -> Result<Vec<HintAside>, StoreError> {
+    let keys = store::set_aside(store, ASIDE_LISTED_MAX)?;
+    let listed = keys.iter().filter_map(|key| {
+        // One by one: each may be as long as a record can be.
+        let kept = store::read(store, std::slice::from_ref(key)).pop()?;
+        aside(key, kept.ok()??)
+    });
+    Ok(listed.collect())
+}
+
+fn aside(key: &Bytes, kept: StoredHint) -> Option<HintAside> {
+    let (_, bucket, name) = parse_storage_key(key)?;
+    Some(HintAside {
+        bucket,
+        key: Bytes::copy_from_slice(name),
+        version: kept.record.version(),
+        owners: kept.owners,
+        since_ms: kept.since_ms,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Server;
+    use crate::cluster_file::{ClusterFile, MemberEntry};
+    use crate::support::{Authority, CLUSTER, alone};
+    use annulet_protocol::clock::Stamp;
+    use annulet_protocol::hash::{KeyHash, storage_key};
+    use annulet_protocol::placement::Joint;
+    use annulet_protocol::siblings::Siblings;
+    use annulet_protocol::status::CopyState;
+    use annulet_replica::hints::store::HintRecord;
+    use annulet_replica::storage::memory::MemoryStore;
+    use annulet_replica::storage::{Batch, Change, Family, Slice, Span};
+
+    /// A store that is asked for one key at a time.
+    struct OneByOne(MemoryStore);
+
+    impl Store for OneByOne {
+        fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
+            assert_eq!(keys.len(), 1, "each may take much memory");
+            self.0.read(family, keys)
+        }
+
+        fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
+            self.0.range(family, span)
+        }
+
+        fn write(&self, batch: Batch) -> Result<(), StoreError> {
+            self.0.write(batch)
+        }
+
+        fn sync(&self) -> Result<(), StoreError> {
+            self.0.sync()
+        }
+    }
+
+    #[test]
+    fn what_was_set_aside_is_listed_without_having_all_of_it_in_memory() {
+        let store = OneByOne(MemoryStore::default());
+        let kept = StoredHint {
+            since_ms: 5,
+            epoch: 1,
+            aside: true,
+            owners: vec![NodeId(2), NodeId(3)],
+            record: HintRecord::Siblings {
+                record: Siblings::default(),
+                tenure: Stamp(1),
+            },
+        };
+        for name in ["a", "b"] {
+            let key = storage_key(KeyHash(7), 1, name.as_bytes());
+            let notes = kept.notes(&key);
+            let notes = notes.map(|(note, since)| Change::Put(Family::Notes, note, since));
+            let mut batch: Batch = notes.collect();
+            batch.push(Change::Put(Family::Hints, key.clone(), kept.encode()));
+            store.write(batch).unwrap();
+        }
+        let listed = list_aside(&store).unwrap();
+        let keys: Vec<_> = listed.into_iter().map(|one| one.key).collect();
+        assert_eq!(keys, ["a", "b"]);
+    }
+
+    #[tokio::test]
+    async fn people_are_told_how_fast_copies_come() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        let state = &server.state;
+        let members = (1..=2).map(MemberEntry::plain).collect();
+        let mut view = ClusterFile::new(CLUSTER, "test", members).view().unwrap();
+        // The second member is to own a partition beside the first.
+        view.table.regions[0].set(0, &[0]);
+        let joint = Joint {
+            partition: 0,
+            region: String::new(),
+            next: vec![0, 1],
+        };
+        view.table.open(joint, view.epoch + 1);
+        state.upkeep.pace().follow(&view, NodeId(2));
+        for (now_ms, copied_ppm, bytes) in [(1_000, 0, 0), (3_000, 500_000, 8_000)] {
+            let copy = CopyState {
+                partition: 0,
+                since: 2,
+                copied_ppm,
+                over: false,
+            };
+            let mut pace = state.upkeep.pace();
+            pace.sample(now_ms, || vec![copy], bytes);
+        }
+        let report = status(state).await.unwrap();
+        assert_eq!(report.copied_ppm_per_second, 250_000);
+        assert_eq!(report.copied_bytes_per_second, 4_000);
+    }
+
+    #[test]
+    fn ten_terabytes_are_looked_at_within_three_days() {
+        let usage = Usage {
+            keys: 10_000_000_000,
+            tables: 10_000_000_000_000,
+            ..Usage::default()
+        };
+        let pause_ms = sweep_pause_ms(usage, 100);
+        assert!(pause_ms > 0 && pause_ms * (usage.keys >> 10) <= SWEPT_WITHIN_MS);
+        assert_eq!(sweep_pause_ms(Usage::default(), 100), 100);
+    }
+}

@@ -1,0 +1,4 @@
+//! HEADER
+
+pub(crate) mod quarantine;
+pub(crate) mod replay;

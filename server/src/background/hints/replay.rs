@@ -1,0 +1,140 @@
+//! Handing over what is kept for others.
+
+use crate::background::request::ask;
+use crate::background::{in_store, note};
+use crate::clock;
+use crate::http::State;
+use crate::random;
+use crate::storage::wrap::Plain;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Answer;
+use annulet_replica::hints::replay::{HintBatch, Replayer};
+use annulet_replica::hints::store::Tally;
+use annulet_replica::rules::Mutation;
+use annulet_replica::storage::StoreError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// Owners that are served at a time.
+const OWNERS_MAX: usize = 8;
+/// Longest time that an owner has for a parcel.
+const PARCEL: Duration = Duration::from_secs(10);
+/// Longest answer to a parcel.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// Delivers for ever.
+pub(crate) async fn run(state: &Arc<State>) {
+    let every = Duration::from_millis(state.limits.deliver_ms);
+    // Parcels that were on the way when a fault ended this are not any more.
+    *state.upkeep.courier() = Replayer::default();
+    let mut underway = JoinSet::new();
+    loop {
+        tokio::time::sleep(every).await;
+        while let Some(ended) = underway.try_join_next() {
+            // Nobody would settle its parcel, and nothing more would go to that owner.
+            if ended.is_err() {
+                return;
+            }
+        }
+        let room = OWNERS_MAX.saturating_sub(underway.len());
+        let due = in_store(state, |state| {
+            let tally = Tally::of(&Plain(state.pipeline.engine()))?;
+            let due = state.upkeep.courier().due(&tally, clock::now_ms());
+            Ok::<_, StoreError>((due, tally))
+        });
+        let (due, tally) = match due.await {
+            Some(Ok(due)) => due,
+            Some(Err(error)) => {
+                tracing::error!(%error, "it cannot be read what is kept for others");
+                continue;
+            }
+            None => return,
+        };
+        state.metrics.note_hints(&tally);
+        for owner in due.into_iter().take(room) {
+            if let Some(parcel) = pack(state, owner).await {
+                let state = state.clone();
+                underway.spawn(async move { deliver(&state, parcel).await });
+            }
+        }
+    }
+}
+
+/// Serves one owner until nothing can go to it now. A parcel that was packed is on the way until it
+/// is settled.
+async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
+    loop {
+        let answers = match send(state, &parcel).await {
+            Ok(answers) => Some(answers),
+            Err(why) => {
+                tracing::debug!(owner = %parcel.owner, %why, "an owner does not take its hints");
+                None
+            }
+        };
+        let owner = parcel.owner;
+        settle(state, &parcel, answers.as_deref()).await;
+        let more = in_store(state, move |state| {
+            let tally = Tally::of(&Plain(state.pipeline.engine())).ok()?;
+            let due = state.upkeep.courier().due(&tally, clock::now_ms());
+            due.contains(&owner).then_some(())
+        });
+        let Some(Some(())) = more.await else { return };
+        parcel = match pack(state, owner).await {
+            Some(parcel) => parcel,
+            None => return,
+        };
+    }
+}
+
+/// The next parcel for an owner; `None`: one is on the way, or there is none, for a reason that is
+/// logged.
+async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
+    let packed = in_store(state, move |state| {
+        let store = Plain(state.pipeline.engine());
+        let view = &state.view();
+        // Threads that answer clients take this lock, too: it is not held while the disk is read.
+        let mut part = state.upkeep.courier().part(owner)?;
+        let packed = part.parcel(&store, view, state.node, owner);
+        state.upkeep.courier().join(part);
+        Some(packed)
+    });
+    match packed.await?? {
+        Ok(parcel) => Some(parcel),
+        Err(error) => {
+            tracing::error!(%owner, %error, "what is kept for an owner cannot be read");
+            None
+        }
+    }
+}
+
+/// Sends a parcel and gives the answers to its records.
+async fn send(state: &State, parcel: &HintBatch) -> Result<Vec<Answer>, String> {
+    let items = parcel.items.iter();
+    let operations = items.map(|item| item.operation.clone()).collect();
+    let limits = (PARCEL, ANSWER_BYTES_MAX);
+    ask(state, parcel.owner, operations, limits).await
+}
+
+/// Notes what became of a parcel, and what was found out when it was packed.
+async fn settle(state: &State, parcel: &HintBatch, answers: Option<&[Answer]>) {
+    let metrics = &state.metrics;
+    metrics.hints_damaged.inc_by(parcel.damaged as u64);
+    let taken = answers.unwrap_or_default().iter();
+    let taken = taken
+        .filter(|answer| matches!(answer, Answer::Written(_)))
+        .count();
+    metrics.hints_delivered.inc_by(taken as u64);
+    let tasks = {
+        let mut courier = state.upkeep.courier();
+        courier.handle_answers(parcel, answers, clock::now_ms(), random::spread())
+    };
+    let own = parcel.own.iter().cloned();
+    let tasks = parcel
+        .tasks
+        .iter()
+        .cloned()
+        .chain(tasks)
+        .map(Mutation::Task);
+    note(state, own.chain(tasks).collect()).await;
+}

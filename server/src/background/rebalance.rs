@@ -1,0 +1,514 @@
+//! What this server comes to own: emptied, copied from those who own it; and what it owns no more:
+//! handed over, then dropped.
+
+pub(crate) mod throttle;
+
+use super::request::ask;
+use super::{in_store, note};
+use crate::clock;
+use crate::http::State;
+use crate::storage::wrap::Plain;
+use annulet_protocol::codec::request_bytes_max;
+use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};
+use annulet_protocol::rebalance::Copied;
+use annulet_replica::rebalance::drain::{Drain, Ended, Round};
+use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::rebalance::stream::clear::RangeClearer;
+use annulet_replica::rebalance::stream::{PAGE_BYTES, PageRequest, Streamer};
+use annulet_replica::rules::Mutation;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// How long to wait with a page where this server's disk is full.
+const FULL_AGAIN: Duration = Duration::from_secs(10);
+/// Time between two looks while there is nothing to do.
+const EVERY: Duration = Duration::from_millis(200);
+/// Longest time that an owner has for a page.
+const PAGE: Duration = Duration::from_secs(30);
+/// Longest time that an owner has to compare.
+const COMPARE: Duration = Duration::from_secs(10);
+/// Longest answer to a comparison.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Parts that cannot be handed over and are remembered, so that each is told once.
+const TOLD_MAX: usize = 10_000;
+
+/// Empties and copies for ever.
+pub(super) async fn run(state: &Arc<State>) {
+    let loaded = in_store(state, |state| {
+        Streamer::load(&Plain(state.pipeline.engine()))
+    });
+    match loaded.await {
+        Some(Ok(copier)) => *state.upkeep.copier() = copier,
+        Some(Err(error)) => {
+            // What is noted is only how far copies are: they begin anew.
+            tracing::error!(%error, "it cannot be read how far copies are");
+        }
+        None => return,
+    }
+    let mut emptier = RangeClearer::default();
+    let mut followed = None;
+    let mut views = state.pipeline.view_changes();
+    let start = clock::now();
+    let mut under_way = JoinSet::new();
+    loop {
+        emptier = match empty(state, emptier).await {
+            Some(emptier) => emptier,
+            None => return,
+        };
+        let view = state.view();
+        if followed != Some(view.ordinal()) {
+            let stale = state.upkeep.copier().follow(&view, state.node);
+            note(state, stale.into_iter().map(Mutation::Task).collect()).await;
+            state.upkeep.pace().follow(&view, state.node);
+            followed = Some(view.ordinal());
+        }
+        let states = || state.upkeep.copier().states(&view, state.node);
+        let (now_ms, bytes) = (
+            clock::since(start).as_millis(),
+            state.metrics.copied_bytes.get(),
+        );
+        state.upkeep.pace().sample(now_ms as u64, states, bytes);
+        while let Some(errand) = next(state) {
+            let state = Arc::clone(state);
+            under_way.spawn(async move { fetch(&state, errand).await });
+        }
+        tokio::select! {
+            Some(_) = under_way.join_next() => {}
+            _ = views.changed() => {}
+            () = tokio::time::sleep(EVERY) => {}
+        }
+    }
+}
+
+/// Empties what was gained, as far as there is something. `None`: the runtime ends.
+async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeClearer> {
+    loop {
+        let served = state.served();
+        if served.unready.is_empty() {
+            return Some(emptier);
+        }
+        let stepped = in_store(state, move |state| {
+            let store = Plain(state.pipeline.engine());
+            let tasks = emptier.step(&store, &served.view, &served.unready);
+            (emptier, tasks)
+        });
+        let tasks;
+        (emptier, tasks) = stepped.await?;
+        match tasks {
+            Ok(tasks) => note(state, tasks.into_iter().map(Mutation::Task).collect()).await,
+            Err(error) => {
+                tracing::error!(%error, "what is to be owned anew cannot be emptied");
+                return Some(emptier);
+            }
+        }
+        if state.pipeline.failed().is_some() {
+            return None;
+        }
+    }
+}
+
+/// The next page to ask for.
+fn next(state: &State) -> Option<PageRequest> {
+    let served = state.served();
+    let mut copier = state.upkeep.copier();
+    copier.next(state.node, &served.unready, clock::now_ms())
+}
+
+/// A page that is on the way: if nothing comes of it, it is put off.
+struct Asked<'a> {
+    state: &'a State,
+    errand: Option<PageRequest>,
+}
+
+impl Asked<'_> {
+    /// Something came of it: it is not put off.
+    fn end(mut self) {
+        self.errand = None;
+    }
+}
+
+impl Drop for Asked<'_> {
+    fn drop(&mut self) {
+        if let Some(errand) = &self.errand {
+            let now_ms = clock::now_ms();
+            self.state.upkeep.copier().put_off(errand, now_ms);
+        }
+    }
+}
+
+/// Fetches a page and merges it.
+async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
+    let owner = errand.owner;
+    let asked = Asked {
+        state,
+        errand: Some(errand.clone()),
+    };
+    let Some(passed) = state
+        .upkeep
+        .gate
+        .pass(PAGE_BYTES, clock::now() + PAGE)
+        .await
+    else {
+        return;
+    };
+    let compared = in_store(state, move |state| {
+        let store = Plain(state.pipeline.engine());
+        errand.compare(&store, &state.view()).map(|()| errand)
+    });
+    let errand = match compared.await {
+        Some(Ok(errand)) => errand,
+        Some(Err(error)) => {
+            tracing::error!(%error, "an arc that is copied cannot be read here");
+            return;
+        }
+        None => return,
+    };
+    let longest = request_bytes_max(state.view().value_bytes_max as usize);
+    let limits = (PAGE, longest + PAGE_BYTES);
+    let question = vec![Operation::CopyArc(errand.asked.clone())];
+    let answers = ask(state, owner, question, limits).await;
+    match answers.map(|mut answers| answers.pop()) {
+        Ok(Some(Answer::Copied(page))) => {
+            passed.had(page.bytes());
+            take(state, asked, &errand, page).await;
+        }
+        Ok(Some(Answer::Refused(refusal))) if is_busy(refusal.kind) => {}
+        Ok(Some(Answer::Refused(refusal))) if refusal.kind == RefusalKind::Damaged => {
+            asked.end();
+            handle_damage(state, &errand, &refusal);
+        }
+        other => {
+            tracing::debug!(%owner, ?other, "an owner does not tell what it holds of an arc");
+            asked.end();
+            state.upkeep.copier().handle_failure(&errand);
+        }
+    }
+}
+
+/// An owner cannot read what it has there.
+fn handle_damage(state: &State, errand: &PageRequest, refusal: &Refusal) {
+    if state.upkeep.copier().handle_damage(errand) {
+        tracing::error!(
+            owner = %errand.owner,
+            why = refusal.message,
+            "an owner cannot read a part of what is to be copied from it: look after its disk. \
+             Where the other owners are too few to do without it, the partition waits, and \
+             `annulet cluster status` says what to do"
+        );
+    }
+}
+
+/// Whether an owner is there and has too much to do.
+fn is_busy(kind: RefusalKind) -> bool {
+    matches!(kind, RefusalKind::Overloaded | RefusalKind::TooLate)
+}
+
+/// Whether this server has no room for what was copied.
+fn is_full(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Full)
+}
+
+/// Merges a page.
+async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copied) {
+    // What an owner that stays lacks may use the reserve, but not up to the last byte.
+    if !page.entries.is_empty() && !state.pipeline.disk().takes_copies() {
+        tokio::time::sleep(FULL_AGAIN).await;
+        return;
+    }
+    let bytes = page.bytes();
+    let tasks = state.upkeep.copier().handle_answer(errand, page);
+    let mutations = tasks.iter().cloned().map(Mutation::Task).collect();
+    let has_clients = state.upkeep.gate.has_clients();
+    let turn = state.upkeep.written.turn(has_clients).await;
+    let noted = state.pipeline.note(mutations).await;
+    drop(turn);
+    match noted {
+        Ok(Some(answers)) if answers.iter().any(is_full) => {
+            // No owner is to blame, and more would be fetched in vain.
+            tokio::time::sleep(FULL_AGAIN).await;
+            drop(asked);
+        }
+        Ok(Some(answers)) => {
+            asked.end();
+            let mut copier = state.upkeep.copier();
+            copier.handle_done(errand, &tasks, &answers);
+            state.metrics.copied_bytes.inc_by(bytes as u64);
+        }
+        // There is no room in the lane, or the server ends: no owner is to blame.
+        Ok(None) | Err(_) => drop(asked),
+    }
+}
+
+/// Hands over for ever.
+pub(super) async fn hand_over(state: &Arc<State>) {
+    let mut handover = Drain::default();
+    let mut told = HashSet::new();
+    loop {
+        let looked = in_store(state, move |state| {
+            let store = Plain(state.pipeline.engine());
+            let view = &state.view();
+            let round = RangeOwnership::load(&store).and_then(|noted| {
+                handover.round(&store, view, state.node, &noted, clock::now_ms())
+            });
+            (handover, round)
+        });
+        let round;
+        (handover, round) = match looked.await {
+            Some(looked) => looked,
+            None => return,
+        };
+        match round {
+            Ok(Some(round)) => {
+                let Some(ended) = compare(state, round).await else {
+                    return;
+                };
+                tell_damage(state, &mut told, &ended);
+                let tasks = handover.handle_end(ended, clock::now_ms());
+                note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
+            }
+            Ok(None) => tokio::time::sleep(EVERY).await,
+            Err(error) => {
+                tracing::error!(%error, "it cannot be read what is to be handed over");
+                tokio::time::sleep(EVERY).await;
+            }
+        }
+    }
+}
+
+/// Says what cannot be handed over, each part once for each cause: while any of it may be well, it
+/// is looked at every few seconds.
+fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
+    let mut is_news = |what: String| {
+        if told.len() >= TOLD_MAX {
+            told.clear();
+        }
+        told.insert(what)
+    };
+    for key in ended.damaged() {
+        if !is_news(format!("{key:?}")) {
+            continue;
+        }
+        state.metrics.damaged.inc();
+        tracing::error!(
+            ?key,
+            "a damaged record cannot be handed over: it stays here, and those who own it have \
+             what others had of it. Look after this server's disk"
+        );
+    }
+    if let Some(((from, until), error)) = ended.unreadable()
+        && is_news(format!("{from:?} {error}"))
+    {
+        state.metrics.damaged.inc();
+        tracing::error!(
+            ?from,
+            ?until,
+            %error,
+            "a part of the store cannot be read, and so not handed over. What is damaged stays \
+             here, and those who own it have what others had of it; anything else is tried again. \
+             Look after this server's disk"
+        );
+    }
+}
+
+/// Compares, and brings what was found to be lacking. `None`: the runtime ends.
+pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ended> {
+    loop {
+        let mut asked = JoinSet::new();
+        for (owner, operations) in round.questions() {
+            let state = state.clone();
+            asked.spawn(async move {
+                let limits = (COMPARE, ANSWER_BYTES_MAX);
+                let answers = ask(&state, owner, operations, limits).await;
+                (owner, answers)
+            });
+        }
+        for (owner, answers) in asked.join_all().await {
+            match answers {
+                Ok(answers) => round.take(owner, &answers),
+                Err(why) => tracing::debug!(%owner, %why, "an owner takes nothing over"),
+            }
+        }
+        let ended = in_store(state, move |state| {
+            round.end(&Plain(state.pipeline.engine()), &state.view())
+        });
+        match ended.await? {
+            Ok(next) => round = next,
+            Err(ended) => return Some(ended),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Server;
+    use crate::support::{Authority, NODE, alone};
+    use annulet_protocol::hash::{KeyHash, storage_key};
+    use annulet_protocol::ids::NodeId;
+    use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
+    use annulet_replica::rebalance::ownership::OwnershipChange;
+    use annulet_replica::rules::Task;
+    use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+
+    /// A page to ask for, of an owner that does not exist.
+    fn errand() -> PageRequest {
+        PageRequest {
+            owner: NodeId(NODE.0 + 1),
+            asked: CopyArc {
+                node: NODE,
+                since: 1,
+                from: KeyHash(0),
+                until: KeyHash(0),
+                after: Bytes::new(),
+                last: Bytes::new(),
+                digest: None,
+                bytes_max: PAGE_BYTES as u32,
+            },
+        }
+    }
+
+    /// A store whose files cannot be opened.
+    struct Closed;
+
+    impl Closed {
+        fn why() -> StoreError {
+            StoreError::Unreadable("IO error".into())
+        }
+    }
+
+    impl Store for Closed {
+        fn read(&self, _: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
+            keys.iter().map(|_| Err(Self::why())).collect()
+        }
+
+        fn range(&self, _: Family, _: &Span) -> Result<Slice, StoreError> {
+            Err(Self::why())
+        }
+
+        fn write(&self, _: Batch) -> Result<(), StoreError> {
+            Ok(())
+        }
+
+        fn sync(&self) -> Result<(), StoreError> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_read_for_long_is_told_and_counted_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        let state = &server.state;
+        let lost = OwnershipChange {
+            from: KeyHash(0),
+            until: KeyHash(u64::MAX),
+            least: 1,
+            most: u8::MAX,
+        };
+        let noted = RangeOwnership {
+            lost: vec![lost],
+            ..RangeOwnership::default()
+        };
+        let (mut handover, mut told) = (Drain::default(), HashSet::new());
+        for now_ms in [0, 10_000, 20_000] {
+            let round = handover.round(&Closed, &state.view(), NODE, &noted, now_ms);
+            let round = round.unwrap().expect("it is tried again");
+            let ended = round.end(&Closed, &state.view()).unwrap_err();
+            assert!(ended.unreadable().is_some());
+            tell_damage(state, &mut told, &ended);
+            handover.handle_end(ended, now_ms);
+        }
+        assert_eq!(state.metrics.damaged.get(), 1);
+    }
+
+    #[tokio::test]
+    async fn an_arc_that_was_handed_over_key_by_key_is_removed_when_it_is_gained_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        let state = &server.state;
+        let store = Plain(state.pipeline.engine());
+        let gained = OwnershipChange {
+            from: KeyHash(0),
+            until: KeyHash(u64::MAX),
+            least: 1,
+            most: u8::MAX,
+        };
+        let is_removed = || {
+            let tasks = RangeClearer::default().step(&store, &state.view(), &[gained]);
+            match tasks.unwrap()[..] {
+                [Task::Ready { empty, .. }] => !empty,
+                ref other => panic!("{other:?}"),
+            }
+        };
+        assert!(!is_removed(), "nothing was ever there");
+        let keys: Vec<_> = (0..10_000)
+            .map(|at| storage_key(KeyHash(at), 1, b"k"))
+            .collect();
+        let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), Bytes::new());
+        store.write(keys.iter().map(put).collect()).unwrap();
+        let delete = |key| Change::Delete(Family::Records, key);
+        store.write(keys.into_iter().map(delete).collect()).unwrap();
+        assert!(is_removed());
+    }
+
+    #[tokio::test]
+    async fn pages_go_through_the_gate_that_holds_them_back_for_clients() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        fetch(&server.state, errand()).await;
+        // The first page of all waits until it is known how long clients wait without any. So this
+        // one may move at once only if that one was here.
+        let gate = &server.state.upkeep.gate;
+        let passed = gate.pass(PAGE_BYTES, clock::now()).await;
+        assert!(passed.is_some(), "no page came by");
+    }
+
+    #[tokio::test]
+    async fn pages_move_as_fast_as_the_configuration_says_they_may() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = alone(folder.path(), &Authority::new());
+        config.limits.copy_bytes_per_second_min = 1 << 34;
+        let server = Server::bind(config).await.unwrap();
+        let gate = &server.state.upkeep.gate;
+        let _first = gate.pass(64 << 20, clock::now() + PAGE).await;
+        // At the usual rate it takes two seconds to pay for that.
+        let soon = clock::now() + Duration::from_secs(1);
+        assert!(gate.pass(PAGE_BYTES, soon).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn what_is_lacking_waits_while_the_disk_is_nearly_full() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut config = alone(folder.path(), &Authority::new());
+        config.limits.disk_reserve_bytes = u64::MAX;
+        let server = Server::bind(config).await.unwrap();
+        let state: &State = &server.state;
+        let lacking = CopiedEntry {
+            key: Bytes::from_static(b"key"),
+            entry: Bytes::new(),
+            value: None,
+        };
+        // Where nothing is lacking, it is noted how far the copy is.
+        for (entries, written) in [(vec![lacking], 0), (Vec::new(), 1)] {
+            let before = state.metrics.writes.get();
+            let asked = Asked {
+                state,
+                errand: None,
+            };
+            let page = Copied {
+                entries,
+                reached: None,
+            };
+            // All that is to be written is in the lane at once.
+            let _ = take(state, asked, &errand(), page).now_or_never();
+            assert_eq!(state.metrics.writes.get() - before, written);
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! HEADER
+
+pub(crate) mod corruption;
+pub(crate) mod siblings;

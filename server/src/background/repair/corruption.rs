@@ -1,0 +1,100 @@
+//! Bringing back what is damaged.
+
+use crate::background::{in_store, note};
+use crate::clock;
+use crate::http::State;
+use crate::storage::wrap::Plain;
+use annulet_protocol::codec::request_bytes_max;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, Read};
+use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
+use annulet_replica::rules::Mutation;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// How often damaged records are looked after.
+const EVERY: Duration = Duration::from_millis(500);
+/// Time between two looks at records that stay damaged: the log tells of each that cannot be read.
+const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// Longest time that an owner has to say what it holds.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// Looks after damaged records for ever.
+pub(crate) async fn run(state: &Arc<State>) {
+    let mut restorer = CorruptionRepair::new(state.limits.damage_wait_ms);
+    let start = clock::now();
+    let now_ms = || clock::since(start).as_millis() as u64;
+    let mut looked = start;
+    loop {
+        tokio::time::sleep(EVERY).await;
+        for key in state.pipeline.take_damaged() {
+            if restorer.note(key.clone(), now_ms()) {
+                state.metrics.damaged.inc();
+                let wait_ms = restorer.wait_ms;
+                tracing::error!(
+                    ?key,
+                    wait_ms,
+                    "a stored record is damaged: it is not served, and fetched from its other \
+                     owners after a while. Look after this server's disk"
+                );
+            }
+        }
+        let view = &state.view();
+        // What is due again by then waits for the next look, under the view of that time.
+        let began_ms = now_ms();
+        while let Some(inquiry) = restorer.due(view, state.node, began_ms) {
+            let answers = ask(state, &inquiry).await;
+            match restorer.handle_answers(view, state.node, &inquiry, answers) {
+                Some(task) => {
+                    note(state, vec![Mutation::Task(task)]).await;
+                    state.metrics.restored.inc();
+                    tracing::info!(key = ?inquiry.key, "a damaged record was restored");
+                }
+                None => tracing::warn!(
+                    key = ?inquiry.key,
+                    "too few owners say what they hold of a damaged record; they are asked again"
+                ),
+            }
+        }
+        if clock::since(looked) >= LOOK_AGAIN {
+            looked = clock::now();
+            let looking = in_store(state, move |state| {
+                restorer.look_again(&Plain(state.pipeline.engine()));
+                restorer
+            });
+            restorer = match looking.await {
+                Some(restorer) => restorer,
+                None => return,
+            };
+        }
+        state.metrics.damaged_waiting.set(restorer.count() as i64);
+    }
+}
+
+/// What the other owners say.
+async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
+    let mut asked = JoinSet::new();
+    for owner in inquiry.owners.iter().copied() {
+        let (state, read) = (state.clone(), inquiry.read.clone());
+        asked.spawn(async move {
+            match ask_one(&state, owner, read).await {
+                Ok(answer) => Some((owner, answer)),
+                Err(why) => {
+                    tracing::debug!(%owner, %why, "an owner does not say what it holds");
+                    None
+                }
+            }
+        });
+    }
+    let said = asked.join_all().await;
+    said.into_iter().flatten().collect()
+}
+
+async fn ask_one(state: &State, owner: NodeId, read: Read) -> Result<Answer, String> {
+    let most = request_bytes_max(state.view().value_bytes_max as usize);
+    let operations = vec![Operation::Read(read)];
+    let mut answers =
+        crate::background::request::ask(state, owner, operations, (ANSWER, most)).await?;
+    answers.pop().ok_or_else(|| "it answers nothing".into())
+}

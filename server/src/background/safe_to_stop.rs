@@ -1,0 +1,133 @@
+//! Whether this server can be stopped: what it knows itself, and what the peers answer with which
+//! it owns something. What was heard of them a while ago would not do: the one that was stopped
+//! just before is the one that matters.
+
+use super::in_store;
+use crate::clock;
+use crate::http::State;
+use crate::metadata::reconcile;
+use crate::peers;
+use crate::storage::wrap::Plain;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Hello;
+use annulet_protocol::status::{STOP_REASONS_MAX, StopReason, StopReasonKind, StopReply};
+use annulet_replica::hints::store::Tally;
+use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::repair::siblings;
+use annulet_replica::storage::StoreError;
+use annulet_ring::rebalance::safe_to_stop::{self, Reason, StopInput, WriteBlock};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// For so long an answer is given again: whoever asks much does not make this server ask others as
+/// much.
+const FRESH: Duration = Duration::from_millis(500);
+/// What was minted so short a time ago is on its way from the client that wrote it, in
+/// milliseconds.
+const ON_ITS_WAY_MS: u64 = 2_000;
+
+/// The last answer, and when it was given. Held while others are asked, once for all who wait.
+#[derive(Debug, Default)]
+pub(crate) struct Last(Mutex<Option<(Instant, StopReply)>>);
+
+/// Whether this server can be stopped now.
+///
+/// # Errors
+/// What the store says.
+pub(crate) async fn ask(state: &Arc<State>) -> Result<StopReply, StoreError> {
+    let mut last = state.upkeep.stop.0.lock().await;
+    if let Some((at, reply)) = &*last
+        && clock::since(*at) < FRESH
+    {
+        return Ok(reply.clone());
+    }
+    let reply = look(state).await?;
+    *last = Some((clock::now(), reply.clone()));
+    Ok(reply)
+}
+
+async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
+    let stops = || StoreError::Failed("the server stops".into());
+    let asked = in_store(state, |state| {
+        safe_to_stop::to_ask(&state.view(), state.node)
+    });
+    let asked = asked.await.ok_or_else(stops)?;
+    let asked: Vec<_> = asked.into_iter().collect();
+    let held = reconcile::held_by(state, asked.clone());
+    let (mut peers, hellos) = tokio::join!(held, peers::hellos(state, asked));
+    // Of who does not say how it is, it is not known that it takes writes.
+    peers.retain(|node, _| hellos.iter().any(|hello| hello.node == *node));
+    let hindered = hindered(state, &hellos);
+    let undecided = state.epochs.is_undecided().await;
+    let looked = in_store(state, move |state| {
+        let store = Plain(state.pipeline.engine());
+        let view = state.view();
+        let before_ms = clock::now_ms().saturating_sub(ON_ITS_WAY_MS);
+        let covered = |key: &[u8], stamp| state.pipeline.confirmed().covers(key, stamp);
+        let known = StopInput {
+            view: &view,
+            own: state.node,
+            peers: &peers,
+            hindered: &hindered,
+            has_begun: state.epochs.has_begun(),
+            hints: &Tally::of(&store)?.waiting,
+            unspread: siblings::unspread(&store, before_ms, covered)?,
+            handing_over: RangeOwnership::load(&store)?.lost.len(),
+            undecided,
+        };
+        let reasons = safe_to_stop::reasons(&known)
+            .into_iter()
+            .take(STOP_REASONS_MAX);
+        let reasons = reasons.map(|reason| StopReason {
+            kind: kind(&reason),
+            message: reason.describe(&view),
+        });
+        Ok(StopReply {
+            node: state.node,
+            epoch: view.epoch,
+            reasons: reasons.collect(),
+        })
+    });
+    looked.await.unwrap_or_else(|| Err(stops()))
+}
+
+/// Who takes no new writes, of those that greet so and this server.
+fn hindered(state: &State, hellos: &[Hello]) -> BTreeMap<NodeId, WriteBlock> {
+    let own = state.hello(clock::now_ms(), state.node);
+    let hindered = |hello: &Hello| Some((hello.node, WriteBlock::of(hello)?));
+    hellos.iter().chain([&own]).filter_map(hindered).collect()
+}
+
+fn kind(reason: &Reason) -> StopReasonKind {
+    match reason {
+        Reason::Starting => StopReasonKind::Starting,
+        Reason::Behind(_) => StopReasonKind::Behind,
+        Reason::Quorum { .. } | Reason::Hindered(..) => StopReasonKind::Quorum,
+        Reason::Keepers { .. } => StopReasonKind::Keepers,
+        Reason::Hints { .. } => StopReasonKind::Hints,
+        Reason::Unspread(_) => StopReasonKind::Unspread,
+        Reason::HandingOver(_) => StopReasonKind::HandingOver,
+        Reason::Undecided => StopReasonKind::Undecided,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Server;
+    use crate::support::{Authority, NODE, alone};
+
+    #[tokio::test]
+    async fn a_server_whose_clock_is_off_says_that_it_takes_no_writes() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let server = Server::bind(config).await.unwrap();
+        let state = &server.state;
+        assert_eq!(hindered(state, &[]), [].into());
+        state.pipeline.trust_clock(false);
+        let off = [(NODE, WriteBlock::Clock)].into();
+        assert_eq!(hindered(state, &[]), off);
+    }
+}

@@ -1,0 +1,263 @@
+//! Where a server's first view comes from: the cluster file, a server of the cluster that it joins,
+//! or itself, if it begins a cluster. Later starts go on with what is stored.
+
+use crate::cluster_file::{ClusterFile, MemberEntry};
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::peers::link::Link;
+use crate::random;
+use crate::storage::identity::Claim;
+use crate::tls::{self, Tls};
+use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::limits::VIEW_BYTES_MAX;
+use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::view::View;
+use annulet_replica::metadata::LOOKED_BACK;
+use annulet_replica::metadata::open::earlier;
+use annulet_replica::storage::Batch;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Longest time that one server has to give its view.
+const GIVE: Duration = Duration::from_secs(10);
+/// One server is given so long before the next is asked as well: any of them may be down.
+const NEXT_AFTER: Duration = Duration::from_millis(500);
+/// How often all servers to join are asked, until it is given up.
+const ROUNDS: usize = 20;
+/// Time between two rounds.
+const AGAIN: Duration = Duration::from_millis(500);
+/// The name for people of a cluster that a server begins.
+const NAME: &str = "annulet";
+
+/// See the module.
+pub(crate) enum FirstView {
+    /// The cluster file's, and which of its members this server is.
+    File(Box<View>, NodeId),
+    /// That of the cluster whose certificate this server has, from a server that runs.
+    Join(ClusterId),
+    /// Of nobody but this server, in the cluster whose certificate it has.
+    Bootstrap(ClusterId),
+}
+
+impl FirstView {
+    /// # Errors
+    /// If a file cannot be used, or the cluster file does not list this server.
+    pub(crate) fn of(config: &Config) -> Result<Self, ServerError> {
+        if config.cluster.is_some() {
+            return of_file(config);
+        }
+        let cluster = tls::cluster_of(&config.tls_files()).map_err(ServerError::Tls)?;
+        Ok(match config.bootstrap {
+            true => Self::Bootstrap(cluster),
+            false => Self::Join(cluster),
+        })
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterId {
+        match self {
+            Self::File(view, _) => view.cluster,
+            Self::Join(cluster) | Self::Bootstrap(cluster) => *cluster,
+        }
+    }
+
+    /// Whether it tells others of this server's id, so that the member may have had other data
+    /// than is in a new folder. An id that is drawn with the folder has had none.
+    pub(crate) fn names_others(&self) -> bool {
+        matches!(self, Self::File(view, _) if view.members.len() > 1)
+    }
+
+    /// The member whose data folder it is.
+    ///
+    /// # Errors
+    /// If the system has no randomness: an id must never be drawn twice.
+    pub(crate) fn claim(&self) -> Result<Claim, ServerError> {
+        Ok(match self {
+            Self::File(_, node) => Claim::Is(*node),
+            Self::Join(_) | Self::Bootstrap(_) => {
+                let [a, b, c, d, e, f, g, h, ..] = random::bytes()?;
+                Claim::New(NodeId(u64::from_be_bytes([a, b, c, d, e, f, g, h])))
+            }
+        })
+    }
+
+    /// The cluster file's, which is compared with what is stored.
+    pub(crate) fn of_file(self) -> Option<View> {
+        match self {
+            Self::File(view, _) => Some(*view),
+            Self::Join(_) | Self::Bootstrap(_) => None,
+        }
+    }
+
+    /// The view that the chain of a new data folder begins with, and what is noted with it of the
+    /// epochs before.
+    ///
+    /// # Errors
+    /// [`ServerError::NoSeed`], or what of the settings cannot be.
+    pub(crate) async fn get(
+        self,
+        config: &Config,
+        node: NodeId,
+        tls: &Tls,
+    ) -> Result<(View, Batch), ServerError> {
+        let view = match self {
+            Self::File(view, _) => *view,
+            Self::Join(cluster) => return join(cluster, &config.join, tls).await,
+            Self::Bootstrap(cluster) => bootstrap(cluster, config, node)?,
+        };
+        Ok((view, Batch::new()))
+    }
+}
+
+fn of_file(config: &Config) -> Result<FirstView, ServerError> {
+    let path = config.cluster.as_deref().unwrap_or_else(|| "".as_ref());
+    let file = ClusterFile::read(path).map_err(ServerError::ClusterFile)?;
+    let named =
+        |why: String| ServerError::ClusterFile(format!("cluster file `{}`: {why}", path.display()));
+    let view = file.view().map_err(named)?;
+    let address = config.advertised();
+    let Some(member) = file.member_at(address) else {
+        let members: Vec<_> = file
+            .members
+            .iter()
+            .map(|member| member.address.as_str())
+            .collect();
+        return Err(ServerError::NotAMember {
+            address: address.to_owned(),
+            members: members.join(", "),
+        });
+    };
+    Ok(FirstView::File(Box::new(view), member.id))
+}
+
+/// A view of this server alone. Its seed is drawn, so that no two clusters place keys alike.
+fn bootstrap(cluster: ClusterId, config: &Config, node: NodeId) -> Result<View, ServerError> {
+    let member = MemberEntry {
+        id: node,
+        address: config.advertised().to_owned(),
+        capacity: config.capacity,
+        zone: config.zone.clone(),
+        region: config.region.clone(),
+    };
+    let mut file = ClusterFile::new(cluster, NAME, vec![member]);
+    file.seed = random::spread() >> 1;
+    file.value_bytes_max = config.value_bytes_max.unwrap_or(file.value_bytes_max);
+    file.view().map_err(ServerError::Config)
+}
+
+/// What the first server gives that can. All are asked again until it is given up.
+async fn join(
+    cluster: ClusterId,
+    seeds: &[String],
+    tls: &Tls,
+) -> Result<(View, Batch), ServerError> {
+    let mut why = Vec::new();
+    for round in 0..ROUNDS {
+        if round > 0 {
+            sleep(AGAIN).await;
+        }
+        match first_given(cluster, seeds, tls).await {
+            Ok(given) => return Ok(given),
+            Err(errors) => why = errors,
+        }
+        tracing::info!(why = why.join("; "), "no server to join gives the view yet");
+    }
+    Err(ServerError::NoSeed(why.join("; ")))
+}
+
+/// What the first server gives that can, or what is wrong with each. The next one is asked as soon
+/// as one fails or is slow.
+async fn first_given(
+    cluster: ClusterId,
+    seeds: &[String],
+    tls: &Tls,
+) -> Result<(View, Batch), Vec<String>> {
+    let mut left = seeds.iter();
+    let mut asked = FuturesUnordered::new();
+    let mut why = Vec::new();
+    loop {
+        let next = left.next();
+        if next.is_none() && asked.is_empty() {
+            return Err(why);
+        }
+        asked.extend(next.map(|seed| ask(cluster, seed, tls)));
+        tokio::select! {
+            Some(given) = asked.next() => match given {
+                Ok(given) => return Ok(given),
+                Err(error) => why.push(error),
+            },
+            () = sleep(NEXT_AFTER), if next.is_some() => {}
+        }
+    }
+}
+
+async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
+    let given = timeout(GIVE, given_by(cluster, seed, tls)).await;
+    let given = given.unwrap_or_else(|_| Err("it does not answer in time".into()));
+    given.map_err(|error| format!("`{seed}`: {error}"))
+}
+
+/// A server's view, and what is to be noted of the epochs that led to it.
+async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
+    let mut link = Link::open(cluster, tls, seed).await?;
+    let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
+    let view = codec::decode_view(&body).map_err(|error| error.to_string())?;
+    if view.cluster != cluster {
+        return Err(format!("it is of cluster {}", view.cluster));
+    }
+    let mut records = Vec::new();
+    if let Err(why) = records_before(&view, &mut link, &mut records).await {
+        // They only help who is asked again for a change of long ago.
+        tracing::info!(%why, "not all earlier epochs are known here");
+    }
+    let noted = earlier(&view, &records);
+    Ok((view, noted))
+}
+
+/// The records that led to a server's view, as far back as changes are looked for. Those of later
+/// epochs may be among them; a server of an older version gives none.
+async fn records_before(
+    view: &View,
+    link: &mut Link,
+    records: &mut Vec<Bytes>,
+) -> Result<(), String> {
+    let mut after = view.epoch.saturating_sub(LOOKED_BACK);
+    while after < view.epoch {
+        let path = format!("/v1/chain?after={after}");
+        let body = link.get(&path, CHAIN_BYTES_MAX).await?;
+        let found = codec::decode_deltas(&body).map_err(|error| error.to_string())?;
+        let Some(last) = found.records.last() else {
+            break;
+        };
+        let last = EpochRecord::decode(last).map_err(|error| error.to_string())?;
+        if last.number <= after {
+            return Err("it gives other epochs than it was asked for".into());
+        }
+        after = last.number;
+        records.extend(found.records);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TlsFiles;
+
+    #[test]
+    fn who_begins_a_cluster_says_how_long_values_may_be() {
+        let tls = TlsFiles {
+            ca: "ca.pem".into(),
+            cert: "node.pem".into(),
+            key: "node.key".into(),
+        };
+        let mut config = Config::new("data", "host:7400", tls);
+        let begun = |config: &Config| bootstrap(ClusterId([1; 16]), config, NodeId(7)).unwrap();
+        assert_eq!(begun(&config).value_bytes_max, 16 << 20);
+        config.value_bytes_max = Some(64 << 20);
+        assert_eq!(begun(&config).value_bytes_max, 64 << 20);
+    }
+}

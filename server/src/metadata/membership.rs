@@ -1,0 +1,330 @@
+//! A server that was not in a cluster file becomes a member by itself: it proposes the epoch that
+//! admits it, later the one that says where it is now, and lets the member leave that it replaces.
+//! It owns its share when the others have seen that it holds the view (`course`).
+//!
+//! One of the cluster file is a member from the first epoch on. Of itself it says only where it is,
+//! if any of the others has another address.
+
+use super::propose::{self, NotMade};
+use super::{Ended, State};
+use crate::config::Config;
+use crate::random;
+use crate::storage::identity::Identity;
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::members::{LeaveMember, MemberCommand, SetMember};
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_ring::metadata::{self, Rejection};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two looks at the view.
+const LOOK: Duration = Duration::from_millis(200);
+/// Time until a change is tried again that could not be decided.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// How a server is a member.
+#[derive(Clone, Debug)]
+pub(crate) enum Membership {
+    /// By the cluster file, in which it has this address.
+    Listed(String),
+    /// By itself.
+    Joins(JoinRequest),
+}
+
+/// As what a server is to be a member.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinRequest {
+    /// It, as it joins.
+    member: Member,
+    /// Names the change that admits it, at every start the same.
+    change: ChangeId,
+    replaces: Option<NodeId>,
+    /// Whether it was a member under the view that was stored when it started.
+    was_member: bool,
+}
+
+impl Membership {
+    /// How the server of a data folder is one that holds this view.
+    pub(crate) fn of(config: &Config, identity: &Identity, stored: &View) -> Self {
+        if config.cluster.is_some() {
+            return Self::Listed(config.advertised().to_owned());
+        }
+        let member = Member {
+            id: identity.node,
+            address: config.advertised().to_owned(),
+            capacity: config.capacity,
+            zone: config.zone.clone(),
+            region: config.region.clone(),
+            state: MemberState::Joining,
+        };
+        Self::Joins(JoinRequest {
+            member,
+            change: ChangeId(identity.incarnation.0),
+            replaces: config.replace,
+            was_member: stored.member(identity.node).is_some(),
+        })
+    }
+}
+
+/// What is to be done next.
+#[derive(Debug, PartialEq, Eq)]
+enum Next {
+    Join,
+    Move(SetMember),
+    Replace(LeaveMember),
+    /// Others have to go on first.
+    Wait,
+    Nothing,
+}
+
+/// What tells the others where a member is.
+fn is_at(id: NodeId, address: &str) -> SetMember {
+    SetMember {
+        id,
+        address: Some(address.to_owned()),
+        ..SetMember::default()
+    }
+}
+
+/// What a view lacks of what a server is to be in it.
+fn next(view: &View, wish: &JoinRequest) -> Next {
+    let Some(member) = view.member(wish.member.id) else {
+        return Next::Join;
+    };
+    if member.address != wish.member.address {
+        return Next::Move(is_at(member.id, &wish.member.address));
+    }
+    let replaced = wish.replaces.and_then(|id| view.member(id));
+    match (member.state, replaced) {
+        (MemberState::Joining, _) => Next::Wait,
+        (MemberState::Active, Some(old)) if !old.state.is_to_go() => {
+            Next::Replace(LeaveMember { id: old.id })
+        }
+        (MemberState::Active | MemberState::Leaving | MemberState::Lost, _) => Next::Nothing,
+    }
+}
+
+/// Sees to it that this server is the member that it is to be.
+pub(super) async fn run(state: &Arc<State>) {
+    match &state.membership {
+        Membership::Listed(address) => stay(state, address).await,
+        Membership::Joins(wish) => become_member(state, wish).await,
+    }
+}
+
+/// Until a member of the cluster file is none any more. Whoever changes something else of it also
+/// says where it is, as far as is known there, which may be by an older file. And where this server
+/// knows of its own file that it has moved, others may not: who has joined later has none.
+async fn stay(state: &Arc<State>, address: &str) {
+    if state.view().member(state.node).is_none() {
+        return has_left(state);
+    }
+    // The epoch, as an ordinal, since which all know it.
+    let mut told = 0;
+    loop {
+        let is_known = match state.view().member(state.node) {
+            Some(member) => member.address == address && state.peers.sought_elsewhere() <= told,
+            None => return,
+        };
+        if !is_known {
+            let set = is_at(state.node, address);
+            match change(state, MemberCommand::Set(set)).await {
+                Ok(()) => {
+                    told = state.view().ordinal();
+                    tracing::info!(address, "the others are told where this server is");
+                }
+                Err(NotMade::Failed) => return,
+                Err(why) => tracing::warn!(
+                    ?why,
+                    address,
+                    "the others have another address of this server, and cannot be told yet"
+                ),
+            }
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// Until this server is what it is to be.
+async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
+    let mut was_member = wish.was_member;
+    loop {
+        let view = state.view();
+        let is_member = view.member(state.node).is_some();
+        if was_member && !is_member {
+            return has_left(state);
+        }
+        was_member |= is_member;
+        let next = next(&view, wish);
+        let made = match &next {
+            Next::Wait => {
+                tokio::time::sleep(LOOK).await;
+                continue;
+            }
+            Next::Nothing => {
+                warn_of_differences(&view, wish);
+                return;
+            }
+            Next::Join => join(state, wish).await,
+            Next::Move(set) => change(state, MemberCommand::Set(set.clone())).await,
+            Next::Replace(leave) => change(state, MemberCommand::Leave(*leave)).await,
+        };
+        match made {
+            Ok(()) => {
+                tracing::info!(?next, "a change of its membership is made");
+                if next == Next::Join && state.view().member(state.node).is_none() {
+                    // It was made before, and undone since: asking again at once changes nothing.
+                    tokio::time::sleep(AGAIN).await;
+                }
+            }
+            Err(NotMade::Failed) => return,
+            Err(NotMade::Rejection(objection)) if next == Next::Join => {
+                return refused(state, &objection, &view, wish);
+            }
+            Err(NotMade::Rejection(objection)) => {
+                tracing::warn!(%objection, ?next, "a change of its membership is refused");
+                tokio::time::sleep(AGAIN).await;
+            }
+            Err(NotMade::Unavailable { why, .. }) => {
+                tracing::warn!(why, ?next, "a change of its membership cannot be decided");
+                tokio::time::sleep(AGAIN).await;
+            }
+        }
+    }
+}
+
+async fn join(state: &Arc<State>, wish: &JoinRequest) -> Result<(), NotMade> {
+    let own = |view: &View| metadata::propose_join(view, wish.change, &wish.member, wish.replaces);
+    propose::make(state, wish.change, own).await.map(drop)
+}
+
+async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMade> {
+    let change = ChangeId(random::bytes().map_err(|_| NotMade::Failed)?);
+    let absent = propose::absent(state, &state.view());
+    let own = |view: &View| metadata::propose_member(view, change, &command, &absent);
+    propose::make(state, change, own).await.map(drop)
+}
+
+/// Ends this server: as it is set up it cannot be a member.
+fn refused(state: &State, objection: &Rejection, view: &View, wish: &JoinRequest) {
+    let why = format!("{objection}{}", advice(view, wish));
+    tracing::error!(why, "this server cannot join");
+    end(state, Ended::Refused(why.clone()), why);
+}
+
+/// What to do about the member that has this server's address.
+fn advice(view: &View, wish: &JoinRequest) -> String {
+    let there = metadata::taken_by(view, &wish.member, wish.replaces);
+    let Some(Member { id, address, .. }) = there else {
+        return String::new();
+    };
+    let replaced = wish.replaces.and_then(|id| view.member(id));
+    let to_do = match replaced.is_some_and(|member| member.address == *address) {
+        // Two were lost here, and it replaces one.
+        true => format!("let it leave by `annulet node leave {id}`, and start this server again"),
+        false => format!("start this server with `--replace {id}`"),
+    };
+    format!("; if that one's data is lost, or it is to be taken out of service, {to_do}")
+}
+
+fn has_left(state: &State) {
+    tracing::error!("this server has left, and others have its place");
+    end(state, Ended::Left, "it has left the cluster");
+}
+
+/// Ends a server whose store is well.
+pub(crate) fn end(state: &State, ended: Ended, why: impl Into<String>) {
+    let _ = state.epochs.ended.set(ended);
+    state.pipeline.give_up(why.into());
+}
+
+/// What a member is was said when it joined; later an operator changes it, all but the region.
+fn warn_of_differences(view: &View, wish: &JoinRequest) {
+    let Some(is) = view.member(wish.member.id) else {
+        return;
+    };
+    let wanted = &wish.member;
+    let place = |member: &Member| (member.capacity, member.zone.clone(), member.region.clone());
+    if place(is) != place(wanted) {
+        tracing::warn!(
+            capacity = is.capacity,
+            zone = is.zone,
+            region = is.region,
+            "this server has joined with other settings than it is started with; these count: \
+             `annulet cluster apply` changes capacity and zone, and for another region it has to \
+             join anew, with an empty folder and `--replace`"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_file::{ClusterFile, MemberEntry};
+    use annulet_protocol::ids::ClusterId;
+
+    fn view() -> View {
+        let members = (1..4).map(MemberEntry::plain).collect();
+        let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
+        file.view().unwrap()
+    }
+
+    fn wish(view: &View, id: u64) -> JoinRequest {
+        JoinRequest {
+            member: Member {
+                id: NodeId(id),
+                state: MemberState::Joining,
+                ..view.members[0].clone()
+            },
+            change: ChangeId::default(),
+            replaces: None,
+            was_member: false,
+        }
+    }
+
+    #[test]
+    fn a_server_joins_moves_and_replaces_until_it_is_what_it_is_to_be() {
+        let mut view = view();
+        assert_eq!(next(&view, &wish(&view, 9)), Next::Join);
+        let mut wish = wish(&view, 1);
+        assert_eq!(next(&view, &wish), Next::Nothing);
+        wish.replaces = Some(NodeId(2));
+        let leave = LeaveMember { id: NodeId(2) };
+        assert_eq!(next(&view, &wish), Next::Replace(leave));
+        view.members[0].state = MemberState::Joining;
+        assert_eq!(next(&view, &wish), Next::Wait, "it can take no place yet");
+        view.members[0].state = MemberState::Active;
+        view.members[1].state = MemberState::Leaving;
+        assert_eq!(next(&view, &wish), Next::Nothing);
+        wish.member.address = "elsewhere:7400".into();
+        let address = Some("elsewhere:7400".into());
+        let moved = SetMember {
+            id: NodeId(1),
+            address,
+            ..SetMember::default()
+        };
+        assert_eq!(next(&view, &wish), Next::Move(moved));
+    }
+
+    #[test]
+    fn what_is_advised_about_who_has_the_address_helps() {
+        let mut view = view();
+        let mut wish = wish(&view, 9);
+        let advised = advice(&view, &wish);
+        assert!(
+            advised.ends_with("`--replace 0000000000000001`"),
+            "{advised}"
+        );
+        // The second one took the place of the first, and is lost as well.
+        view.members[1].address = wish.member.address.clone();
+        for (replaces, other) in [(0, 1), (1, 0)] {
+            let mut view = view.clone();
+            wish.replaces = Some(view.members[replaces].id);
+            let advised = advice(&view, &wish);
+            let leave = format!("`annulet node leave {}`", view.members[other].id);
+            assert!(advised.contains(&leave), "{advised}");
+            view.members[other].state = MemberState::Leaving;
+            assert_eq!(advice(&view, &wish), "", "nothing is in its way");
+        }
+    }
+}

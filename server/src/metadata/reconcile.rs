@@ -1,0 +1,178 @@
+//! What follows a view by itself: time, threads and connections for what
+//! `annulet_ring::rebalance::controller` decides.
+
+use super::propose::{self, NotMade};
+use crate::clock;
+use crate::http::State;
+use crate::random;
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer};
+use annulet_protocol::view::View;
+use annulet_ring::metadata::Rejection;
+use annulet_ring::placement::planner::Limits;
+use annulet_ring::rebalance::controller::{Controller, EVERY_MS, Effect, Findings, Look, leads};
+use annulet_ring::rebalance::reconcile::{self, Missing};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+/// Time between two looks while nothing is under way.
+const EVERY: Duration = Duration::from_millis(EVERY_MS);
+/// Servers that are asked at a time.
+const ASKED_MAX: usize = 64;
+/// How much moves at a time: in the whole cluster, to one server, and from one.
+const LIMITS: Limits = Limits {
+    total: 1_024,
+    arriving: 16,
+    giving: 16,
+};
+
+/// Looks for ever.
+pub(super) async fn run(state: &Arc<State>) {
+    let started = clock::now();
+    let mut controller = Controller::default();
+    let mut pause = EVERY;
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = EVERY;
+        let view = state.view();
+        let is_first = leads(&view, state.node, |node| state.peers.is_in_touch(node));
+        if !is_first || controller.is_done_with(&view) {
+            continue;
+        }
+        let began = clock::now();
+        match step(state, &view, &mut controller, started).await {
+            Ok(found) => {
+                let took_ms = clock::since(began).as_millis() as u64;
+                pause = Duration::from_millis(controller.handle_end(&view, found, took_ms));
+            }
+            Err(NotMade::Rejection(objection)) => {
+                tracing::debug!(%objection, "what was to follow the view does not any more");
+            }
+            Err(NotMade::Unavailable { why, .. }) => {
+                tracing::warn!(%why, "what is to follow the view cannot be decided now");
+            }
+            Err(NotMade::Failed) => return,
+        }
+    }
+}
+
+/// Has decided what should follow. Says whether there was something.
+async fn step(
+    state: &Arc<State>,
+    view: &Arc<View>,
+    controller: &mut Controller,
+    started: Instant,
+) -> Result<bool, NotMade> {
+    let Ok(bits) = random::bytes() else {
+        return Ok(false);
+    };
+    let change = ChangeId(bits);
+    let Some(record) = look(state, view, change, controller, started).await? else {
+        return Ok(false);
+    };
+    let (opened, members) = (record.lists.len(), record.members.len());
+    tracing::info!(lists = opened, members, "the ring goes on");
+    let own = |now: &View| match now.point() == view.point() {
+        true => Ok(record.clone()),
+        false => Err(Rejection::Conflict("the view is another one".into())),
+    };
+    propose::make(state, change, own).await?;
+    Ok(true)
+}
+
+/// The record that should follow, by what the members say that have a part in it.
+async fn look(
+    state: &Arc<State>,
+    view: &Arc<View>,
+    change: ChangeId,
+    controller: &mut Controller,
+    started: Instant,
+) -> Result<Option<EpochRecord>, NotMade> {
+    let now_ms = || clock::since(started).as_millis() as u64;
+    let (mut look, mut next) = Look::begin(controller, Arc::clone(view), change, now_ms());
+    loop {
+        next = match next {
+            Effect::Ask(members, question) => {
+                let answers = ask_all(state, members, &question).await;
+                look.handle_answers(controller, answers, now_ms())
+            }
+            Effect::Plan(found) => {
+                let record = plan(state, view, change, found).await?;
+                look.handle_plan(record)
+            }
+            Effect::Done(record) => return Ok(record),
+        };
+    }
+}
+
+/// The record that follows by itself. `None`: none, or there is no plan.
+async fn plan(
+    state: &Arc<State>,
+    view: &Arc<View>,
+    change: ChangeId,
+    found: Findings,
+) -> Result<Option<EpochRecord>, NotMade> {
+    let absent = propose::absent(state, view);
+    let before = Arc::clone(view);
+    let follows = move || {
+        let missing = Missing {
+            lost: &found.lost,
+            silent: &found.silent,
+            absent: &absent,
+            filling: &found.filling,
+        };
+        let over = (&found.done[..], &found.handed[..]);
+        reconcile::follow(&before, change, over, missing, LIMITS)
+    };
+    match tokio::task::spawn_blocking(follows).await {
+        Ok(Ok(record)) => Ok(record),
+        Ok(Err(error)) => {
+            tracing::error!(%error, "no table can be planned for these members");
+            Ok(None)
+        }
+        // Others of this server's duties go on, and the next view may be no such case.
+        Err(error) if error.is_panic() => {
+            tracing::error!(%error, "a fault in planning what moves: report it");
+            Ok(None)
+        }
+        Err(_) => Err(NotMade::Failed),
+    }
+}
+
+/// The newest epoch, as an ordinal, that each of these servers holds, of those that answer.
+pub(crate) async fn held_by(state: &Arc<State>, nodes: Vec<NodeId>) -> BTreeMap<NodeId, u64> {
+    let offer = ChainQuestion::Offer(Offer::question());
+    let answers = ask_all(state, nodes, &offer).await.into_iter();
+    let held = answers.filter_map(|(node, answer)| match answer {
+        ChainAnswer::Holds(point) => Some((node, point.ordinal())),
+        _ => None,
+    });
+    held.collect()
+}
+
+/// What those who answer say.
+async fn ask_all(
+    state: &Arc<State>,
+    nodes: Vec<NodeId>,
+    question: &ChainQuestion,
+) -> Vec<(NodeId, ChainAnswer)> {
+    let mut answers = Vec::new();
+    let mut asked = JoinSet::new();
+    for node in nodes {
+        if asked.len() >= ASKED_MAX {
+            answers.extend(asked.join_next().await);
+        }
+        let (state, question) = (Arc::clone(state), question.clone());
+        asked.spawn(async move { (node, propose::ask(&state, node, question).await) });
+    }
+    while let Some(answer) = asked.join_next().await {
+        answers.push(answer);
+    }
+    let said = answers.into_iter().filter_map(|answer| {
+        let (node, answer) = answer.ok()?;
+        Some((node, answer.ok()?))
+    });
+    said.collect()
+}

@@ -1,0 +1,141 @@
+//! The view that this server acts under, encoded once.
+
+use annulet_protocol::codec;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{DiskState, Hello};
+use annulet_protocol::view::View;
+use annulet_replica::rebalance::ownership::OwnershipChange;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use http::HeaderValue;
+use std::sync::Arc;
+use tokio::sync::{OnceCell, watch};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Fast, and nearly as small as it gets: owner lists are close to random.
+const ZSTD_LEVEL: i32 = 3;
+
+/// A view and its bytes.
+#[derive(Clone, Debug)]
+pub(crate) struct ServedView {
+    pub(crate) view: Arc<View>,
+    pub(crate) encoded: Bytes,
+    /// See [`ServedView::compressed`].
+    compressed: Arc<OnceCell<Option<Bytes>>>,
+    /// xxh3 of `encoded`.
+    pub(crate) digest: u64,
+    /// Entity tag: the digest.
+    pub(crate) tag: HeaderValue,
+    /// What it gives this server to own and what has still to be emptied.
+    pub(crate) unready: Arc<[OwnershipChange]>,
+}
+
+impl ServedView {
+    pub(crate) fn new(view: Arc<View>) -> Self {
+        let encoded = codec::encode(&*view);
+        let digest = xxh3_64(&encoded);
+        let tag = HeaderValue::try_from(format!("\"{digest:016x}\""));
+        Self {
+            encoded: encoded.into(),
+            compressed: Arc::default(),
+            digest,
+            tag: tag.expect("digits and quotes can stand in a header"),
+            view,
+            unready: Arc::default(),
+        }
+    }
+
+    /// The bytes compressed, which is done when somebody first asks for them: in a cluster of
+    /// thousands they are megabytes, and most epochs are over before. `None`: the compressor gets
+    /// no memory.
+    pub(crate) async fn compressed(&self) -> Option<Bytes> {
+        // Thousands of clients may ask at once: one thread is enough for all of them.
+        let compress = || async {
+            let encoded = self.encoded.clone();
+            let compress = move || zstd::bulk::compress(&encoded, ZSTD_LEVEL);
+            let compressed = tokio::task::spawn_blocking(compress).await.ok()?;
+            compressed.ok().map(Bytes::from)
+        };
+        self.compressed.get_or_init(compress).await.clone()
+    }
+
+    /// The same with this to be emptied.
+    pub(crate) fn with_unready(self: &Arc<Self>, unready: Vec<OwnershipChange>) -> Arc<Self> {
+        Arc::new(Self {
+            unready: unready.into(),
+            ..Self::clone(self)
+        })
+    }
+
+    /// What this server says of itself, without its data and what it thinks of its clock. `first`:
+    /// the epoch that its chain begins with.
+    pub(crate) fn hello(&self, node: NodeId, time_ms: u64, disk: DiskState, first: u64) -> Hello {
+        Hello {
+            cluster: self.view.cluster,
+            node,
+            epoch: self.view.epoch,
+            view_digest: self.digest,
+            time_ms,
+            disk,
+            clock_off: false,
+            hash: self.view.tip.hash,
+            first,
+            generation: self.view.tip.generation,
+            store: None,
+            known: None,
+            peer_address: None,
+        }
+    }
+}
+
+/// The view in use. A new one takes effect for reads at once, and for writes between two batches:
+/// only the write lane sets it.
+#[derive(Debug)]
+pub(crate) struct Current {
+    view: ArcSwap<ServedView>,
+    changed: watch::Sender<()>,
+}
+
+impl Current {
+    pub(crate) fn new(view: Arc<ServedView>) -> Self {
+        Self {
+            view: ArcSwap::new(view),
+            changed: watch::Sender::new(()),
+        }
+    }
+
+    pub(crate) fn load(&self) -> Arc<ServedView> {
+        self.view.load_full()
+    }
+
+    pub(crate) fn set(&self, view: Arc<ServedView>) {
+        self.view.store(view);
+        self.changed.send_replace(());
+    }
+
+    /// Tells when another one is in use.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_file::{ClusterFile, MemberEntry};
+    use annulet_protocol::ids::ClusterId;
+
+    #[tokio::test]
+    async fn a_view_is_compressed_once_and_only_if_somebody_asks() {
+        let members = (1..4).map(MemberEntry::plain).collect();
+        let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
+        let first = Arc::new(ServedView::new(Arc::new(file.view().unwrap())));
+        let emptied = first.with_unready(Vec::new());
+        assert!(emptied.compressed.get().is_none());
+        let compressed = emptied.compressed().await.unwrap();
+        let whole = zstd::bulk::decompress(&compressed, first.encoded.len()).unwrap();
+        assert_eq!(whole, first.encoded);
+        let again = first.compressed().await.unwrap();
+        assert_eq!(again.as_ptr(), compressed.as_ptr());
+    }
+}

@@ -1,0 +1,197 @@
+//! A store as one request may use it: from memory only, or within what replies may hold.
+
+use crate::budget::{Budget, Share};
+use crate::storage::{Engine, Entry, SHORT_BYTES_MAX};
+use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+/// What is in memory. What is not is answered as busy and noted.
+pub(crate) struct InMemory<'a> {
+    engine: &'a dyn Engine,
+    missed: Cell<bool>,
+}
+
+impl<'a> InMemory<'a> {
+    pub(crate) fn new(engine: &'a dyn Engine) -> Self {
+        let missed = Cell::new(false);
+        Self { engine, missed }
+    }
+
+    /// Whether something was asked for that is not in memory, so that the answers are none.
+    pub(crate) fn missed(&self) -> bool {
+        self.missed.get()
+    }
+}
+
+impl Store for InMemory<'_> {
+    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        // Long values are left to the readers even where they are in memory: copying one takes as
+        // long as answering many.
+        let cached = match family {
+            _ if self.missed() => None,
+            Family::Records => self.engine.read_cached(keys),
+            Family::Values | Family::Hints | Family::Notes => None,
+        };
+        let is_short = |entry: &Entry| length(entry) <= SHORT_BYTES_MAX;
+        let cached = cached.filter(|found| found.iter().all(is_short));
+        cached.unwrap_or_else(|| {
+            self.missed.set(true);
+            keys.iter()
+                .map(|_| Err(busy("it is not in memory")))
+                .collect()
+        })
+    }
+
+    fn range(&self, _: Family, _: &Span) -> Result<Slice, StoreError> {
+        self.missed.set(true);
+        Err(busy("it is not in memory"))
+    }
+
+    fn write(&self, _: Batch) -> Result<(), StoreError> {
+        Err(StoreError::Failed("reads only".into()))
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        Err(StoreError::Failed("reads only".into()))
+    }
+}
+
+/// A store whose long values and records count against the memory of replies.
+pub(crate) struct Counted<'a> {
+    engine: &'a dyn Engine,
+    memory: &'a Arc<Budget>,
+    share: RefCell<Option<Share>>,
+}
+
+impl<'a> Counted<'a> {
+    pub(crate) fn new(engine: &'a dyn Engine, memory: &'a Arc<Budget>) -> Self {
+        let share = RefCell::default();
+        Self {
+            engine,
+            memory,
+            share,
+        }
+    }
+
+    /// What the values read take of the memory.
+    pub(crate) fn into_share(self) -> Option<Share> {
+        self.share.into_inner()
+    }
+
+    fn count(&self, bytes: usize) -> bool {
+        let mut share = self.share.borrow_mut();
+        match share.as_mut() {
+            Some(share) => share.grow(bytes),
+            None => {
+                *share = self.memory.take(bytes);
+                share.is_some()
+            }
+        }
+    }
+}
+
+impl Store for Counted<'_> {
+    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        let uncounted = match family {
+            Family::Values | Family::Hints => 0,
+            Family::Records | Family::Notes => SHORT_BYTES_MAX,
+        };
+        // What does not fit is gone before more is read.
+        let groups = keys.chunks(READ_AT_ONCE);
+        let entries = groups.flat_map(|keys| self.engine.read_asked(family, keys));
+        let counted = entries.map(|entry| {
+            let bytes = length(&entry);
+            match bytes <= uncounted || self.count(bytes) {
+                true => entry,
+                false => Err(busy("the values asked for do not fit into memory just now")),
+            }
+        });
+        counted.collect()
+    }
+
+    fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
+        let slice = self.engine.range(family, span)?;
+        let bytes = slice
+            .entries
+            .iter()
+            .map(|(key, value)| key.len() + value.len());
+        match self.count(bytes.sum()) {
+            true => Ok(slice),
+            false => Err(busy("the page asked for does not fit into memory just now")),
+        }
+    }
+
+    fn write(&self, _: Batch) -> Result<(), StoreError> {
+        Err(StoreError::Failed("reads only".into()))
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        Err(StoreError::Failed("reads only".into()))
+    }
+}
+
+/// A store behind a pointer, for the rules that take any store by its type.
+pub(crate) struct Plain<'a>(pub(crate) &'a dyn Engine);
+
+impl Store for Plain<'_> {
+    fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
+        self.0.read(family, keys)
+    }
+
+    fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
+        self.0.range(family, span)
+    }
+
+    fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
+        self.0.is_surely_empty(family, span)
+    }
+
+    fn write(&self, batch: Batch) -> Result<(), StoreError> {
+        self.0.write(batch)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.0.sync()
+    }
+}
+
+/// Entries that are read together: a disk gains nothing by more.
+const READ_AT_ONCE: usize = 32;
+
+fn length(entry: &Entry) -> usize {
+    let found = entry.as_ref().ok().and_then(Option::as_ref);
+    found.map_or(0, Bytes::len)
+}
+
+fn busy(why: &str) -> StoreError {
+    StoreError::Busy(why.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use annulet_replica::storage::Change;
+    use annulet_replica::storage::memory::MemoryStore;
+
+    #[test]
+    fn long_records_are_treated_as_long_values_are() {
+        let store = MemoryStore::default();
+        let keys = ["a", "b", "c"].map(Bytes::from);
+        for key in &keys {
+            let record = Bytes::from(vec![1; 2 * SHORT_BYTES_MAX]);
+            let put = Change::Put(Family::Records, key.clone(), record);
+            store.write(vec![put]).unwrap();
+        }
+        let memory = Budget::new(5 * SHORT_BYTES_MAX);
+        let found = Counted::new(&store, &memory).read(Family::Records, &keys);
+        assert!(matches!(
+            found[..],
+            [Ok(Some(_)), Ok(Some(_)), Err(StoreError::Busy(_))]
+        ));
+        let in_memory = InMemory::new(&store);
+        in_memory.read(Family::Records, &keys[..1]);
+        assert!(in_memory.missed());
+    }
+}

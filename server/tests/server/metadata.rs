@@ -1,0 +1,466 @@
+//! The chain of epochs over HTTPS: who may ask what, and what becomes of it.
+
+use crate::support::many::Many;
+use crate::support::{
+    Authority, CLUSTER, Caller, Identity, eventually, get, hello, listener, request,
+};
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::codec;
+use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, NodeId};
+use annulet_protocol::message::{
+    Answer, FailureKind, Hello, Operation, Read, RefusalKind, Request,
+};
+use annulet_protocol::metadata::{
+    BucketCommand, BucketReply, BucketRequest, ChainQuestion, ChainRequest, DeleteBucket, Deltas,
+    EpochId, EpochRecord, Offer, SetBucket,
+};
+use annulet_protocol::view::View;
+use annulet_server::ServerError;
+use bytes::Bytes;
+use rustls::ServerConfig;
+use rustls::version::TLS13;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use std::sync::Arc;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+async fn three() -> Many {
+    let mut cluster = Many::prepare(3, |config| config);
+    for at in 0..3 {
+        cluster.start(at).await;
+    }
+    cluster
+}
+
+fn asked(change: u8, command: BucketCommand) -> Vec<u8> {
+    codec::encode(&BucketRequest {
+        cluster: CLUSTER,
+        change: ChangeId([change; 16]),
+        command,
+    })
+}
+
+fn create(change: u8, name: &str) -> Vec<u8> {
+    asked(change, BucketCommand::Create(Bucket::new(0, name)))
+}
+
+async fn made(admin: &mut Caller, body: Vec<u8>) -> BucketReply {
+    let got = admin.post("/v1/buckets", body).await;
+    assert_eq!(got.status, 200, "{:?}", got.failure());
+    codec::decode_bucket_reply(&got.body).unwrap()
+}
+
+async fn refused(admin: &mut Caller, body: Vec<u8>) -> (u16, FailureKind) {
+    let got = admin.post("/v1/buckets", body).await;
+    (got.status, got.failure().kind)
+}
+
+async fn view(caller: &mut Caller) -> View {
+    codec::decode_view(&caller.get("/v1/view").await.body).unwrap()
+}
+
+async fn deltas(caller: &mut Caller, after: EpochId) -> Deltas {
+    let path = format!("/v1/chain?after={}&hash={}", after.number, after.hash);
+    codec::decode_deltas(&caller.get(&path).await.body).unwrap()
+}
+
+#[tokio::test]
+async fn a_change_is_made_once_and_told_to_all() {
+    let cluster = three().await;
+    let mut admin = cluster.caller(1, "admin").await;
+    let before = view(&mut admin).await;
+    let first = made(&mut admin, create(1, "carts")).await;
+    assert_eq!((first.epoch, first.bucket.number), (2, 2));
+    // The same change again is the same; another one of that name is refused.
+    assert_eq!(made(&mut admin, create(1, "carts")).await, first);
+    let conflict = (409, FailureKind::Conflict);
+    assert_eq!(refused(&mut admin, create(2, "carts")).await, conflict);
+    let invalid = Bucket {
+        replicas: 9,
+        ..Bucket::new(0, "wide")
+    };
+    let invalid = asked(3, BucketCommand::Create(invalid));
+    let kind = (400, FailureKind::InvalidInput);
+    assert_eq!(refused(&mut admin, invalid).await, kind);
+    let set = SetBucket {
+        name: "carts".into(),
+        ttl_ms: Some(5_000),
+        ..SetBucket::default()
+    };
+    let set = made(&mut admin, asked(4, BucketCommand::Set(set))).await;
+    assert_eq!((set.epoch, set.bucket.ttl_ms), (3, Some(5_000)));
+    let mut newest = view(&mut admin).await;
+    for at in 0..3 {
+        let caller = Mutex::new(cluster.caller(at, "client").await);
+        eventually(async || view(&mut *caller.lock().await).await == newest).await;
+        let mut caller = caller.into_inner();
+        let found = deltas(&mut caller, before.point()).await;
+        let numbers = found.records.iter().map(|bytes| EpochRecord::decode(bytes));
+        let numbers: Vec<_> = numbers.map(|record| record.unwrap().number).collect();
+        assert_eq!((numbers, found.fork, found.first), (vec![2, 3], false, 1));
+    }
+    newest.tip.hash.0[0] ^= 1;
+    assert!(deltas(&mut admin, newest.point()).await.fork);
+    let gone = DeleteBucket {
+        name: "carts".into(),
+        number: Some(2),
+    };
+    let gone = made(&mut admin, asked(5, BucketCommand::Delete(gone))).await;
+    assert_eq!((gone.epoch, gone.bucket.name.as_str()), (4, "carts"));
+    let again = made(&mut admin, create(6, "carts")).await;
+    assert_eq!(again.bucket.number, 3, "a number never returns");
+}
+
+#[tokio::test]
+async fn a_majority_of_the_keepers_tells_of_a_change_once_its_maker_has_heard_of_it() {
+    let cluster = three().await;
+    let mut admin = cluster.caller(0, "admin").await;
+    let mut one = cluster.caller(1, "client").await;
+    let mut other = cluster.caller(2, "client").await;
+    for change in 1..=20 {
+        let reply = made(&mut admin, create(change, &format!("b{change}"))).await;
+        let (one, other) = tokio::join!(view(&mut one), view(&mut other));
+        assert!(one.epoch.max(other.epoch) >= reply.epoch, "{change}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_joins_later_knows_that_a_change_was_made() {
+    let mut cluster = three().await;
+    let mut admin = cluster.caller(0, "admin").await;
+    let first = made(&mut admin, create(1, "carts")).await;
+    let joined = cluster.join().await;
+    let mut admin = cluster.caller(joined, "admin").await;
+    assert_eq!(made(&mut admin, create(1, "carts")).await, first);
+    let conflict = (409, FailureKind::Conflict);
+    assert_eq!(refused(&mut admin, create(2, "carts")).await, conflict);
+}
+
+#[tokio::test]
+async fn a_server_that_is_no_keeper_makes_a_change() {
+    let mut cluster = Many::prepare(4, |config| config);
+    cluster.start_all().await;
+    let mut admin = cluster.caller(3, "admin").await;
+    let keepers = view(&mut admin).await.tip.keepers;
+    assert_eq!(keepers, [0, 1, 2].map(NodeId));
+    made(&mut admin, create(1, "carts")).await;
+    let mut keeper = cluster.caller(0, "admin").await;
+    let conflict = (409, FailureKind::Conflict);
+    assert_eq!(refused(&mut keeper, create(2, "carts")).await, conflict);
+}
+
+#[tokio::test]
+async fn the_chain_is_for_its_roles_and_its_cluster_only() {
+    let cluster = three().await;
+    let mut client = cluster.caller(0, "client").await;
+    let unauthorized = (403, FailureKind::Unauthorized);
+    assert_eq!(refused(&mut client, create(1, "b")).await, unauthorized);
+    let question = |cluster| {
+        let offer = Offer {
+            settled: 1,
+            ..Offer::question()
+        };
+        codec::encode(&ChainRequest {
+            cluster,
+            question: ChainQuestion::Offer(offer),
+        })
+    };
+    let mut admin = cluster.caller(0, "admin").await;
+    let got = admin.post("/v1/peer/chain", question(CLUSTER)).await;
+    assert_eq!(got.status, 403);
+    let mut peer = cluster.caller(0, "peer").await;
+    let got = peer.post("/v1/peer/chain", question(CLUSTER)).await;
+    assert_eq!(got.status, 200);
+    let foreign = ClusterId([9; 16]);
+    let got = peer.post("/v1/peer/chain", question(foreign)).await;
+    assert_eq!(
+        (got.status, got.failure().kind),
+        (421, FailureKind::WrongCluster)
+    );
+    for bad in ["/v1/chain?after=x", "/v1/chain?hash=1"] {
+        assert_eq!(client.get(bad).await.status, 400, "{bad}");
+    }
+    for path in ["/v1/buckets", "/v1/peer/chain"] {
+        let mut caller = cluster
+            .caller(
+                0,
+                if path == "/v1/buckets" {
+                    "admin"
+                } else {
+                    "peer"
+                },
+            )
+            .await;
+        assert_eq!(
+            caller.post(path, b"nonsense".to_vec()).await.status,
+            400,
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_majority_of_the_keepers_is_needed_and_what_was_missed_is_fetched() {
+    let mut cluster = three().await;
+    cluster.stop(2).await;
+    let mut admin = cluster.caller(0, "admin").await;
+    made(&mut admin, create(1, "carts")).await;
+    cluster.stop(1).await;
+    let unavailable = (503, FailureKind::Unavailable);
+    assert_eq!(refused(&mut admin, create(2, "more")).await, unavailable);
+    // It asks the others before it answers as an owner.
+    cluster.start(2).await;
+    let mut late = cluster.caller(2, "client").await;
+    let mut ahead = request(vec![get("k")]);
+    ahead.epoch = 2;
+    let answers = results(&mut late, &ahead).await;
+    assert!(matches!(answers[0], Answer::Absent(_)), "{answers:?}");
+    made(&mut admin, create(2, "more")).await;
+    cluster.stop(0).await;
+    cluster.start(1).await;
+    let caller = Mutex::new(cluster.caller(1, "client").await);
+    let buckets = async || view(&mut *caller.lock().await).await.buckets.len();
+    eventually(async || buckets().await == 3).await;
+}
+
+async fn results(caller: &mut Caller, request: &Request) -> Vec<Answer> {
+    let got = caller.post("/v1/ops", codec::encode(request)).await;
+    codec::decode_reply(&got.body).unwrap().results
+}
+
+/// What a server says under this name.
+async fn metric(caller: &mut Caller, name: &str) -> u64 {
+    let text = caller.get("/metrics").await.body;
+    let text = String::from_utf8(text.to_vec()).unwrap();
+    let line = text.lines().find_map(|line| line.strip_prefix(name));
+    line.unwrap().trim().parse().unwrap()
+}
+
+const LOOK_UPS: &str = "annulet_epoch_lookups_total";
+
+/// Asks for what nobody knows.
+fn ahead() -> Request {
+    Request {
+        epoch: 100,
+        ..request(vec![get("k")])
+    }
+}
+
+/// Two of three keepers, and where they look for the third one. Nobody answers there unless the
+/// test does, so a look-up takes all of its time.
+async fn two_of_three() -> (Many, TcpListener) {
+    let mut cluster = Many::prepare(3, |config| config);
+    let third = listener();
+    let address = format!("localhost:{}", third.local_addr().unwrap().port());
+    for at in 0..2 {
+        cluster.change_file(at, |file| file.members[2].address.clone_from(&address));
+        cluster.start(at).await;
+    }
+    for at in 0..2 {
+        cluster.until_ready(at).await;
+    }
+    (cluster, third)
+}
+
+/// Waits until a server asks for epochs at this port. It gets no answer.
+async fn asked_for_epochs(port: &TcpListener, authority: &Authority) -> TlsStream<TcpStream> {
+    let Identity { cert, key } = authority.issue(CLUSTER, "peer");
+    let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()];
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key)
+        .unwrap();
+    let tls = TlsAcceptor::from(Arc::new(config));
+    loop {
+        let (stream, _) = port.accept().await.unwrap();
+        let mut start = [0u8; 13];
+        // Others greet, or have given up.
+        if let Ok(mut stream) = tls.accept(stream).await
+            && stream.read_exact(&mut start).await.is_ok()
+            && &start == b"GET /v1/chain"
+        {
+            return stream;
+        }
+    }
+}
+
+#[tokio::test]
+async fn who_names_a_known_epoch_waits_for_no_look_up() {
+    let (cluster, _third) = two_of_three().await;
+    let others = Mutex::new(cluster.caller(0, "client").await);
+    // On a machine that stands still a look-up may be over too soon: then there is another one.
+    eventually(async || {
+        let mut others = others.lock().await;
+        let before = metric(&mut others, LOOK_UPS).await;
+        let mut caller = cluster.caller(0, "client").await;
+        let looks = tokio::spawn(async move { results(&mut caller, &ahead()).await });
+        while !looks.is_finished() && metric(&mut others, LOOK_UPS).await == before {}
+        for _ in 0..20 {
+            let answers = others.operations(vec![get("k")]).await;
+            assert!(matches!(answers[0], Answer::Absent(_)), "{answers:?}");
+        }
+        let still_looks = !looks.is_finished();
+        let answers = looks.await.unwrap();
+        assert!(matches!(answers[0], Answer::Refused(_)), "{answers:?}");
+        still_looks
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_look_up_leaves_time_to_say_that_the_server_is_behind() {
+    let (cluster, _third) = two_of_three().await;
+    let caller = Mutex::new(cluster.caller(0, "client").await);
+    let hurried = Request {
+        budget_ms: 1_000,
+        ..ahead()
+    };
+    eventually(async || {
+        let mut caller = caller.lock().await;
+        let before = metric(&mut caller, LOOK_UPS).await;
+        let answers = results(&mut caller, &hurried).await;
+        let [Answer::Refused(refusal)] = &answers[..] else {
+            panic!("{answers:?}");
+        };
+        refusal.kind == RefusalKind::Behind && metric(&mut caller, LOOK_UPS).await > before
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_look_up_goes_on_when_the_request_that_began_it_is_given_up() {
+    let (cluster, third) = two_of_three().await;
+    let identity = cluster.authority.issue(CLUSTER, "client");
+    let client = Arc::new(cluster.authority.client(Some(&identity), b"h2"));
+    let others = Mutex::new(cluster.caller(0, "client").await);
+    eventually(async || {
+        let mut others = others.lock().await;
+        let before = metric(&mut others, LOOK_UPS).await;
+        let stream = cluster.servers[0].as_ref().unwrap().tls(&client).await;
+        let mut first = Caller::http2(stream.unwrap()).await;
+        let begins = tokio::spawn(async move { results(&mut first, &ahead()).await });
+        while !begins.is_finished() && metric(&mut others, LOOK_UPS).await == before {}
+        begins.abort();
+        // The server knows of it once the request takes no memory any more.
+        while metric(&mut others, "annulet_message_bytes ").await > 0 {}
+        // Another one waits for the same look-up, and is answered when that is over.
+        let (mut second, ahead) = (cluster.caller(0, "client").await, ahead());
+        let goes_on = tokio::select! {
+            _ = asked_for_epochs(&third, &cluster.authority) => true,
+            _ = results(&mut second, &ahead) => false,
+        };
+        goes_on && metric(&mut others, LOOK_UPS).await == before + 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_peer_that_keeps_newer_epochs_to_itself_keeps_no_request_from_a_look_up() {
+    let (cluster, third) = two_of_three().await;
+    let hello = Hello {
+        epoch: 2,
+        hash: EpochHash([1; 16]),
+        first: 1,
+        ..hello(NodeId(2))
+    };
+    let mut peer = cluster.caller(0, "peer").await;
+    let got = peer.post("/v1/peer/hello", codec::encode(&hello)).await;
+    assert_eq!(got.status, 200);
+    let _unanswered = asked_for_epochs(&third, &cluster.authority).await;
+    let mut caller = cluster.caller(0, "client").await;
+    results(&mut caller, &ahead()).await;
+    assert!(metric(&mut caller, LOOK_UPS).await > 0);
+}
+
+#[tokio::test]
+async fn an_epoch_that_nobody_knows_is_refused_and_looked_up_seldom() {
+    let cluster = three().await;
+    let mut caller = cluster.caller(0, "client").await;
+    let mut ahead = request(vec![get("k")]);
+    for epoch in 100..150 {
+        ahead.epoch = epoch;
+        let answers = results(&mut caller, &ahead).await;
+        let [Answer::Refused(refusal)] = &answers[..] else {
+            panic!("{answers:?}");
+        };
+        assert_eq!(refusal.kind, RefusalKind::Behind);
+    }
+    let looked = metric(&mut caller, LOOK_UPS).await;
+    assert!((1..25).contains(&looked), "{looked} look-ups");
+    assert_eq!(metric(&mut caller, "annulet_epoch ").await, 1);
+}
+
+#[tokio::test]
+async fn a_bucket_that_nobody_knows_is_looked_up_and_one_that_was_deleted_is_not() {
+    let cluster = three().await;
+    let mut admin = cluster.caller(0, "admin").await;
+    let number = made(&mut admin, create(1, "carts")).await.bucket.number;
+    let gone = DeleteBucket {
+        name: "carts".into(),
+        number: Some(number),
+    };
+    made(&mut admin, asked(2, BucketCommand::Delete(gone))).await;
+    let mut caller = cluster.caller(0, "client").await;
+    for (bucket, expected, looks) in [
+        (number, RefusalKind::UnknownBucket, false),
+        (number + 1, RefusalKind::Behind, true),
+    ] {
+        let read = Operation::Read(Read::new(bucket, Bytes::from_static(b"k")));
+        let answers = caller.operations(vec![read, get("k")]).await;
+        let [Answer::Refused(refusal), Answer::Absent(_)] = &answers[..] else {
+            panic!("{answers:?}");
+        };
+        assert_eq!(refusal.kind, expected);
+        assert_eq!(metric(&mut caller, LOOK_UPS).await > 0, looks);
+    }
+}
+
+#[tokio::test]
+async fn servers_go_on_with_their_chain_whatever_the_file_says_of_buckets() {
+    let mut cluster = three().await;
+    let mut admin = cluster.caller(0, "admin").await;
+    made(&mut admin, create(1, "carts")).await;
+    let newest = view(&mut admin).await;
+    for at in 0..3 {
+        let caller = Mutex::new(cluster.caller(at, "client").await);
+        eventually(async || view(&mut *caller.lock().await).await == newest).await;
+    }
+    for at in 0..3 {
+        cluster.stop(at).await;
+        cluster.change_file(at, |file| file.epoch = 9);
+    }
+    for at in 0..3 {
+        cluster.start(at).await;
+        let mut caller = cluster.caller(at, "client").await;
+        assert_eq!(view(&mut caller).await, newest);
+    }
+    cluster.stop(1).await;
+    cluster.change_file(1, |file| file.members[0].capacity = 7);
+    let error = cluster.try_start(1).await.unwrap_err();
+    assert!(matches!(error, ServerError::Chain(_)), "{error}");
+    assert!(error.to_string().contains("other members"), "{error}");
+}
+
+#[tokio::test]
+async fn a_server_of_another_chain_stops() {
+    let mut cluster = Many::prepare(3, |config| config);
+    cluster.change_file(2, |file| file.name = "other".into());
+    for at in 0..3 {
+        cluster.start(at).await;
+    }
+    // With the first views alone nobody knows who is right.
+    let mut admin = cluster.caller(0, "admin").await;
+    made(&mut admin, create(1, "carts")).await;
+    let error = cluster.ended(2).await.unwrap_err();
+    assert!(matches!(error, ServerError::Forked(_)), "{error}");
+    let mut admin = cluster.caller(1, "admin").await;
+    made(&mut admin, create(2, "more")).await;
+}

@@ -1,0 +1,256 @@
+//! What a key may have behind it when a run begins: what takes a week to come about, or messages
+//! that cross in a way that thousands of runs do not bring.
+
+use super::finale::READ_TIMEOUT_MS;
+use super::histories::{Asked, What};
+use super::levels::{Needs, Side};
+use super::scenario::Micros;
+use super::server::Return;
+use super::strong::Ask;
+use super::views::learned;
+use super::workload::{Action, Errand};
+use super::world::{Event, SIBLINGS, STRONG, VALUE_BYTES_MAX, World, key_bytes};
+use annulet_history::{Condition as Wanted, Op};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::codec;
+use annulet_protocol::hash::storage_key;
+use annulet_protocol::ids::{Incarnation, OpId};
+use annulet_protocol::level::Level;
+use annulet_protocol::limits::GRACE_MS;
+use annulet_protocol::message::{Operation, Request};
+use annulet_protocol::register::message::{Accept, Prepare};
+use annulet_protocol::register::{Change, Condition, Register, Turn};
+use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_replica::rules::{Moment, Mutation};
+use annulet_replica::storage::layout::siblings::{self as layout, Marks};
+use annulet_replica::storage::{self, Family, Store};
+use annulet_ring::placement::replicas::ReplicaSet;
+use bytes::Bytes;
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeSet;
+
+/// Longer than any server's clock is off.
+const HOUR_MS: u64 = 3_600_000;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Past {
+    /// When a proposal comes to its owners whose client is gone, if there is one.
+    late_proposal_us: Option<Micros>,
+    /// Whether a key has a value from before its base rose.
+    raised_base: bool,
+}
+
+impl Past {
+    /// Mostly there is none.
+    pub(crate) fn draw(rng: &mut ChaCha8Rng) -> Self {
+        let late = rng.random_bool(0.05);
+        Self {
+            late_proposal_us: late.then(|| rng.random_range(10_000..60_000)),
+            raised_base: rng.random_bool(0.05),
+        }
+    }
+}
+
+impl World {
+    /// Brings about what keys have behind them.
+    pub(crate) fn begin_before(&mut self) {
+        let past = self.scenario.past;
+        if let Some(late_us) = past.late_proposal_us {
+            self.leave_proposals(late_us);
+        }
+        if past.raised_base {
+            self.leave_raised_base();
+        }
+    }
+
+    /// Two clients created a key in the same millisecond, and are gone. One owner has accepted what
+    /// the first proposed, and told another one, which had promised the second client to accept
+    /// nothing below its ballot. What the second proposed is still on its way.
+    ///
+    /// Its ballot is below the one that the first has reserved. Who took the promise for that
+    /// reservation would read a value that nobody has agreed on, and later the other one.
+    fn leave_proposals(&mut self, late_us: Micros) {
+        let (owners, place) = self.owners_of_first(STRONG[0]);
+        let Ok([first, second, third]) = <[usize; 3]>::try_from(owners) else {
+            return;
+        };
+        let [accepted, late] = [1, 2].map(|client| self.propose(client));
+        let promised = Mutation::Prepare(Prepare {
+            bucket: late.bucket,
+            key: late.key.clone(),
+            ballot: late.ballot,
+            value_bytes_max: 0,
+        });
+        self.has_taken(first, &[Mutation::Accept(Box::new(accepted))]);
+        let learn = learned([&self.servers[first].store].iter(), &place);
+        let learn = Mutation::Learn(Box::new(learn.expect("it has just accepted that")));
+        self.has_taken(second, &[promised.clone(), learn]);
+        self.has_taken(third, &[promised]);
+        self.coverage.hit("before", "late_proposal");
+        let view = &self.operator.view;
+        let request = Request {
+            cluster: view.cluster,
+            epoch: view.epoch,
+            budget_ms: 10_000,
+            operations: vec![Operation::Accept(Box::new(late))],
+        };
+        let read = Errand {
+            bucket: Bucket::clone(view.bucket(STRONG[0]).expect("strong buckets stay")),
+            key: 0,
+            level: None,
+            timeout_ms: READ_TIMEOUT_MS,
+            action: Action::Strong(Ask::Read {
+                head_only: false,
+                stale: false,
+            }),
+            must_succeed: false,
+        };
+        let bytes: Bytes = codec::encode(&request).into();
+        for server in [first, second, third] {
+            let event = Event::RequestArrives {
+                server,
+                // A life that no client has: nobody waits for the answer.
+                from: Return::Client(0, u32::MAX, 0),
+                bytes: bytes.clone(),
+            };
+            self.schedule(late_us, event);
+        }
+        for delay_us in [0, 2 * late_us] {
+            let errand = Box::new(read.clone());
+            self.schedule(delay_us, Event::Follow { client: 0, errand });
+        }
+    }
+
+    /// What a client proposes that found nothing under the first key and wants to create it. Nobody
+    /// hears of it any more.
+    fn propose(&mut self, client: u8) -> Accept {
+        let (op, now_ms) = (self.next_number(), self.true_ms());
+        let (bucket, key) = (STRONG[0], key_bytes(0));
+        let client = Incarnation([client; 16]);
+        let turn = Turn {
+            ballot: Ballot {
+                number: Stamp::at(now_ms).0,
+                proposer: client,
+            },
+            op: OpId {
+                client,
+                sequence: op,
+                first_sent_ms: now_ms,
+            },
+            since: None,
+            now_ms,
+        };
+        let value = Bytes::from(op.to_string());
+        let create = Change::Set {
+            value: value.clone(),
+            expires_at_ms: None,
+            condition: Condition::Absent,
+        };
+        let at = (bucket, &key[..]);
+        let changed = Register::unwritten(at.0, at.1).change(at, &turn, &create);
+        let accept = Accept {
+            bucket,
+            key: key.clone(),
+            ballot: turn.ballot,
+            next: Some(turn.ballot.next(client)),
+            head: changed.register.head,
+            log: changed.register.log,
+            value: value.clone(),
+            held: None,
+        };
+        let what = What::Write(Op::Cas {
+            condition: Wanted::Absent,
+            value: Some(value),
+        });
+        let who = (u64::MAX - op, self.now_us);
+        let asked = Asked::new(((bucket, 0), false), turn.op, what, who);
+        self.histories.begin(op, asked);
+        let checked = self.histories.proposes(op, &accept);
+        self.check(checked);
+        self.histories.forget(op);
+        accept
+    }
+
+    /// A key has two concurrent values. Every owner had the older one a week later, so their bases
+    /// rose above it: nothing else tells that it is known to whoever overwrites it. The newer one
+    /// keeps its entry in the vector, without which the record would go with its last value.
+    fn leave_raised_base(&mut self) {
+        let (owners, place) = self.owners_of_first(SIBLINGS);
+        let now_ms = self.true_ms();
+        let mut record = Siblings::default();
+        self.mint_before(&mut record, (1, now_ms - GRACE_MS - HOUR_MS));
+        record.raise(record.newest());
+        self.mint_before(&mut record, (2, now_ms - HOUR_MS));
+        let (entry, _) = layout::encode(&record, Marks::default());
+        for server in owners {
+            let entry = storage::Change::Put(Family::Records, place.clone(), entry.clone());
+            self.keeps(server, vec![entry]);
+        }
+        self.coverage.hit("before", "raised_base");
+    }
+
+    /// Adds a short value that a start of a server minted then, and that every owner has.
+    fn mint_before(&mut self, record: &mut Siblings, (start, at_ms): (u8, u64)) {
+        let (op, key) = (self.next_number(), (SIBLINGS, 0));
+        let start = Incarnation([start; 16]);
+        let name = OpId {
+            client: start,
+            sequence: op,
+            first_sent_ms: at_ms,
+        };
+        let value = Bytes::from(op.to_string());
+        let write = Write::seal(key.0, &key_bytes(key.1), name, value, None);
+        let actor = Actor {
+            node: self.servers[0].replica.node,
+            incarnation: start,
+            tenure: 1,
+        };
+        let minted = (actor, Stamp::at(at_ms));
+        let most = VALUE_BYTES_MAX as usize;
+        let put = record.put(&Siblings::default(), (write.clone(), false), minted, most);
+        put.expect("there is room for two");
+        let needs = Needs::of(Level::All, Side::Write, self.oracle.owners(key), 0);
+        let causal = &mut self.oracle.causal;
+        causal.begin(op, key, needs.expect("all are as many as there are"));
+        causal.put(op, &write, BTreeSet::new());
+        causal.written(op);
+    }
+
+    /// The servers that own the first key of a bucket, and where that lies.
+    fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
+        let (view, key) = (&self.operator.view, key_bytes(0));
+        let hash = view.hash(bucket, &key);
+        let owners = ReplicaSet::of(view, view.bucket(bucket).expect("it stays"), hash);
+        let owners = owners.all().map(|node| self.server_of(node)).collect();
+        (owners, storage_key(hash, bucket, &key))
+    }
+
+    /// A server has taken this by its rules, durably.
+    fn has_taken(&self, server: usize, mutations: &[Mutation]) {
+        let now_ms = self.server_ms(server);
+        let at = &self.servers[server];
+        let moment = Moment {
+            now_ms,
+            stamp: Stamp::at(now_ms),
+            clock_trusted: true,
+            disk_full: false,
+            view: &at.view,
+            unready: &[],
+        };
+        let epoch = at.view.epoch;
+        let mutations = mutations.iter().map(|mutation| (epoch, mutation));
+        let decided = at.replica.decide(&at.store, moment, mutations);
+        let decided = decided.expect("a store in memory does not fail");
+        self.keeps(server, decided.batch);
+    }
+
+    fn keeps(&self, server: usize, batch: storage::Batch) {
+        let store = &self.servers[server].store;
+        let written = store.write(batch).and_then(|()| store.sync());
+        written.expect("a store in memory does not fail");
+    }
+}

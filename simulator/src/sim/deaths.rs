@@ -1,0 +1,146 @@
+//! Clients that die in the middle of something: how far their operations had come. What they have
+//! sent takes effect, and nobody goes on with it.
+
+use super::client::{Machine, Running};
+use super::world::World;
+use annulet_coordinator::{Outgoing, Response};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, Source};
+use std::collections::BTreeSet;
+
+/// A message that an operation has sent.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    to: NodeId,
+    purpose: Purpose,
+    /// What it asks for was done.
+    is_done: bool,
+}
+
+/// What a message is sent for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    Page,
+    Write,
+    Touch,
+    Mint,
+    /// To bring the other owners what one has minted.
+    Spread,
+    /// To tell the minter that they have it.
+    Confirm,
+    Repair,
+    /// To have it kept for an owner that could not be reached.
+    Hint,
+    /// To see what was promised and accepted.
+    Look,
+    Prepare(Ballot),
+    Accept(Ballot),
+}
+
+impl Sent {
+    pub(crate) fn new(machine: &Machine, send: &Outgoing) -> Self {
+        Self {
+            to: send.node,
+            purpose: Purpose::of(machine, &send.operation),
+            is_done: false,
+        }
+    }
+
+    /// Notes what became of it.
+    pub(crate) fn take(&mut self, response: &Response) {
+        let refused = |answer: &Answer| {
+            matches!(
+                answer,
+                Answer::Refused(_) | Answer::Outbid(_) | Answer::Lacking(_) | Answer::Unknown
+            )
+        };
+        self.is_done |= response.as_ref().is_ok_and(|answer| !refused(answer));
+    }
+}
+
+impl Purpose {
+    fn of(machine: &Machine, operation: &Operation) -> Self {
+        match operation {
+            Operation::Read(_) | Operation::ReadMany(_) => Self::Read,
+            Operation::Scan(_) => Self::Page,
+            Operation::Touch(_) => Self::Touch,
+            Operation::Mint(_) => Self::Mint,
+            Operation::Hint(_) => Self::Hint,
+            Operation::Merge(merge) if !merge.owners.is_empty() => Self::Hint,
+            Operation::Merge(merge) if merge.source == Source::FirstHand => match machine {
+                Machine::PutSiblings(_) => Self::Spread,
+                // A delete is a write like any other.
+                _ => Self::Write,
+            },
+            Operation::Write(write) if write.source == Source::FirstHand => Self::Write,
+            Operation::Write(_) | Operation::Merge(_) => Self::Repair,
+            Operation::ReadRegister(_) => Self::Look,
+            Operation::Prepare(prepare) => Self::Prepare(prepare.ballot),
+            Operation::Accept(accept) => Self::Accept(accept.ballot),
+            // Clients send nothing else.
+            _ => Self::Confirm,
+        }
+    }
+
+    /// The step of an operation that waits for an answer to this. `begun`: another server has done
+    /// it; `completed`: the application has its result.
+    fn step(self, begun: bool, completed: bool) -> &'static str {
+        match (self, begun, completed) {
+            (Self::Read, _, false) => "reading",
+            (Self::Read, _, true) => "background_check",
+            (Self::Page, ..) => "scanning",
+            (Self::Write, false, false) => "write_sent",
+            (Self::Write, true, false) => "write_between_answers",
+            (Self::Write, _, true) => "write_after_result",
+            (Self::Touch, false, false) => "touch_sent",
+            (Self::Touch, true, false) => "touch_between_answers",
+            (Self::Touch, _, true) => "touch_after_result",
+            (Self::Mint, ..) => "mint_sent",
+            (Self::Spread, false, false) => "minted_not_spread",
+            (Self::Spread, true, false) => "spread_between_answers",
+            (Self::Spread, _, true) => "spread_after_result",
+            (Self::Confirm, ..) => "spread_confirmed",
+            (Self::Repair, _, false) => "blocking_repair",
+            (Self::Repair, _, true) => "background_repair",
+            (Self::Hint, ..) => "hint_sent",
+            (Self::Look, ..) => "look",
+            (Self::Prepare(_), false, _) => "prepare_sent",
+            (Self::Prepare(_), true, _) => "after_a_promise",
+            (Self::Accept(_), false, false) => "accept_sent",
+            (Self::Accept(_), true, false) => "between_accepts",
+            (Self::Accept(_), _, true) => "after_the_quorum",
+        }
+    }
+}
+
+impl Running {
+    /// The steps that it is at: it may wait for several things.
+    fn steps(&self) -> BTreeSet<&'static str> {
+        let mut steps = BTreeSet::new();
+        for (attempt, sent) in &self.sent {
+            if self.machine.awaits(sent.to, *attempt) {
+                let same = |other: &&Sent| other.purpose == sent.purpose;
+                let begun = self.sent.values().filter(same).any(|other| other.is_done);
+                steps.insert(sent.purpose.step(begun, self.completed));
+            }
+        }
+        if steps.is_empty() {
+            steps.insert("pause");
+        }
+        if self.widened && !self.completed {
+            steps.insert("session_widened");
+        }
+        steps
+    }
+}
+
+impl World {
+    /// A client has died in the middle of this.
+    pub(crate) fn note_death(&mut self, running: &Running) {
+        for step in running.steps() {
+            self.coverage.hit("client dies", step);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! What follows by itself where members come and go: the controller itself sees to it, by what
+//! servers say of themselves, and in the end nothing is left to follow.
+
+use super::corruption::held;
+use super::scenario::Micros;
+use super::server::State;
+use super::world::{Event, World};
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::metadata::{
+    ChainAnswer, ChainQuestion, CopiesOver, EpochRecord, ListChange, MemberChange,
+};
+use annulet_protocol::record::Head;
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_replica::hints::store::{self, Tally};
+use annulet_replica::rebalance::drain;
+use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::storage::memory::MemoryStore;
+use annulet_ring::placement::planner::Limits;
+use annulet_ring::placement::replicas::next_lists;
+use annulet_ring::rebalance::controller::{Effect, Findings, Look};
+use annulet_ring::rebalance::reconcile::{self, Missing};
+use bytes::Bytes;
+use rand::Rng;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Time between two looks whether everything is as it should be in the end, and how many there are.
+const LOOK_US: Micros = 1_000_000;
+const LOOKS_MAX: u32 = 60;
+/// Most partitions that they are cut into here: each should have keys.
+const PARTITIONS_MAX: u32 = 16;
+
+impl World {
+    /// What is to follow a view by itself, by what its members say. `keeper`: who leads, if it is
+    /// not the operator.
+    pub(crate) fn following(
+        &mut self,
+        keeper: Option<usize>,
+        view: &Arc<View>,
+        change: ChangeId,
+    ) -> Option<EpochRecord> {
+        let now_ms = self.now_us / 1_000;
+        let controller = self.controller(keeper);
+        let (mut look, mut next) = Look::begin(controller, Arc::clone(view), change, now_ms);
+        loop {
+            next = match next {
+                Effect::Ask(members, question) => {
+                    let question = self.question_heard(keeper.unwrap_or_default(), question);
+                    let answers = self.answers(members, &question);
+                    look.handle_answers(self.controller(keeper), answers, now_ms)
+                }
+                Effect::Plan(found) => look.handle_plan(self.planned(view, change, found)),
+                Effect::Done(record) => return record,
+            };
+        }
+    }
+
+    /// What those say that are there.
+    fn answers(&self, members: Vec<NodeId>, asked: &ChainQuestion) -> Vec<(NodeId, ChainAnswer)> {
+        let there = members.into_iter().filter(|id| self.is_up(*id));
+        let answer = |id| match asked {
+            ChainQuestion::Copies(_) => ChainAnswer::Copied(CopiesOver {
+                hands_over: !self.has_nothing(id) && !self.options.fault.forgets_leavers(),
+                ..self.copies_of(id)
+            }),
+            _ => ChainAnswer::Holds(self.servers[self.server_of(id)].view.point()),
+        };
+        let heard = |id| self.answer_heard(self.server_of(id), answer(id));
+        there.map(|id| (id, heard(id))).collect()
+    }
+
+    fn planned(&mut self, view: &View, change: ChangeId, found: Findings) -> Option<EpochRecord> {
+        let absent = self.absent(view);
+        let missing = Missing {
+            lost: &found.lost,
+            silent: &found.silent,
+            absent: &absent,
+            filling: &found.filling,
+        };
+        let moves = self.operator.members.moves;
+        let limits = Limits {
+            total: 2 * moves,
+            arriving: moves,
+            giving: moves,
+        };
+        let done = match self.options.fault.closes_early() {
+            true => self.copied(view),
+            false => found.done,
+        };
+        let over = (&done[..], &found.handed[..]);
+        let record = match self.may_cut(view) && self.operator.rng.random_bool(0.1) {
+            true => reconcile::follow(view, change, over, missing, limits),
+            false => reconcile::follow_uncut(view, change, over, missing, limits),
+        };
+        let record = record.expect("there is a table for three members and more")?;
+        if record.doubles {
+            self.operator.members.cuts -= 1;
+            self.coverage.hit("members", "cut");
+        }
+        for change in &record.members {
+            if let MemberChange::Left(gone) = change
+                && !found.handed.contains(&gone.id)
+            {
+                self.give_up(gone.id);
+            }
+        }
+        Some(record)
+    }
+
+    /// Whether partitions may be cut in halves now.
+    pub(crate) fn may_cut(&self, view: &View) -> bool {
+        let few = view.table.partitions < PARTITIONS_MAX;
+        few && self.operator.members.cuts > 0 && !self.quiet
+    }
+
+    /// Nobody waits for a member any more: what it still has is not handed over.
+    fn give_up(&mut self, id: NodeId) {
+        let server = self.server_of(id);
+        self.carried.forgive(Some(server));
+        self.operator.members.forgiven.push(id);
+    }
+
+    /// Whether a server has handed over all that it owned, and all that it kept for others.
+    fn has_nothing(&self, id: NodeId) -> bool {
+        let store = &self.servers[self.server_of(id)].store;
+        drain::is_over(store).expect("notes are never damaged here")
+    }
+
+    /// Counts what becomes of members.
+    pub(crate) fn note_members(&mut self, view: &View, record: &EpochRecord) {
+        for change in &record.members {
+            let name = match change {
+                MemberChange::Joined(_) => "joined",
+                MemberChange::Set(set) => match (view.member(set.id).map(|m| m.state), set.state) {
+                    (Some(MemberState::Joining), MemberState::Active) => "activated",
+                    (Some(MemberState::Active), MemberState::Leaving) => "told_to_leave",
+                    (_, MemberState::Lost) => "given_up",
+                    _ => "set",
+                },
+                MemberChange::Left(gone) if self.operator.members.forgiven.contains(&gone.id) => {
+                    match self.servers[self.server_of(gone.id)].state {
+                        State::Perished => "lost_one_gone",
+                        _ => "silent_one_gone",
+                    }
+                }
+                MemberChange::Left(_) => "left",
+                MemberChange::Unknown => "unknown",
+            };
+            self.coverage.hit("members", name);
+        }
+    }
+
+    pub(crate) fn note_lists(&mut self, view: &View, record: &EpochRecord) {
+        let mut closing = Vec::new();
+        for change in &record.lists {
+            let name = match change {
+                ListChange::Opened(_) => "opened",
+                ListChange::Closed(place) => {
+                    closing.push(place.partition);
+                    "closed"
+                }
+                ListChange::Aborted(place) => {
+                    let joint = view.table.joint(place.partition);
+                    let next = joint.into_iter().flat_map(|joint| next_lists(view, joint));
+                    let gone =
+                        |id: NodeId| self.servers[self.server_of(id)].state == State::Perished;
+                    match next.flatten().any(gone) {
+                        true => "aborted_for_a_lost_one",
+                        false => "aborted",
+                    }
+                }
+            };
+            self.coverage.hit("members", name);
+        }
+        let opened = |change: &&ListChange| matches!(change, ListChange::Opened(_));
+        if record.lists.iter().filter(opened).count() > 1 {
+            self.coverage.hit("members", "several_moves");
+        }
+        self.check_promises(view, &closing);
+        if record.lists.len() > closing.len() || !closing.is_empty() {
+            self.oracle.moved();
+        }
+    }
+
+    /// Whether a server answers.
+    pub(crate) fn is_up(&self, id: NodeId) -> bool {
+        self.servers[self.server_of(id)].state == State::Up
+    }
+
+    /// Members that do not answer.
+    pub(crate) fn absent(&self, view: &View) -> Vec<NodeId> {
+        let members = view.members.iter().map(|member| member.id);
+        members.filter(|id| !self.is_up(*id)).collect()
+    }
+
+    /// A server that finds itself a member no more ends.
+    pub(crate) fn may_leave(&mut self, server: usize) {
+        let at = &self.servers[server];
+        let id = at.replica.node;
+        let was = at.view_before.member(id).is_some();
+        if !self.scenario.elastic || !was || at.view.member(id).is_some() {
+            return;
+        }
+        let returns = at.waiting();
+        self.servers[server].go_down(State::Perished);
+        if self.operator.members.forgiven.contains(&id) {
+            // What it had goes with it, and what it kept for others.
+            self.carried.forgive(Some(server));
+            self.oracle.promises_end();
+        } else {
+            self.check_kept(server);
+        }
+        self.log(|| format!("s{server} has left"));
+        for from in returns {
+            self.connection_breaks(from);
+        }
+    }
+
+    /// A server has left: what was acknowledged because it kept it is elsewhere by now.
+    fn check_kept(&mut self, server: usize) {
+        let store = &self.servers[server].store;
+        let tally = Tally::of(store).expect("notes are never damaged here");
+        let waiting = tally.waiting.keys().map(|owner| {
+            let waiting = store::waiting_for(store, *owner, b"", usize::MAX);
+            waiting.expect("notes are never damaged here")
+        });
+        let keys: BTreeSet<_> = waiting.flatten().map(|waiting| waiting.key).collect();
+        let there = self.servers.iter().filter(|at| at.state != State::Perished);
+        let there: Vec<_> = there.collect();
+        let only = keys.iter().find_map(|key| {
+            let head = kept(store, key)?;
+            let known = |other: Head| other.freshness(&head) != Ordering::Less;
+            let elsewhere = there.iter().any(|at| {
+                let held = held(&at.store, key).map(|copy| copy.head);
+                held.is_some_and(known) || kept(&at.store, key).is_some_and(known)
+            });
+            (!elsewhere && self.oracle.is_kept(head.version)).then_some(head)
+        });
+        if !keys.is_empty() {
+            self.coverage.hit("members", "left_with_hints");
+        }
+        if let Some(head) = only {
+            let why = format!("s{server} has left with the only copy of {head:?}");
+            self.oracle.fail("handed-over", why);
+        }
+    }
+
+    /// In the end all that has to follow has followed. Says whether it has; else it is looked again
+    /// later.
+    pub(crate) fn members_are_done(&mut self) -> bool {
+        if !self.scenario.elastic {
+            return true;
+        }
+        let view = Arc::clone(&self.operator.view);
+        let limits = Limits {
+            total: 1,
+            arriving: 1,
+            giving: 1,
+        };
+        // While anything moves or is to go, it is not over anyway.
+        let nothing: (&[u32], &[NodeId]) = (&[], &[]);
+        let (change, missing) = (ChangeId::default(), Missing::default());
+        let more = reconcile::follow_uncut(&view, change, nothing, missing, limits);
+        let more = more.expect("there is a table for three members and more");
+        let active = |member: &Member| member.state == MemberState::Active;
+        let there = self.servers.iter().filter(|at| at.state != State::Perished);
+        let mut noted = there.map(|at| RangeOwnership::load(&at.store));
+        let still = view.table.joint.is_empty()
+            && self.operator.members.wishes.is_empty()
+            && view.members.iter().all(active)
+            && !self.is_impaired()
+            // What was lost last may still have to be handed over.
+            && noted.all(|noted| noted == Ok(RangeOwnership::default()));
+        if still && more.is_none() && self.is_spread() {
+            return true;
+        }
+        let looks = &mut self.operator.members.looks;
+        *looks += 1;
+        if *looks > LOOKS_MAX {
+            let why = format!("{more:?} is still to follow: {view:?}");
+            self.oracle.fail("lists", why);
+        }
+        self.schedule(LOOK_US, Event::ReadEverything);
+        false
+    }
+}
+
+/// What a store keeps of a key for others, where the last write wins.
+fn kept(store: &MemoryStore, key: &Bytes) -> Option<Head> {
+    let kept = store::read(store, std::slice::from_ref(key))
+        .pop()?
+        .ok()??;
+    kept.record.lww().map(|record| record.head)
+}

@@ -1,0 +1,221 @@
+//! Which quorums overlap, and who answers no read alone: counted here anew, so that a mistake in
+//! the counting of the core shows.
+
+use super::client::Step;
+use super::world::{World, key_bytes};
+use annulet_protocol::level::Level;
+use annulet_protocol::siblings::Siblings;
+use annulet_ring::placement::replicas::ReplicaSet;
+
+/// Most regions that the simulator makes.
+pub(crate) const REGIONS_MAX: usize = 2;
+
+/// Owners of a key in each region.
+pub(crate) type PerRegion = [u8; REGIONS_MAX];
+
+/// How many owners of a key answered, or hold a record, at least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Needs {
+    /// Of all.
+    pub(crate) total: u8,
+    /// Of each region.
+    pub(crate) regions: PerRegion,
+    /// It is a read at `one`, which takes one owner's word even while lists change hands: that one
+    /// may be behind them, and what it shows may be nowhere else.
+    pub(crate) alone: bool,
+}
+
+/// Which number of an explicit level counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Read,
+    Write,
+}
+
+impl Needs {
+    /// What a level asks of the owners. `None` if there are not so many.
+    pub(crate) fn of(level: Level, side: Side, owners: PerRegion, home: usize) -> Option<Self> {
+        let all: u8 = owners.iter().sum();
+        let of_all = |total| Self {
+            total,
+            regions: [0; REGIONS_MAX],
+            alone: false,
+        };
+        let needs = match level {
+            Level::One => Self {
+                alone: side == Side::Read,
+                ..of_all(1)
+            },
+            // Fallbacks will do: it promises nothing of owners.
+            Level::Available => of_all(0),
+            Level::Quorum => of_all(all / 2 + 1),
+            Level::All => of_all(all),
+            Level::Explicit { read, write } => of_all(match side {
+                Side::Read => read,
+                Side::Write => write,
+            }),
+            Level::LocalQuorum => {
+                let mut needs = of_all(0);
+                needs.regions[home] = owners[home] / 2 + 1;
+                needs
+            }
+            Level::EachQuorum => {
+                let mut needs = of_all(0);
+                for (need, owners) in needs.regions.iter_mut().zip(owners) {
+                    *need = if owners == 0 { 0 } else { owners / 2 + 1 };
+                }
+                needs
+            }
+        };
+        (needs.total <= all).then_some(needs)
+    }
+
+    /// How many hold what a read at this level has returned: as many as showed it where all that
+    /// answered agreed, or as many as it was written back to. Each of the two may be the case.
+    /// What was read at `one` nobody has to hold.
+    pub(crate) fn held_after_read(self, owners: PerRegion) -> Self {
+        if self.alone {
+            return Self {
+                total: 0,
+                alone: false,
+                ..self
+            };
+        }
+        let held = |need: u8, owners: u8| need.min((owners + 1).saturating_sub(need));
+        let mut regions = self.regions;
+        for (need, owners) in regions.iter_mut().zip(owners) {
+            *need = held(*need, owners);
+        }
+        Self {
+            total: held(self.total, owners.iter().sum()),
+            regions,
+            alone: false,
+        }
+    }
+
+    /// Whether this many owners and that many have one in common, whichever they are: there is no
+    /// room for both beside each other.
+    pub(crate) fn meets(self, other: Self, owners: PerRegion) -> bool {
+        let least = |needs: Self| needs.total.max(needs.regions.iter().sum());
+        let mut regions = self.regions.iter().zip(other.regions).zip(owners);
+        least(self) + least(other) > owners.iter().sum::<u8>()
+            || regions.any(|((one, other), owners)| one + other > owners)
+    }
+
+    /// Whether so many of each region are enough.
+    pub(crate) fn is_met(self, held: PerRegion) -> bool {
+        held.iter().sum::<u8>() >= self.total
+            && held
+                .iter()
+                .zip(self.regions)
+                .all(|(held, need)| *held >= need)
+    }
+
+    /// Whether a read that goes by the lists of one epoch may miss what was taken by those of
+    /// another one: newer ones, by which the one owner whose word it takes may own the key no more.
+    pub(crate) fn may_miss(self, by: u64, taken_by: u64) -> bool {
+        self.alone && by < taken_by
+    }
+
+    /// Whether this is more than half of all, or of those of a region: new owners have asked so
+    /// many in each.
+    pub(crate) fn is_majority(self, owners: PerRegion) -> bool {
+        let all: u8 = owners.iter().sum();
+        let mut regions = self.regions.iter().zip(owners);
+        self.total > all / 2 || regions.any(|(need, owners)| *need > owners / 2)
+    }
+}
+
+impl World {
+    /// Who is only to own a key may have copied nothing of it yet: by the word of such servers
+    /// alone no read finds that there is nothing, and no stale read finds anything.
+    pub(crate) fn check_newcomers(&mut self, client: usize, op: u64, step: &Step) {
+        let needs_owner = match step {
+            Step::Read(Ok(done)) => done.head.is_none(),
+            Step::SiblingsRead(Ok(done)) => done.record == Siblings::default(),
+            Step::Strong(Ok(done)) => done.stale,
+            _ => false,
+        };
+        let at = &self.clients[client];
+        let Some(running) = at.operations.get(&op).filter(|_| needs_owner) else {
+            return;
+        };
+        let (view, errand) = (at.core.view(), &running.errand);
+        let Some(bucket) = view.bucket(errand.bucket.number) else {
+            return;
+        };
+        let hash = view.hash(bucket.number, &key_bytes(errand.key));
+        let owners = ReplicaSet::of(view, bucket, hash);
+        let mut current = owners.regions.iter().flat_map(|list| &list.nodes);
+        let answered = &running.answered;
+        let is_joint = owners.next.is_some() && !answered.is_empty();
+        let by_others = answered.iter().any(|node| !owners.contains(*node));
+        if is_joint && !by_others && !current.any(|node| answered.contains(node)) {
+            let why = format!("read {op} took the word of {answered:?}, who are only to own it");
+            self.oracle.fail("newcomer", why);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_overlap_as_the_design_says() {
+        let meets = |write: Level, read: Level, owners: PerRegion| {
+            let write = Needs::of(write, Side::Write, owners, 0).unwrap();
+            let read = Needs::of(read, Side::Read, owners, 1).unwrap();
+            write.meets(read, owners)
+        };
+        assert!(meets(Level::Quorum, Level::Quorum, [3, 0]));
+        assert!(!meets(Level::One, Level::Quorum, [3, 0]));
+        assert!(meets(Level::One, Level::All, [3, 0]));
+        assert!(meets(Level::EachQuorum, Level::LocalQuorum, [3, 3]));
+        assert!(meets(Level::EachQuorum, Level::Quorum, [3, 3]));
+        assert!(!meets(Level::LocalQuorum, Level::LocalQuorum, [3, 3]));
+        assert!(!meets(Level::Quorum, Level::LocalQuorum, [3, 3]));
+    }
+
+    /// All that can be needed of so many owners.
+    fn all_of(owners: PerRegion) -> Vec<Needs> {
+        let mut all = Vec::new();
+        for regions in (0..=owners[0]).flat_map(|x| (0..=owners[1]).map(move |y| [x, y])) {
+            let needs = |total| Needs {
+                total,
+                regions,
+                alone: false,
+            };
+            all.extend((0..=owners[0] + owners[1]).map(needs));
+        }
+        all
+    }
+
+    #[test]
+    fn quorums_overlap_unless_there_are_two_sets_without_a_common_member() {
+        // By their numbers in a region.
+        let apart = |n: u8| (0..=n).flat_map(move |x| (0..=n - x).map(move |y| (x, y)));
+        for owners in [[1, 0], [3, 0], [2, 1], [3, 3]] {
+            let all = all_of(owners);
+            for (one, other) in all.iter().flat_map(|one| all.iter().map(move |o| (one, o))) {
+                let are_apart = apart(owners[0]).any(|(x0, y0)| {
+                    apart(owners[1]).any(|(x1, y1)| one.is_met([x0, x1]) && other.is_met([y0, y1]))
+                });
+                let meets = one.meets(*other, owners);
+                assert_eq!(meets, !are_apart, "{one:?} and {other:?} of {owners:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_read_at_one_promises_nothing_to_later_reads() {
+        let owners = [1, 0];
+        let read = |level| Needs::of(level, Side::Read, owners, 0).unwrap();
+        let promises = |level| {
+            let held = read(level).held_after_read(owners);
+            held.meets(read(Level::All), owners)
+        };
+        assert!(promises(Level::Quorum));
+        assert!(!promises(Level::One));
+    }
+}

@@ -1,0 +1,431 @@
+//! Members that come and go, and servers that lose their disks and are replaced, with all that they
+//! hold, while everything else goes on.
+//!
+//! In most runs the operator takes the place of the keepers, who decide what is asked for and what
+//! is to follow; in the others they do (`keepers`).
+
+use super::incarnation::DiskCopy;
+use super::levels::REGIONS_MAX;
+use super::metadata::Part;
+use super::scenario::Micros;
+use super::server::{Server, State};
+use super::views::MANY;
+use super::world::{Event, World};
+use annulet_protocol::ids::{ChangeId, Incarnation, NodeId};
+use annulet_protocol::members::{LeaveMember, MemberCommand, SetMember};
+use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::placement::Joint;
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_replica::storage::Store;
+use annulet_replica::storage::memory::MemoryStore;
+use annulet_ring::metadata::{self, Rejection};
+use annulet_ring::rebalance::controller::Controller;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Most servers of a run of one region and of two, with those that have left.
+const SERVERS_MAX: [usize; REGIONS_MAX] = [9, 13];
+/// Time between two looks at what is to follow.
+const TURN_US: Range<Micros> = 2_000..50_000;
+/// How long it takes until somebody sees that a disk is lost.
+const SEEN_US: Range<Micros> = 10_000..500_000;
+/// Nobody waits for who is to leave and is silent for so long, in milliseconds.
+const SILENT_MS: u64 = 250;
+/// The same of who had still to hand over.
+const HANDING_MS: u64 = 300;
+
+/// What the operator knows of members.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    /// What people ask for.
+    pub(crate) wishes: VecDeque<Wish>,
+    /// Sees to what follows by itself, where no keepers do.
+    pub(crate) controller: Controller,
+    /// The member whose disk is lost, until it is one no more.
+    lost: Option<NodeId>,
+    /// A server's disk as it was some time ago, if somebody has a copy.
+    pub(crate) copy: Option<DiskCopy>,
+    /// How often partitions may still be cut in halves.
+    pub(crate) cuts: u32,
+    /// Most moves at a time.
+    pub(crate) moves: usize,
+    pub(crate) looks: u32,
+    /// Those that were gone before they had handed over all that they had.
+    pub(crate) forgiven: Vec<NodeId>,
+}
+
+/// What somebody asks for.
+#[derive(Clone, Debug)]
+pub(crate) enum Wish {
+    Join {
+        server: usize,
+        replaces: Option<NodeId>,
+    },
+    Leave(NodeId),
+    /// Nobody is to wait any more for what only this member had.
+    AcceptLoss(NodeId),
+    Set(NodeId, u32),
+}
+
+/// Whoever sees to what follows by itself begins with this.
+pub(crate) fn controller() -> Controller {
+    let mut controller = Controller::default();
+    (controller.silent_ms, controller.handing_ms) = (SILENT_MS, HANDING_MS);
+    controller
+}
+
+impl World {
+    pub(crate) fn begin_members(&mut self) {
+        if self.scenario.elastic {
+            let rng = &mut self.operator.rng;
+            self.operator.members.cuts = *[0, 0, 1, 2].choose(rng).expect("not empty");
+            let moves = *[1, 3, 16].choose(rng).expect("not empty");
+            self.operator.members.moves = self.scenario.regions * moves;
+            self.operator.members.controller = controller();
+            self.schedule(1_000, Event::MembersTurn);
+        }
+    }
+
+    /// Members of the newest view that own something and are to go on with it.
+    fn staying(&self) -> Vec<NodeId> {
+        let view = &self.operator.view;
+        let wishes = &self.operator.members.wishes;
+        let leaves = |id: NodeId| {
+            let leave = |wish: &Wish| matches!(wish, Wish::Leave(other) if *other == id);
+            wishes.iter().any(leave)
+        };
+        let stays = |member: &&Member| {
+            let at = &self.servers[self.server_of(member.id)];
+            let there = at.state != State::Perished && !at.known.is_old;
+            member.state == MemberState::Active && there && !leaves(member.id)
+        };
+        view.members.iter().filter(stays).map(|m| m.id).collect()
+    }
+
+    /// Those of them that can be spared: more stay in their region than each list has owners.
+    fn spare(&self) -> Vec<NodeId> {
+        let staying = self.staying();
+        let region = |id: &NodeId| self.server_of(*id) % self.scenario.regions;
+        let is_spare = |id: &NodeId| {
+            let here = staying.iter().filter(|other| region(other) == region(id));
+            here.count() > self.scenario.list_length
+        };
+        staying.iter().copied().filter(is_spare).collect()
+    }
+
+    /// Somebody starts another server.
+    pub(crate) fn arrive(&mut self) {
+        self.start_server(None);
+    }
+
+    /// A server with an empty disk comes, with the view of another one.
+    fn start_server(&mut self, replaces: Option<NodeId>) {
+        let up: Vec<_> = self.servers.iter().collect();
+        let up: Vec<_> = up.into_iter().filter(|at| at.state == State::Up).collect();
+        let by = up.choose(&mut self.operator.rng);
+        let most = SERVERS_MAX[self.scenario.regions - 1];
+        let (Some(by), true) = (by, self.servers.len() < most) else {
+            return;
+        };
+        let view = Arc::clone(&by.view);
+        let earlier = by.part.as_ref().map(|part| part.earlier(&by.store, &view));
+        let server = self.servers.len();
+        let id = self.scenario.member(server).id;
+        let skew = self.scenario.server_skew_ms_max;
+        let skew_ms = self.operator.rng.random_range(-skew..=skew);
+        let named = (id, Incarnation(self.rng.random()));
+        let fault = self.options.fault;
+        let mut born = Server::new(named, Arc::clone(&view), skew_ms, fault);
+        if self.scenario.decides_views {
+            let first = View::clone(&view);
+            let written = born.store.write(earlier.unwrap_or_default());
+            written.expect("a store in memory does not fail");
+            born.part = Some(Part::new(&born.store, id, first, fault));
+        }
+        self.servers.push(born);
+        self.begin_marks(server);
+        self.begin_upkeep(server);
+        if self.scenario.decides_views {
+            self.begin_chain(server);
+        } else {
+            let epoch = self.operator.view.epoch;
+            self.schedule(1_000, Event::ViewInstalls { server, epoch });
+        }
+        let wish = Wish::Join { server, replaces };
+        self.operator.members.wishes.push_back(wish);
+        self.log(|| format!("s{server} arrives, in the place of {replaces:?}"));
+    }
+
+    /// A member is told to leave.
+    pub(crate) fn depart(&mut self) {
+        let spare = self.spare();
+        let one = spare.choose(&mut self.operator.rng);
+        let wishes = &mut self.operator.members.wishes;
+        wishes.extend(one.map(|id| Wish::Leave(*id)));
+    }
+
+    /// A member is to own more, or less, of all.
+    pub(crate) fn set_capacity(&mut self) {
+        let staying = self.staying();
+        let rng = &mut self.operator.rng;
+        let capacity = rng.random_range(1..=3);
+        let one = staying.choose(rng);
+        let wishes = &mut self.operator.members.wishes;
+        wishes.extend(one.map(|id| Wish::Set(*id, capacity)));
+    }
+
+    /// Whether what a server has may be lost now: one at a time.
+    pub(crate) fn may_lose_a_disk(&self) -> bool {
+        let view = &self.operator.view;
+        let lost = self.operator.members.lost;
+        let is_lost = lost.is_some_and(|id| view.member(id).is_some());
+        let is_old = self.servers.iter().any(|at| at.known.is_old);
+        // Without the only keeper nothing is ever decided again.
+        let decides = !self.scenario.decides_views || view.tip.keepers.len() > 1;
+        !self.quiet && !is_lost && !is_old && decides
+    }
+
+    /// Whether there is somebody to take a server's place.
+    pub(crate) fn can_do_without(&self, id: NodeId) -> bool {
+        self.spare().contains(&id) || !self.staying().contains(&id)
+    }
+
+    /// A server is gone for good, with its disk.
+    pub(crate) fn lose_disk(&mut self) {
+        if !self.may_lose_a_disk() {
+            return;
+        }
+        let view = Arc::clone(&self.operator.view);
+        let there = self.servers.iter().filter(|at| at.state != State::Perished);
+        let there: Vec<_> = there.map(|at| at.replica.node).collect();
+        let copying: Vec<_> = there.iter().filter(|id| copies(&view, **id)).collect();
+        let rng = &mut self.operator.rng;
+        let id = match copying.choose(rng).filter(|_| rng.random_bool(0.4)) {
+            Some(id) => Some(**id),
+            None => there.choose(rng).copied(),
+        };
+        let Some(id) = id.filter(|id| self.can_do_without(*id)) else {
+            return;
+        };
+        let server = self.server_of(id);
+        if copies(&view, id) {
+            self.coverage.hit("members", "disk_lost_while_copying");
+        }
+        self.log(|| format!("s{server} loses its disk"));
+        self.coverage.hit("members", "disk_lost");
+        self.crash(server);
+        if self.options.fault.returns_empty() {
+            self.servers[server].store = MemoryStore::default();
+            return;
+        }
+        match self.empty_disk(server) {
+            // It is started again, and refused.
+            true => self.forgive(server),
+            false => self.lose(server),
+        }
+    }
+
+    /// What a server had is lost, and it does not come back.
+    pub(crate) fn lose(&mut self, server: usize) {
+        let id = self.servers[server].replica.node;
+        self.operator.members.lost = Some(id);
+        if self.scenario.decides_views && self.operator.view.tip.keepers.contains(&id) {
+            self.coverage.hit("members", "keeper_lost");
+        }
+        self.servers[server].go_down(State::Perished);
+        self.forgive(server);
+        let seen_us = self.operator.rng.random_range(SEEN_US);
+        self.schedule(seen_us, Event::Replace { server });
+    }
+
+    /// Nobody has to hand over what was on a disk that is lost.
+    fn forgive(&mut self, server: usize) {
+        // Where writes are not durable before they are acknowledged, it counts as a crash.
+        self.oracle.lost_unsynced();
+        self.oracle.promises_end();
+        self.carried.forgive(Some(server));
+    }
+
+    /// Somebody sees that a disk is lost: another server comes, as a rule, and the lost one is to
+    /// leave.
+    pub(crate) fn replace(&mut self, server: usize) {
+        let lost = self.servers[server].replica.node;
+        if self.operator.rng.random_bool(0.8) {
+            self.start_server(Some(lost));
+        }
+        self.operator.members.wishes.push_back(Wish::Leave(lost));
+    }
+
+    /// What is to follow the newest view follows.
+    pub(crate) fn members_turn(&mut self) {
+        let delay_us = self.operator.rng.random_range(TURN_US);
+        self.schedule(delay_us, Event::MembersTurn);
+        if self.scenario.decides_views {
+            return self.keepers_turn();
+        }
+        if !self.may_follow() {
+            return;
+        }
+        let view = Arc::clone(&self.operator.view);
+        let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
+        let controller = &self.operator.members.controller;
+        // To plan takes long, and most of a run nothing is left to plan.
+        let is_done = controller.is_done_with(&view) && !self.may_cut(&view);
+        if self.operator.members.wishes.is_empty() && is_done {
+            return;
+        }
+        let Some(record) = self.record_after(None, &view, change) else {
+            return self.note_rest(&view);
+        };
+        let next = metadata::apply(&view, &record);
+        let next = next.expect("a record that was made for this view");
+        self.log(|| {
+            format!(
+                "epoch {}: {:?} {:?}",
+                next.epoch, record.members, record.lists
+            )
+        });
+        self.note_members(&view, &record);
+        self.note_lists(&view, &record);
+        self.spread_view("planned", next);
+    }
+
+    /// Nothing follows a view now. Where nothing is under way either, that stays so.
+    fn note_rest(&mut self, view: &View) {
+        let is_active = |member: &Member| member.state == MemberState::Active;
+        if view.table.joint.is_empty() && view.members.iter().all(is_active) {
+            // When it looks again is drawn at random here.
+            let controller = &mut self.operator.members.controller;
+            controller.handle_end(view, false, 0);
+        }
+    }
+
+    pub(crate) fn record_after(
+        &mut self,
+        keeper: Option<usize>,
+        view: &Arc<View>,
+        change: ChangeId,
+    ) -> Option<EpochRecord> {
+        let wishes = !self.operator.members.wishes.is_empty();
+        if wishes && self.operator.rng.random_bool(0.5) {
+            let wished = self.wished(view, change);
+            if wished.is_some() {
+                return wished;
+            }
+        }
+        self.following(keeper, view, change)
+    }
+
+    /// What somebody has asked for, if it can be.
+    fn wished(&mut self, view: &View, change: ChangeId) -> Option<EpochRecord> {
+        let wish = self.operator.members.wishes.pop_front()?;
+        let absent = self.absent(view);
+        let made = match wish.clone() {
+            Wish::Join { server, .. } if self.servers[server].state == State::Perished => {
+                return None;
+            }
+            Wish::Join { server, replaces } => {
+                let replaces = replaces.filter(|id| view.member(*id).is_some());
+                let mut joins = self.scenario.member(server);
+                if let Some(before) = replaces.and_then(|id| view.member(id)) {
+                    joins.address.clone_from(&before.address);
+                    self.coverage.hit("members", "replaced");
+                }
+                metadata::propose_join(view, change, &joins, replaces)
+            }
+            Wish::Leave(id) => {
+                let leave = MemberCommand::Leave(LeaveMember { id });
+                metadata::propose_member(view, change, &leave, &absent)
+            }
+            Wish::AcceptLoss(id) => {
+                let lost = MemberCommand::AcceptLoss(LeaveMember { id });
+                metadata::propose_member(view, change, &lost, &absent)
+            }
+            Wish::Set(id, capacity) => {
+                let set = MemberCommand::Set(SetMember {
+                    id,
+                    address: None,
+                    capacity: Some(capacity),
+                    zone: None,
+                });
+                metadata::propose_member(view, change, &set, &absent)
+            }
+        };
+        match made {
+            Ok(record) => {
+                if self.scenario.decides_views {
+                    // Until it is so: this may not be decided.
+                    self.operator.members.wishes.push_back(wish);
+                }
+                Some(record)
+            }
+            // It is so already, or whom it is about is gone.
+            Err(Rejection::Conflict(_)) => None,
+            // Nobody answers who could be a keeper in its place: it is asked for again.
+            Err(Rejection::Invalid(_)) => {
+                self.coverage.hit("members", "asked_again");
+                self.operator.members.wishes.push_back(wish);
+                None
+            }
+        }
+    }
+
+    /// Something is copied to a server.
+    pub(crate) fn note_copied(&mut self, server: usize) {
+        let first = self.scenario.nodes * self.scenario.regions;
+        if server >= first && self.scenario.elastic {
+            self.coverage.hit("members", "newcomer_copied");
+        }
+    }
+
+    /// A server crashes.
+    pub(crate) fn note_crash(&mut self) {
+        if self.scenario.elastic && !self.operator.view.table.joint.is_empty() {
+            self.coverage.hit("members", "crash_while_moving");
+        }
+    }
+
+    /// A client begins with this view.
+    pub(crate) fn note_old_client(&mut self, view: &View) {
+        if view.epoch + MANY <= self.operator.view.epoch {
+            self.coverage.hit("view", "client_far_behind");
+        }
+        let newest = self.operator.view.members.iter();
+        if newest
+            .clone()
+            .any(|member| view.member(member.id).is_none())
+        {
+            self.coverage.hit("members", "client_from_before_a_join");
+        }
+    }
+
+    /// A client asks a server that is not there.
+    pub(crate) fn note_unreachable(&mut self, server: usize) {
+        let id = self.servers[server].replica.node;
+        if self.operator.view.member(id).is_none() {
+            self.coverage.hit("members", "asked_one_that_left");
+        }
+    }
+
+    pub(crate) fn log(&mut self, text: impl FnOnce() -> String) {
+        let now_us = self.now_us;
+        self.trace.line(now_us, text);
+    }
+}
+
+/// Whether a member is to own something that it does not yet.
+fn copies(view: &View, id: NodeId) -> bool {
+    let Some(place) = view.place(id) else {
+        return false;
+    };
+    let comes = |joint: &Joint| {
+        let table = view.table.regions.iter().find(|t| t.region == joint.region);
+        let mut owners = table.into_iter().flat_map(|t| t.list(joint.partition));
+        let to_own = joint.next.iter().any(|owner| *owner as usize == place);
+        to_own && !owners.any(|owner| owner == place)
+    };
+    view.table.joint.iter().any(comes)
+}

@@ -1,0 +1,216 @@
+//! A majority of the keepers is lost for good, and an operator has the others go on, as by
+//! `annulet cluster recover`: they begin the chain anew, and the loss is accepted.
+//!
+//! That happens when all else is over, so every owner has what was written last. What one of them
+//! still has must be there in the end, and of strong keys what a majority of them has. One of the
+//! keepers is only away: it comes back once the others have gone on, and answers no request of an
+//! epoch that was given up.
+//!
+//! Nothing else goes wrong meanwhile. What may cross a recovery is tried out in `recoveries`.
+
+use super::members::Wish;
+use super::metadata::Then;
+use super::scenario::Micros;
+use super::server::State;
+use super::world::{Event, GROUP, World, key_bytes};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::message::{Answer, Read, RefusalKind};
+use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Offer};
+use annulet_protocol::view::View;
+use annulet_replica::rules::Moment;
+use annulet_replica::storage::Store;
+use annulet_ring::metadata::Relation;
+use annulet_ring::metadata::recovery::{Effect, Outcome, Recovery};
+use annulet_ring::quorum::majority;
+use rand::Rng;
+use rand::seq::SliceRandom;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Time until the keeper that was away is back.
+const BACK_US: Range<Micros> = 100_000..400_000;
+/// Time until it is looked whether all is over again.
+const LOOK_US: Micros = 1_000_000;
+/// Most moves at a time: nobody waits for anything else.
+const MOVES: usize = 16;
+
+impl World {
+    /// Loses a majority of the keepers, and maybe other members, in runs in which keepers decide
+    /// and enough are left to own everything. Says whether it does.
+    pub(crate) fn lose_keepers(&mut self) -> bool {
+        let view = Arc::clone(&self.operator.view);
+        let mut keepers = view.tip.keepers.clone();
+        // With the one that is away they are a majority.
+        let least = keepers.len() / 2;
+        let spare = view.members.len().saturating_sub(self.scenario.list_length);
+        let by_keepers = self.scenario.elastic && self.scenario.decides_views;
+        let is_plain = self.scenario.regions == 1 && !self.scenario.returns_disks;
+        let is_first = view.tip.generation == 0;
+        if !by_keepers || !is_plain || !is_first || keepers.len() < 3 || least > spare {
+            return false;
+        }
+        let rng = &mut self.operator.rng;
+        keepers.shuffle(rng);
+        let mut others = view.members.ids().to_vec();
+        others.retain(|id| !keepers.contains(id));
+        others.shuffle(rng);
+        others.truncate(rng.random_range(0..=spare - least));
+        let (lost, left) = keepers.split_at(least);
+        let [away, by, ..] = *left else { return false };
+        others.extend(lost);
+        self.log(|| format!("{others:?} are lost, {away} is away"));
+        for id in others {
+            let server = self.server_of(id);
+            self.servers[server].go_down(State::Perished);
+        }
+        let away = self.server_of(away);
+        let at = &mut self.servers[away];
+        at.store.sync().expect("a store in memory does not fail");
+        at.go_down(State::Down);
+        self.give_keys_up(&view);
+        self.recover(self.server_of(by));
+        let members = &mut self.operator.members;
+        (members.looks, members.moves) = (0, MOVES);
+        self.schedule(LOOK_US, Event::ReadEverything);
+        true
+    }
+
+    /// Of some keys nothing is promised any more.
+    fn give_keys_up(&mut self, view: &View) {
+        for bucket in &view.buckets {
+            for key in 0..self.scenario.keys {
+                let is_lost = match bucket.mode {
+                    Mode::Lww | Mode::Siblings => {
+                        self.healthy_owners(bucket.number, key).is_empty()
+                    }
+                    Mode::Strong => {
+                        let (there, owners) = self.acceptors(bucket, key);
+                        there.len() < majority(owners)
+                    }
+                };
+                if is_lost {
+                    self.given_up.insert((bucket.number, key));
+                    self.coverage.hit("members", "key_lost");
+                }
+            }
+        }
+    }
+
+    /// Has a server begin the chain anew.
+    fn recover(&mut self, by: usize) {
+        let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
+        let at = &self.servers[by];
+        let Some(part) = &at.part else { return };
+        let base = (View::clone(part.chain.newest_view()), part.chain.first());
+        let mut recovery = Recovery::new(at.replica.node, change, base, true, true);
+        let mut effects = VecDeque::from(recovery.start());
+        while let Some(effect) = effects.pop_front() {
+            let next = match effect {
+                Effect::Ask(to, asked) => match self.stands(by, to.node, asked) {
+                    Some((answer, relation)) => recovery.handle_answer(to, answer, relation),
+                    None => recovery.handle_failure(to, "no answer".into()),
+                },
+                Effect::Take(records) => {
+                    let point = self.servers[by].view.point();
+                    let offer = ChainQuestion::Offer(Offer::new(records, point, point));
+                    self.ask_chain(by, &offer, Then::Nothing);
+                    recovery.handle_taken()
+                }
+                Effect::Done(report) => {
+                    return match report.outcome {
+                        // It is held here, and goes to its keepers now.
+                        Outcome::Begun(record, _) => self.begin_attempt(by, record, None),
+                        other => self.oracle.fail("recovered", format!("{other:?}")),
+                    };
+                }
+            };
+            effects.extend(next);
+        }
+    }
+
+    /// What a member answers that is asked where it stands, and how that is to the chain of who
+    /// asks. `None`: it does not answer.
+    fn stands(
+        &mut self,
+        by: usize,
+        node: NodeId,
+        asked: ChainQuestion,
+    ) -> Option<(ChainAnswer, Relation)> {
+        let asked = self.question_heard(by, asked);
+        let server = self.server_of(node);
+        let at = &mut self.servers[server];
+        if at.state != State::Up {
+            return None;
+        }
+        let step = at.part.as_mut()?.chain.handle(&at.store, &asked);
+        let step = step.expect("notes are never damaged here");
+        let written = at.store.write(step.batch).and_then(|()| at.store.sync());
+        written.expect("a store in memory does not fail");
+        let answer = self.answer_heard(server, step.answer);
+        let at = &self.servers[by];
+        let relation = match &answer {
+            ChainAnswer::Stands(stands) => {
+                let relation = at.part.as_ref()?.chain.relation(&at.store, stands.newest);
+                relation.expect("notes are never damaged here")
+            }
+            _ => Relation::Same,
+        };
+        Some((answer, relation))
+    }
+
+    /// The chain goes on anew: whoever was away comes back.
+    pub(crate) fn go_on_anew(&mut self) {
+        self.coverage.hit("members", "begun_anew");
+        for server in 0..self.servers.len() {
+            let at = &self.servers[server];
+            if at.state == State::Down {
+                let life = at.life;
+                let delay_us = self.operator.rng.random_range(BACK_US);
+                self.schedule(delay_us, Event::Restart { server, life });
+            }
+        }
+    }
+
+    /// A server answers from now on. If it was away while the chain was begun anew, those that are
+    /// lost are given up now, with what only they had.
+    pub(crate) fn note_begun(&mut self, server: usize) {
+        let view = Arc::clone(&self.operator.view);
+        if view.tip.generation == 0 {
+            return;
+        }
+        // The number alone would do if nothing had been given up.
+        if self.takes(server, view.epoch) {
+            let why = format!("server {server} answers by an epoch that was given up");
+            return self.oracle.fail("recovered", why);
+        }
+        let is_lost = |id: &&NodeId| self.servers[self.server_of(**id)].state == State::Perished;
+        let lost = view.members.ids().iter().filter(is_lost);
+        let lost: Vec<_> = lost.map(|id| Wish::AcceptLoss(*id)).collect();
+        self.operator.members.wishes.extend(lost);
+    }
+
+    /// Whether a server takes a request of an epoch for one that it can answer.
+    fn takes(&self, server: usize, epoch: u64) -> bool {
+        let at = &self.servers[server];
+        let moment = Moment {
+            now_ms: self.server_ms(server),
+            stamp: Stamp::default(),
+            clock_trusted: at.clock_trusted,
+            disk_full: at.disk_full,
+            view: &at.view,
+            unready: &at.unready,
+        };
+        let read = Read::new(GROUP, key_bytes(0));
+        let read = at.replica.read(&at.store, moment, [(epoch, &read)]);
+        let is_of_another = |answer: &Answer| match answer {
+            Answer::Refused(refusal) => {
+                matches!(refusal.kind, RefusalKind::Behind | RefusalKind::StaleEpoch)
+            }
+            _ => false,
+        };
+        !read.answers.iter().all(is_of_another)
+    }
+}

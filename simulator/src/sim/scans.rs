@@ -1,0 +1,350 @@
+//! Scans: what they leave out must have had no value at some time while they ran.
+//!
+//! Some are made in a session, as the client's shell does it: what it gives out of a page is no
+//! less than the session has seen, which remembers it. That a key of another mode than `lww` has no
+//! value only makes a session ask more owners later, which is not looked at here.
+
+use super::causal::Shown;
+use super::client::{Machine, Running};
+use super::histories::{Asked, What};
+use super::levels::Needs;
+use super::strong::Ask;
+use super::workload::{Action, Errand};
+use super::world::{Event, World, key_bytes};
+use annulet_coordinator::Error;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::read::ReadDone;
+use annulet_coordinator::scan::part::{Found, Part};
+use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::hash::{KeyHash, storage_key};
+use annulet_protocol::level::Level;
+use annulet_protocol::view::View;
+use bytes::Bytes;
+use rand::Rng;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The cursor with which a partition begins.
+fn beginning(view: &View, partition: u32) -> Bytes {
+    let (from, _) = KeyHash::arc(partition, view.table.partitions);
+    match from.0 {
+        0 => Bytes::new(),
+        first => Bytes::copy_from_slice(&first.to_be_bytes()),
+    }
+}
+
+/// A page of this partition.
+fn scan(start: OpContext, partition: u32, entries: u32) -> Result<ScanOperation, Error> {
+    let after = beginning(&start.view, partition);
+    let limits = PageLimits {
+        entries,
+        bytes: 10_000,
+        value_bytes: 5_000,
+    };
+    ScanOperation::new(start, after, limits)
+}
+
+fn key_of(found: &Found) -> &Bytes {
+    match found {
+        Found::Whole(scanned) => &scanned.key,
+        Found::Gone(key, _) | Found::Unread(key) => key,
+    }
+}
+
+impl World {
+    /// A scan of what lies beside this key: of a partition without keys nothing can go wrong.
+    pub(crate) fn draw_scan(&mut self, view: &View, bucket: &Bucket, key: usize) -> Action {
+        let hash = view.hash(bucket.number, &key_bytes(key));
+        Action::Scan {
+            partition: hash.partition(view.table.partitions),
+            entries: self.rng.random_range(1..4),
+        }
+    }
+
+    /// A page of this partition, in the session of its client if that scans there.
+    pub(crate) fn make_scan(
+        &mut self,
+        client: usize,
+        start: OpContext,
+        (partition, entries): (u32, u32),
+    ) -> Result<Machine, Error> {
+        let scan = scan(start, partition, entries)?;
+        let scan = match self.heeds_session(client) {
+            true => scan.in_session(&self.steps.entry(client).or_default().memory)?,
+            false => scan,
+        };
+        Ok(Machine::Scan(scan))
+    }
+
+    fn heeds_session(&self, client: usize) -> bool {
+        self.scans_in_session(client) && !self.options.fault.scans_alone()
+    }
+
+    /// The level at which owners are asked at least: by a scan in a session that is a majority.
+    pub(crate) fn level_in_session(&self, client: usize, action: &Action, level: Level) -> Level {
+        match action {
+            Action::Scan { .. } if self.heeds_session(client) => Level::Quorum,
+            _ => level,
+        }
+    }
+
+    /// The keys that a scan may show, each as a read of its own, by its number.
+    pub(crate) fn scanned(
+        &mut self,
+        client: usize,
+        bucket: &Bucket,
+        partition: u32,
+    ) -> Vec<(u64, usize)> {
+        let view = Arc::clone(self.clients[client].core.view());
+        let mut scanned = Vec::new();
+        for key in 0..self.scenario.keys {
+            let hash = view.hash(bucket.number, &key_bytes(key));
+            if hash.partition(view.table.partitions) == partition {
+                scanned.push((self.next_number(), key));
+            }
+        }
+        scanned
+    }
+
+    /// Begins a read of each key that this errand may show, if it is a scan.
+    pub(crate) fn begin_scanned(
+        &mut self,
+        client: usize,
+        errand: &Errand,
+        needs: Needs,
+    ) -> Vec<(u64, usize)> {
+        let Action::Scan { partition, .. } = errand.action else {
+            return Vec::new();
+        };
+        let scanned = self.scanned(client, &errand.bucket, partition);
+        for (number, key) in &scanned {
+            let key = (errand.bucket.number, *key);
+            match errand.bucket.mode {
+                Mode::Siblings => self.oracle.causal.begin(*number, key, needs),
+                Mode::Lww | Mode::Strong => self.oracle.begin(*number, key, needs),
+            }
+        }
+        scanned
+    }
+
+    /// Begins a scan of a strong bucket as the client's shell does.
+    pub(crate) fn scan_strong(&mut self, client: usize, errand: Errand) {
+        let Action::Scan { partition, entries } = errand.action else {
+            return;
+        };
+        let op = self.next_number();
+        let now_us = self.now_us;
+        self.trace
+            .line(now_us, || format!("c{client} op{op} calls {errand:?}"));
+        let now = self.client_now(client);
+        let core = &mut self.clients[client].core;
+        let started = core.begin_scan(now, &errand.bucket.name, None, errand.timeout_ms);
+        let made = started.and_then(|start| {
+            let (name, deadline_ms) = (start.op, start.deadline_ms);
+            let machine = self.make_scan(client, start, (partition, entries))?;
+            Ok((machine, name, deadline_ms))
+        });
+        let (machine, name, deadline_ms) = match made {
+            Ok(made) => made,
+            Err(error) => {
+                let why = format!("{errand:?} was refused: {error}");
+                return self.oracle.fail("level", why);
+            }
+        };
+        self.coverage.hit("strong call", "scan");
+        let scanned = self.scanned(client, &errand.bucket, partition);
+        let process = (client as u64) << 32 | u64::from(self.clients[client].life);
+        for (number, key) in &scanned {
+            let key = (errand.bucket.number, *key);
+            let what = What::Read { stale: false };
+            let asked = Asked::new((key, self.has_ends(key.0)), name, what, (process, now_us));
+            self.histories.begin(*number, asked);
+        }
+        let deadline_us = self.at_mono(client, deadline_ms);
+        let running = Running {
+            scanned,
+            ..Running::new(machine, errand, deadline_us)
+        };
+        self.start(client, op, running);
+    }
+
+    pub(crate) fn scan_ends(&mut self, client: usize, op: u64, result: Result<ScanDone, Error>) {
+        let Some((_, errand)) = self.note_end(client, op) else {
+            return;
+        };
+        let scanned = self.clients[client].operations[&op].scanned.clone();
+        let done = match result {
+            Ok(done) => done,
+            Err(error) => {
+                self.coverage.hit("outcome", "scan_failed");
+                self.note_error(op, &error, errand.must_succeed);
+                let numbers = scanned.iter().map(|(number, _)| *number).chain([op]);
+                return numbers.for_each(|number| self.forget_scanned(number));
+            }
+        };
+        self.oracle.counted(op, self.answered(client, op));
+        self.forget_scanned(op);
+        self.coverage.hit("outcome", "scanned");
+        let bucket = errand.bucket.number;
+        let view = Arc::clone(self.clients[client].core.view());
+        let mut reached = Vec::new();
+        for (number, key) in scanned {
+            let bytes = key_bytes(key);
+            let at = storage_key(view.hash(bucket, &bytes), bucket, &bytes);
+            // An arc that is read to its end may be less than was asked for: cut in halves since.
+            let covered = done.cursor.as_ref().is_none_or(|cursor| at <= *cursor);
+            reached.extend(covered.then_some(key));
+            let since = self.lists_epoch(client, (bucket, key));
+            self.oracle.went_by(number, since);
+            let name = match errand.bucket.mode {
+                _ if !covered => "scan_cut",
+                _ if done.unsettled.contains(&bytes) => "scan_unsettled",
+                Mode::Lww => {
+                    self.scan_shows(client, number, &bytes, &done);
+                    continue;
+                }
+                Mode::Siblings => {
+                    self.scan_shows_no_siblings(number, (bucket, key));
+                    "scan_without_siblings"
+                }
+                Mode::Strong => {
+                    self.histories.is_absent(number, self.now_us);
+                    "scan_without_register"
+                }
+            };
+            self.coverage.hit("path", name);
+            self.forget_scanned(number);
+        }
+        if self.scans_in_session(client) {
+            self.give_out((client, op), &errand, done, &reached);
+        }
+    }
+
+    /// Gives out in a client's session what a page has found of these keys.
+    fn give_out(
+        &mut self,
+        (client, op): (usize, u64),
+        errand: &Errand,
+        done: ScanDone,
+        keys: &[usize],
+    ) {
+        let Action::Scan { partition, .. } = errand.action else {
+            return;
+        };
+        let (now, heeds) = (self.client_now(client), self.heeds_session(client));
+        let core = &self.clients[client].core;
+        let after = beginning(core.view(), partition);
+        let mut part = Part::new(core.view(), after, done, core.judged_ms(now), false);
+        let unread = |found: &&Found| matches!(found, Found::Unread(_));
+        let before = part.iter().filter(unread).count();
+        if heeds {
+            part.heed(&self.steps.entry(client).or_default().memory);
+        }
+        self.coverage.hit("scan", "in_session");
+        if part.iter().filter(unread).count() > before {
+            self.coverage.hit("scan", "behind_session");
+        }
+        for key in keys.iter().copied() {
+            let name = key_bytes(key);
+            let found = part.iter().find(|found| *key_of(found) == name);
+            self.give_out_key((client, op), errand, key, found);
+        }
+        let steps = self.steps.entry(client).or_default();
+        while !part.is_empty() {
+            part.pass(Some(&mut steps.memory));
+        }
+    }
+
+    /// What is given out of a key is no less than its session has seen. What is to be read by
+    /// itself is read as the session reads.
+    fn give_out_key(
+        &mut self,
+        (client, op): (usize, u64),
+        errand: &Errand,
+        key: usize,
+        found: Option<&Found>,
+    ) {
+        let id = (errand.bucket.number, key);
+        let hash = self.clients[client].core.view().hash(id.0, &key_bytes(key));
+        let floor = self.session_floor(client, id, hash);
+        if floor.known.is_some() {
+            self.coverage.hit("scan", "known_key");
+        }
+        let version = match found {
+            Some(Found::Unread(_)) => return self.read_scanned(client, errand, key),
+            Some(Found::Whole(scanned)) => Some(scanned.head.version),
+            Some(Found::Gone(_, version)) => *version,
+            None => None,
+        };
+        let until_ms = self.true_ms() + self.oracle.expiry_margin_ms();
+        let causal = &self.oracle.causal;
+        let is_over = |put| causal.may_be_gone(put, until_ms);
+        let nothing = BTreeSet::new();
+        let checked = match errand.bucket.mode {
+            Mode::Lww => floor.check(op, version),
+            Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
+            // Its owners agree that it has no value, and do not tell the version.
+            Mode::Strong if found.is_some() => Ok(()),
+            Mode::Strong => floor.check_register(op, Ballot::default(), false),
+        };
+        self.check(checked);
+        if let Some(version) = version {
+            self.steps.entry(client).or_default().saw(id, version);
+        }
+    }
+
+    /// Reads a key by itself that a scan has found.
+    fn read_scanned(&mut self, client: usize, errand: &Errand, key: usize) {
+        let (level, action) = match errand.bucket.mode {
+            Mode::Lww | Mode::Siblings => (Some(Level::Quorum), Action::Get),
+            Mode::Strong => {
+                let (head_only, stale) = (false, false);
+                (None, Action::Strong(Ask::Read { head_only, stale }))
+            }
+        };
+        let errand = Errand {
+            key,
+            level,
+            action,
+            ..errand.clone()
+        };
+        let errand = Box::new(errand);
+        self.schedule(0, Event::Follow { client, errand });
+    }
+
+    fn scan_shows(&mut self, client: usize, number: u64, key: &[u8], done: &ScanDone) {
+        let shown = done.entries.iter().find(|entry| entry.key == key);
+        let head = shown.map(|entry| entry.head);
+        let client_ms = self.client_now(client).wall_ms;
+        let reached_ms = self.clients[client].core.clock.reached_ms(client_ms);
+        let live = head.is_some_and(|head| head.is_live(reached_ms));
+        let value = shown.and_then(|entry| entry.value.clone());
+        let without = value.is_none();
+        let value = value.filter(|_| live);
+        let read = ReadDone { head, value, live };
+        let at_ms = self.true_ms();
+        self.oracle.read(number, &read, without, at_ms);
+    }
+
+    fn scan_shows_no_siblings(&mut self, number: u64, key: (u32, usize)) {
+        let shown = Shown {
+            all: Vec::new(),
+            live: Vec::new(),
+            at_ms: self.true_ms(),
+            margin_ms: self.oracle.expiry_margin_ms(),
+            forgets: false,
+        };
+        let owners = self.oracle.owners(key);
+        let checked = self.oracle.causal.read(number, &shown, owners);
+        self.check(checked);
+    }
+
+    /// Nothing is known of what a scan would have shown of a key.
+    fn forget_scanned(&mut self, number: u64) {
+        self.oracle.forget(number);
+        self.oracle.causal.forget(number);
+        self.histories.forget(number);
+    }
+}

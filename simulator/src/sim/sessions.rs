@@ -1,0 +1,250 @@
+//! Clients whose applications go through the cluster step by step: nothing older is ever shown to
+//! them than what they have written or seen.
+
+use super::causal::Wrong;
+use super::oracle::KeyId;
+use super::world::{World, key_bytes};
+use annulet_coordinator::session::Session;
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::level::Level;
+use annulet_protocol::record::Version;
+use annulet_protocol::session::{Known, Token};
+use annulet_protocol::siblings::Siblings;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What an application has seen, by its own account and by the client's.
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    pub(crate) memory: Session,
+    versions: BTreeMap<KeyId, Version>,
+    /// Puts that it has seen standing, and those that it has seen gone.
+    standing: BTreeMap<KeyId, BTreeSet<u64>>,
+    gone: BTreeMap<KeyId, BTreeSet<u64>>,
+    registers: BTreeMap<KeyId, Registers>,
+}
+
+/// The newest versions of a key of a strong bucket that a session has seen.
+#[derive(Clone, Copy, Debug, Default)]
+struct Registers {
+    /// Of those that were agreed on.
+    agreed: Ballot,
+    /// Of all: what one owner had may have come to nothing.
+    shown: Ballot,
+}
+
+/// What a read of a session must show.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Floor {
+    pub(crate) known: Option<Known>,
+    version: Option<Version>,
+    pub(crate) standing: BTreeSet<u64>,
+    gone: BTreeSet<u64>,
+    register: Registers,
+}
+
+/// What an operation tells its session of concurrent values.
+#[derive(Clone, Debug)]
+pub(crate) enum News {
+    /// These stand, and whatever else it knew when the read began is gone.
+    Read {
+        known: BTreeSet<u64>,
+        standing: BTreeSet<u64>,
+    },
+    /// This put stands, if it is one; what it had seen is gone.
+    Written {
+        stands: Option<u64>,
+        seen: BTreeSet<u64>,
+    },
+}
+
+impl Steps {
+    /// It has seen this version.
+    pub(crate) fn saw(&mut self, key: KeyId, version: Version) {
+        let seen = self.versions.entry(key).or_insert(version);
+        *seen = version.max(*seen);
+    }
+}
+
+impl World {
+    /// Whether the applications of a client go step by step.
+    pub(crate) fn has_session(&self, client: usize) -> bool {
+        self.scenario.sessions && client % 2 == 1
+    }
+
+    /// Whether they do so when they scan, too.
+    pub(crate) fn scans_in_session(&self, client: usize) -> bool {
+        self.scenario.scans_in_sessions && self.has_session(client)
+    }
+
+    /// What the client's next read of this key must show.
+    pub(crate) fn session_floor(&mut self, client: usize, key: KeyId, hash: KeyHash) -> Floor {
+        if !self.has_session(client) {
+            return Floor::default();
+        }
+        let steps = self.steps.entry(client).or_default();
+        let of = |writes: &BTreeMap<KeyId, BTreeSet<u64>>| writes.get(&key).cloned();
+        Floor {
+            known: steps.memory.floor(hash).cloned(),
+            version: steps.versions.get(&key).copied(),
+            standing: of(&steps.standing).unwrap_or_default(),
+            gone: of(&steps.gone).unwrap_or_default(),
+            register: steps.registers.get(&key).copied().unwrap_or_default(),
+        }
+    }
+
+    /// A session has seen or written this version.
+    pub(crate) fn session_saw(
+        &mut self,
+        client: usize,
+        key: KeyId,
+        (version, level): (Version, Level),
+    ) {
+        let known = Known::Version(version);
+        if self.session_notes(client, key, known, level) {
+            self.steps.entry(client).or_default().saw(key, version);
+        }
+    }
+
+    /// A session has seen this record of concurrent values, in which these puts stand.
+    pub(crate) fn session_saw_siblings(
+        &mut self,
+        client: usize,
+        key: KeyId,
+        (record, level): (&Siblings, Level),
+        news: News,
+    ) {
+        let known = Known::Siblings(record.bare());
+        if self.session_notes(client, key, known, level) {
+            let steps = self.steps.entry(client).or_default();
+            let before = steps.standing.entry(key).or_default();
+            let gone = steps.gone.entry(key).or_default();
+            match news {
+                News::Read { known, standing } => {
+                    let missing: Vec<_> = known.difference(&standing).collect();
+                    gone.extend(missing);
+                    before.extend(standing);
+                    before.retain(|put| !gone.contains(put));
+                }
+                News::Written { stands, seen } => {
+                    gone.extend(seen.intersection(before));
+                    before.retain(|put| !seen.contains(put));
+                    before.extend(stands);
+                }
+            }
+        }
+    }
+
+    /// A session has seen or written this version in a strong bucket. `stale`: one owner had it.
+    pub(crate) fn session_saw_register(
+        &mut self,
+        client: usize,
+        key: KeyId,
+        (version, stale): (Ballot, bool),
+    ) {
+        let level = if stale { Level::One } else { Level::Quorum };
+        if self.session_notes(client, key, Known::Register(version), level) {
+            let steps = self.steps.entry(client).or_default();
+            let seen = steps.registers.entry(key).or_default();
+            seen.shown = version.max(seen.shown);
+            if !stale {
+                seen.agreed = version.max(seen.agreed);
+            }
+        }
+    }
+
+    fn session_notes(&mut self, client: usize, key: KeyId, known: Known, level: Level) -> bool {
+        let there = self.has_session(client);
+        if there {
+            let view = self.clients[client].core.view();
+            let bytes = key_bytes(key.1);
+            let hash = view.hash(key.0, &bytes);
+            let steps = self.steps.entry(client).or_default();
+            let settled = level == Level::Quorum;
+            steps.memory.observe(hash, known, settled);
+            steps.memory.place(hash, key.0, &bytes);
+        }
+        there
+    }
+
+    /// The process of a client is gone; another one goes on from what it was handed.
+    pub(crate) fn session_moves(&mut self, client: usize) {
+        let cluster = self.clients[client].core.view().cluster;
+        if let Some(steps) = self.steps.get_mut(&client) {
+            let token = steps.memory.token(cluster);
+            let token = token.expect("few keys fit");
+            let token = Token::decode(&token).expect("just encoded");
+            steps.memory = Session::from_token(token);
+            self.coverage.hit("path", "session_handed_on");
+        }
+    }
+}
+
+impl Floor {
+    /// What a read has shown, against what its session had seen when it began.
+    pub(crate) fn check(&self, op: u64, shown: Option<Version>) -> Wrong {
+        if shown < self.version {
+            let seen = self.version;
+            let why = format!("read {op} shows {shown:?}, its session had seen {seen:?}");
+            return Err(("session", why));
+        }
+        Ok(())
+    }
+
+    /// The same in a strong bucket. `stale`: it is what one owner had.
+    pub(crate) fn check_register(&self, op: u64, shown: Ballot, stale: bool) -> Wrong {
+        let Registers {
+            agreed,
+            shown: before,
+        } = self.register;
+        if shown < agreed || stale && shown < before {
+            let why = format!("read {op} shows {shown}, its session had seen {before}");
+            return Err(("session", why));
+        }
+        Ok(())
+    }
+
+    /// The same of concurrent values: those in the record, and those of them that the application
+    /// is given. `is_over`: whether a value may be gone by now.
+    pub(crate) fn check_siblings(
+        &self,
+        op: u64,
+        (shown, given): (&BTreeSet<u64>, &BTreeSet<u64>),
+        is_over: impl Fn(u64) -> bool,
+    ) -> Wrong {
+        // What has expired leaves no trace, so a late duplicate may mint it again: then it is in
+        // the record, and nobody is given it.
+        let again = self.gone.intersection(given).next();
+        let lost = self.standing.difference(shown).find(|put| !is_over(**put));
+        if let Some(put) = again.or(lost) {
+            let why = format!("read {op} shows {shown:?}, its session had seen otherwise of {put}");
+            return Err(("session", why));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is said of a read in a session that has seen put 1 gone and put 2 standing.
+    fn checked(shown: &[u64], given: &[u64]) -> Option<&'static str> {
+        let floor = Floor {
+            gone: BTreeSet::from([1]),
+            standing: BTreeSet::from([2]),
+            ..Floor::default()
+        };
+        let puts = |numbers: &[u64]| numbers.iter().copied().collect::<BTreeSet<_>>();
+        let (shown, given) = (puts(shown), puts(given));
+        let read = floor.check_siblings(3, (&shown, &given), |_| false);
+        read.err().map(|(oracle, _)| oracle)
+    }
+
+    #[test]
+    fn what_was_seen_gone_may_be_in_the_record_again_and_is_not_given() {
+        assert_eq!(checked(&[1, 2], &[2]), None);
+        assert_eq!(checked(&[1, 2], &[1, 2]), Some("session"));
+        assert_eq!(checked(&[1], &[]), Some("session"));
+    }
+}

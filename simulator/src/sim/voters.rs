@@ -1,0 +1,117 @@
+//! Members that come and go, and lists that change hands, by epochs that the keepers decide.
+//! Whoever leads them proposes what is to follow its view, and what people ask for.
+
+use super::members::Wish;
+use super::metadata::Part;
+use super::server::State;
+use super::world::{World, member};
+use annulet_protocol::ids::ChangeId;
+use annulet_protocol::metadata::{EpochRecord, MemberChange};
+use annulet_protocol::view::{MemberState, View};
+use annulet_ring::metadata;
+use annulet_ring::rebalance::controller::{self, Controller};
+use std::sync::Arc;
+
+impl Wish {
+    /// Whether it is so already.
+    fn is_granted(&self, view: &View) -> bool {
+        match self {
+            Self::Join { server, .. } => view.member(member(*server, 1).id).is_some(),
+            Self::Leave(id) => view.member(*id).is_none_or(|m| m.state.is_to_go()),
+            Self::AcceptLoss(id) => view
+                .member(*id)
+                .is_none_or(|m| m.state == MemberState::Lost),
+            Self::Set(id, capacity) => view.member(*id).is_none_or(|m| m.capacity == *capacity),
+        }
+    }
+}
+
+impl World {
+    /// What sees to what follows by itself: a keeper's own, or the operator's in the place of all.
+    pub(crate) fn controller(&mut self, keeper: Option<usize>) -> &mut Controller {
+        if let Some(server) = keeper
+            && let Some(part) = &mut self.servers[server].part
+        {
+            return &mut part.controller;
+        }
+        &mut self.operator.members.controller
+    }
+
+    /// Each that takes itself for the first keeper that is there proposes something: there may be
+    /// several, since some are behind.
+    pub(crate) fn keepers_turn(&mut self) {
+        for server in 0..self.servers.len() {
+            if self.leads(server) {
+                self.propose_next(server);
+            }
+        }
+    }
+
+    fn leads(&self, server: usize) -> bool {
+        let at = &self.servers[server];
+        let idle = |part: &Part| part.begun && part.attempt.is_none();
+        at.state == State::Up
+            && at.part.as_ref().is_some_and(idle)
+            && !self.chain_is_busy(server)
+            && controller::leads(&at.view, at.replica.node, |id| self.is_up(id))
+    }
+
+    fn propose_next(&mut self, server: usize) {
+        let view = Arc::clone(&self.servers[server].view);
+        let is_done = self.controller(Some(server)).is_done_with(&view);
+        if self.operator.members.wishes.is_empty() && is_done {
+            return;
+        }
+        let change = ChangeId(u128::from(self.next_number()).to_be_bytes());
+        let record = self.record_after(Some(server), &view, change);
+        // When it looks again is drawn at random here.
+        self.controller(Some(server))
+            .handle_end(&view, record.is_some(), 0);
+        if let Some(record) = record {
+            self.begin_attempt(server, record.encode(), None);
+        }
+    }
+
+    /// A server acts under what was decided, one epoch after the other.
+    pub(crate) fn act_under(&mut self, server: usize, epoch: u64) {
+        let at = &self.servers[server];
+        let Some(part) = &at.part else { return };
+        let deltas = part.chain.deltas(&at.store, self.operator.view.point());
+        let deltas = deltas.expect("notes are never damaged here");
+        for record in deltas.records {
+            let record = EpochRecord::decode(&record).expect("a record that was decided");
+            self.know_epoch(&record);
+        }
+        self.view_installs(server, epoch);
+    }
+
+    /// An epoch that nobody has acted under before.
+    fn know_epoch(&mut self, record: &EpochRecord) {
+        let before = Arc::clone(&self.operator.view);
+        let view = metadata::apply(&before, record).expect("a record that was decided");
+        self.log(|| {
+            let EpochRecord { members, lists, .. } = record;
+            format!("epoch {}: {members:?} {lists:?}", view.epoch)
+        });
+        self.note_members(&before, record);
+        self.note_lists(&before, record);
+        if !record.lists.is_empty() {
+            self.coverage.hit("members", "moved_by_keepers");
+        }
+        let view = Arc::new(view);
+        self.know_view(&view);
+        let lost = record.members.iter().filter_map(|change| match change {
+            MemberChange::Joined(member) => Some(member.id),
+            _ => None,
+        });
+        let lost = lost.filter(|id| self.servers[self.server_of(*id)].state == State::Perished);
+        // Its disk was lost before it was a member: somebody sees that it is one all the same.
+        let lost: Vec<_> = lost.map(Wish::Leave).collect();
+        let wishes = &mut self.operator.members.wishes;
+        wishes.retain(|wish| !wish.is_granted(&view));
+        wishes.extend(lost);
+        if record.generation > before.tip.generation {
+            self.go_on_anew();
+        }
+    }
+}

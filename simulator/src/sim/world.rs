@@ -1,0 +1,546 @@
+//! Virtual time, and the order of events.
+
+use super::carried::Carried;
+use super::client::Client;
+use super::coverage::{Coverage, MINUTE_MS};
+use super::histories::Histories;
+use super::levels::{PerRegion, REGIONS_MAX};
+use super::metadata::{ChainEvent, Decided, Part};
+use super::network::Network;
+use super::operator::{Operator, Trouble};
+use super::oracle::{KeyId, Oracle};
+use super::probe::Probe;
+use super::queue::Queue;
+use super::scenario::{Micros, Scenario};
+use super::server::{Return, Server};
+use super::sessions::Steps;
+use super::siblings::Memory;
+use super::trace::Trace;
+use super::workload::Errand;
+use super::{Options, Report, Violation};
+use annulet_coordinator::client::IN_A_ROW;
+use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
+use annulet_protocol::level::Level;
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_replica::storage::durability::SyncPoint;
+use annulet_replica::storage::memory::Mark;
+use annulet_ring::cluster::Plan;
+use bytes::Bytes;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// What the true clock shows when a run begins, in milliseconds since the Unix epoch.
+const BEGINNING_MS: u64 = 1_700_000_000_000;
+/// No run needs so many events: more are a loop.
+const EVENTS_MAX: u64 = 2_000_000;
+/// The stream that completes scenarios. Any would do; with this one nearly all seeds near which
+/// deliberate faults are looked for keep the cluster in which they are noticed.
+const COMPLETING: u64 = 53;
+/// Longest value in bytes.
+pub(crate) const VALUE_BYTES_MAX: u32 = 64 << 10;
+
+/// Something that happens at its time.
+#[derive(Debug)]
+pub(crate) enum Event {
+    RequestArrives {
+        server: usize,
+        from: Return,
+        bytes: Bytes,
+    },
+    ServerRuns {
+        server: usize,
+        life: u32,
+    },
+    SyncDue {
+        server: usize,
+        life: u32,
+    },
+    SyncDone {
+        server: usize,
+        life: u32,
+        mark: Mark,
+        point: SyncPoint,
+    },
+    CrashNow {
+        server: usize,
+    },
+    Restart {
+        server: usize,
+        life: u32,
+    },
+    ServerGreets {
+        server: usize,
+        life: u32,
+    },
+    Stopped {
+        server: usize,
+        life: u32,
+    },
+    ReplyArrives {
+        client: usize,
+        life: u32,
+        call: u64,
+        bytes: Result<Bytes, Bytes>,
+        sent_us: Micros,
+    },
+    CallFails {
+        client: usize,
+        life: u32,
+        call: u64,
+    },
+    CallNotSent {
+        client: usize,
+        life: u32,
+        call: u64,
+    },
+    ClientSends {
+        client: usize,
+        life: u32,
+    },
+    ClientWakes {
+        client: usize,
+        life: u32,
+    },
+    ClientFetches {
+        client: usize,
+        life: u32,
+    },
+    ViewArrives {
+        client: usize,
+        life: u32,
+        bytes: Bytes,
+    },
+    DeadlineOver {
+        client: usize,
+        life: u32,
+        op: u64,
+    },
+    Invoke {
+        client: usize,
+    },
+    Follow {
+        client: usize,
+        errand: Box<Errand>,
+    },
+    Trouble,
+    TroubleEnds {
+        trouble: Trouble,
+        number: u64,
+    },
+    ViewInstalls {
+        server: usize,
+        epoch: u64,
+    },
+    ListsClose,
+    MembersTurn,
+    Replace {
+        server: usize,
+    },
+    Upkeep {
+        server: usize,
+        life: u32,
+    },
+    PeerAnswers {
+        server: usize,
+        life: u32,
+        number: u64,
+        bytes: Bytes,
+    },
+    PeerOver {
+        server: usize,
+        life: u32,
+        number: u64,
+    },
+    Chain(ChainEvent),
+    Probes,
+    Quiet,
+    ReadEverything,
+    Compare,
+}
+
+/// A whole cluster, its clients, and what happens to them.
+#[derive(Debug)]
+pub(crate) struct World {
+    pub(crate) now_us: Micros,
+    number: u64,
+    queue: Queue<Event>,
+    pub(crate) rng: ChaCha8Rng,
+    pub(crate) scenario: Scenario,
+    pub(crate) options: Options,
+    pub(crate) network: Network,
+    pub(crate) servers: Vec<Server>,
+    pub(crate) clients: Vec<Client>,
+    pub(crate) operator: Operator,
+    pub(crate) probes: Vec<Probe>,
+    pub(crate) decided: Decided,
+    /// Operations that are still to be invoked.
+    pub(crate) operations_left: u32,
+    /// Operations that were begun while anything could go wrong.
+    pub(crate) operations_begun: u32,
+    /// Keys of which an owner's copy is still damaged when everything is read, or was lost with too
+    /// many of their owners.
+    pub(crate) given_up: BTreeSet<KeyId>,
+    /// What applications remember of keys with concurrent values.
+    pub(crate) remembered: BTreeMap<KeyId, Vec<Memory>>,
+    /// What was asked of strong buckets, and what came of it.
+    pub(crate) histories: Histories,
+    /// What the applications of clients with sessions have seen.
+    pub(crate) steps: BTreeMap<usize, Steps>,
+    /// What must be carried over when lists change hands.
+    pub(crate) carried: Carried,
+    /// Nothing goes wrong any more.
+    pub(crate) quiet: bool,
+    pub(crate) over: bool,
+    pub(crate) oracle: Oracle,
+    pub(crate) coverage: Coverage,
+    pub(crate) trace: Trace,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, options: Options) -> Self {
+        let stream = |number| {
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            rng.set_stream(number);
+            rng
+        };
+        let mut of_scenario = stream(0);
+        let drawn = Scenario::draw(&mut of_scenario);
+        let mut scenario = match options.elastic {
+            true => drawn.elastic(&mut of_scenario),
+            false => drawn.completed(&mut stream(COMPLETING)),
+        };
+        scenario.devote(seed);
+        let mut rng = stream(1);
+        let view = Arc::new(first_view(&scenario, &mut rng));
+        let skew = scenario.server_skew_ms_max;
+        let servers = view.members.iter().map(|member| {
+            let skew_ms = rng.random_range(-skew..=skew);
+            let named = (member.id, Incarnation(rng.random()));
+            let mut server = Server::new(named, Arc::clone(&view), skew_ms, options.fault);
+            if scenario.decides_views {
+                let file = View::clone(&view);
+                server.part = Some(Part::new(&server.store, member.id, file, options.fault));
+            }
+            server
+        });
+        let mut world = Self {
+            now_us: 0,
+            number: 0,
+            queue: Queue::new(),
+            servers: servers.collect(),
+            network: Network::new(stream(2), scenario.network),
+            clients: Vec::new(),
+            operator: Operator::new(stream(3), Arc::clone(&view)),
+            probes: Vec::new(),
+            decided: Decided::default(),
+            operations_left: scenario.operations,
+            operations_begun: 0,
+            given_up: BTreeSet::new(),
+            remembered: BTreeMap::new(),
+            histories: Histories::default(),
+            steps: BTreeMap::new(),
+            carried: Carried::default(),
+            quiet: false,
+            over: false,
+            oracle: Oracle::default(),
+            coverage: Coverage::default(),
+            trace: Trace::new(options.traced),
+            rng,
+            scenario,
+            options,
+        };
+        for client in 0..world.scenario.clients {
+            let born = world.new_client(client, 0, &view);
+            world.clients.push(born);
+            world.schedule(1_000, Event::Invoke { client });
+        }
+        for server in 0..world.servers.len() {
+            world.begin_marks(server);
+            world.begin_upkeep(server);
+        }
+        world.know_keys(&view);
+        world.schedule(1_000, Event::Trouble);
+        world.schedule(5_000, Event::Probes);
+        world.begin_members();
+        world.begin_before();
+        world
+    }
+
+    pub(crate) fn run(mut self) -> Result<Report, Box<Violation>> {
+        let scenario = &self.scenario;
+        self.trace.line(0, || format!("{scenario:?}"));
+        let mut events = 0;
+        while !self.over
+            && let Some(((at_us, number), event)) = self.queue.pop()
+        {
+            self.now_us = at_us;
+            self.trace.note(&[at_us, number]);
+            self.happen(event);
+            events += 1;
+            if events > EVENTS_MAX {
+                self.oracle.fail("liveness", "the run does not end");
+            }
+            if let Some((oracle, detail)) = self.oracle.violation() {
+                let trace = self.trace.take();
+                return Err(Box::new(Violation {
+                    oracle,
+                    detail,
+                    trace,
+                }));
+            }
+        }
+        let servers = self.scenario.nodes * self.scenario.regions;
+        self.coverage.note_run(servers, self.operations_begun);
+        Ok(Report {
+            hash: self.trace.hash(),
+            coverage: self.coverage,
+            trace: self.trace.take(),
+        })
+    }
+
+    fn happen(&mut self, event: Event) {
+        match event {
+            Event::RequestArrives {
+                server,
+                from,
+                bytes,
+            } => self.request_arrives(server, from, &bytes),
+            Event::ServerRuns { server, life } => self.server_runs(server, life),
+            Event::SyncDue { server, life } => self.sync_due(server, life),
+            Event::SyncDone {
+                server,
+                life,
+                mark,
+                point,
+            } => self.sync_done(server, life, mark, point),
+            Event::CrashNow { server } => self.crash(server),
+            Event::Restart { server, life } => self.restart(server, life),
+            Event::ServerGreets { server, life } => self.greet_first(server, life),
+            Event::Stopped { server, life } => self.stopped(server, life),
+            Event::ReplyArrives {
+                client,
+                life,
+                call,
+                bytes,
+                sent_us,
+            } => self.reply_arrives((client, life, call), bytes, sent_us),
+            Event::CallFails { client, life, call } => self.call_fails(client, life, call, true),
+            Event::CallNotSent { client, life, call } => self.call_fails(client, life, call, false),
+            Event::ClientSends { client, life } => self.client_sends(client, life),
+            Event::ClientWakes { client, life } => self.client_wakes(client, life),
+            Event::ClientFetches { client, life } => self.client_fetches(client, life),
+            Event::ViewArrives {
+                client,
+                life,
+                bytes,
+            } => self.view_arrives(client, life, &bytes),
+            Event::DeadlineOver { client, life, op } => self.deadline_over(client, life, op),
+            Event::Invoke { client } => self.invoke(client),
+            Event::Follow { client, errand } => self.follow_now(client, *errand),
+            Event::Trouble => self.trouble(),
+            Event::TroubleEnds { trouble, number } => self.trouble_ends(trouble, number),
+            Event::ViewInstalls { server, epoch } => self.view_installs(server, epoch),
+            Event::ListsClose => self.close_lists(),
+            Event::MembersTurn => self.members_turn(),
+            Event::Replace { server } => self.replace(server),
+            Event::Upkeep { server, life } => self.upkeep(server, life),
+            Event::PeerAnswers {
+                server,
+                life,
+                number,
+                bytes,
+            } => self.peer_answers(server, life, number, &bytes),
+            Event::PeerOver {
+                server,
+                life,
+                number,
+            } => self.peer_over(server, life, number),
+            Event::Chain(event) => self.chain_happens(event),
+            Event::Probes => self.send_probe(),
+            Event::Quiet => self.become_quiet(),
+            Event::ReadEverything => self.read_everything(),
+            Event::Compare => {
+                self.compare();
+                self.over = !self.lose_keepers();
+            }
+        }
+    }
+
+    pub(crate) fn schedule(&mut self, delay_us: Micros, event: Event) {
+        self.schedule_at(self.now_us + delay_us, event);
+    }
+
+    pub(crate) fn schedule_at(&mut self, at_us: Micros, event: Event) {
+        let number = self.next_number();
+        self.queue.push((at_us, number), event);
+    }
+
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.number += 1;
+        self.number
+    }
+
+    /// What the true clock shows, in milliseconds since the Unix epoch.
+    pub(crate) fn true_ms(&self) -> u64 {
+        BEGINNING_MS + self.now_us / 1_000
+    }
+
+    pub(crate) fn crash_after_ack(&self) -> f64 {
+        match self.quiet {
+            true => 0.0,
+            false => self.scenario.crash_after_ack,
+        }
+    }
+
+    pub(crate) fn server_of(&self, node: NodeId) -> usize {
+        // Their ids follow each other, as `member` gives them.
+        let server = (node.0 - FIRST_NODE) as usize;
+        debug_assert_eq!(self.servers[server].replica.node, node);
+        server
+    }
+
+    /// A client in its first or a later life.
+    pub(crate) fn new_client(&mut self, client: usize, life: u32, view: &Arc<View>) -> Client {
+        let incarnation = Incarnation(self.rng.random());
+        let region = client % self.scenario.regions;
+        // Half of them draw their owners as programs do, half of them each time anew.
+        let in_a_row = [IN_A_ROW, 1][usize::from(incarnation.0[0] % 2)];
+        let named = (incarnation, in_a_row);
+        let mut born = Client::new(named, Arc::clone(view), region, self.options.fault);
+        let skew = self.scenario.client_skew_ms_max;
+        born.set_clocks(
+            self.rng.random_range(1..1_000_000),
+            self.rng.random_range(-skew..=skew),
+        );
+        if skew > 1_000 {
+            self.coverage.hit("fault", "client_clock_off");
+        }
+        if born.skew_ms.abs() > MINUTE_MS {
+            self.coverage.hit("fault", "client_clock_minutes_off");
+        }
+        born.life = life;
+        born
+    }
+
+    /// How many owners each region gives the keys of a bucket.
+    pub(crate) fn owners_of(&self, bucket: &Bucket) -> PerRegion {
+        let mut owners = [0; REGIONS_MAX];
+        let count = match self.scenario.grows {
+            // As many as there are from the beginning on. A majority of them all is asked, always:
+            // that is one at least, and two of these have one in common whatever their number is.
+            true => 1,
+            false => usize::from(bucket.replicas).min(self.scenario.list_length),
+        };
+        for owners in owners.iter_mut().take(self.scenario.regions) {
+            *owners = count as u8;
+        }
+        owners
+    }
+
+    /// Tells the oracle of the keys of a view's buckets.
+    pub(crate) fn know_keys(&mut self, view: &View) {
+        for bucket in &view.buckets {
+            let owners = self.owners_of(bucket);
+            let group = bucket.durability == Durability::Group;
+            for key in 0..self.scenario.keys {
+                self.oracle.know((bucket.number, key), owners, group);
+            }
+        }
+    }
+}
+
+/// The names of a bucket's keys: no run has more.
+const KEYS: [&str; 9] = [
+    "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8",
+];
+
+/// The bytes of a key.
+pub(crate) fn key_bytes(key: usize) -> Bytes {
+    Bytes::from_static(KEYS[key].as_bytes())
+}
+
+/// The id of the first server.
+const FIRST_NODE: u64 = 100;
+
+/// A bucket of the last write, made durable by groups.
+pub(crate) const GROUP: u32 = 1;
+/// A bucket that keeps concurrent writes.
+pub(crate) const SIBLINGS: u32 = 5;
+/// The same, where writes are acknowledged before they are durable.
+pub(crate) const HASTY: u32 = 6;
+/// Strong buckets: one with three replicas, and one with another number of them.
+pub(crate) const STRONG: [u32; 2] = [7, 8];
+/// A bucket with one or two replicas.
+pub(crate) const NARROW: u32 = 4;
+
+/// The server of this number, as a member.
+pub(crate) fn member(index: usize, regions: usize) -> Member {
+    Member {
+        id: NodeId(FIRST_NODE + index as u64),
+        address: format!("server-{index}:7400"),
+        capacity: 1,
+        zone: String::new(),
+        region: format!("r{}", index % regions),
+        state: MemberState::Active,
+    }
+}
+
+fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
+    let member = |index| scenario.member(index);
+    let group = Bucket::new(GROUP, "group");
+    let lazy = Bucket {
+        durability: Durability::Async,
+        ..Bucket::new(2, "async")
+    };
+    let wide = Bucket {
+        replicas: 5,
+        ttl_ms: Some(400),
+        write_level: Level::All,
+        ..Bucket::new(3, "wide")
+    };
+    let narrow = Bucket {
+        replicas: rng.random_range(1..=2),
+        ..Bucket::new(NARROW, "narrow")
+    };
+    let siblings = Bucket {
+        mode: Mode::Siblings,
+        ..Bucket::new(SIBLINGS, "siblings")
+    };
+    let hasty = Bucket {
+        mode: Mode::Siblings,
+        durability: Durability::Async,
+        ..Bucket::new(HASTY, "hasty siblings")
+    };
+    let strong = |number, name, replicas| Bucket {
+        mode: Mode::Strong,
+        replicas,
+        ..Bucket::new(number, name)
+    };
+    let agreed = strong(STRONG[0], "strong", 3);
+    let other = strong(
+        STRONG[1],
+        "strong, too",
+        *[1, 2, 4, 5].choose(rng).expect("not empty"),
+    );
+    let mut buckets = vec![group, lazy, wide, narrow, siblings, hasty, agreed, other];
+    if scenario.loses_disks {
+        let replicas = buckets.iter_mut().map(|bucket| &mut bucket.replicas);
+        replicas.for_each(|replicas| *replicas = 3.max(*replicas));
+    }
+    let plan = Plan {
+        cluster: ClusterId(rng.random()),
+        name: "simulated".into(),
+        seed: rng.random(),
+        epoch: 2,
+        value_bytes_max: VALUE_BYTES_MAX,
+        partitions: scenario.partitions,
+        list_length: scenario.list_length,
+        members: (0..scenario.nodes * scenario.regions).map(member).collect(),
+        buckets,
+    };
+    plan.view().expect("a sound plan")
+}

@@ -1,0 +1,42 @@
+//! Whole clusters from seeds. `SEEDS=n` runs n of them, `SEED=n` replays one and tells its story.
+
+use annulet_simulator::seeds::Seeds;
+use annulet_simulator::sim::{Coverage, Fault, Options, run};
+
+const SEEDS: Seeds = Seeds {
+    test: "simulator::seeds_keep_every_promise",
+    options: Options {
+        traced: false,
+        fault: Fault::None,
+        elastic: false,
+        two_versions: false,
+        gathers: false,
+    },
+    // Of them 10,000 have five servers or more.
+    count: 10_800,
+    covered: 1_000,
+    missing: Coverage::missing,
+};
+
+#[test]
+fn seeds_keep_every_promise() {
+    SEEDS.run();
+}
+
+#[test]
+fn a_seed_tells_the_same_story_twice() {
+    SEEDS.tell_twice(&[1, 17, 400, 1_234]);
+}
+
+#[test]
+fn a_cluster_of_two_versions_does_what_it_does_with_one() {
+    for seed in 0..50 {
+        let two = Options {
+            two_versions: true,
+            ..SEEDS.options
+        };
+        let [one, two] =
+            [SEEDS.options, two].map(|options| run(seed, options).expect("it keeps every promise"));
+        assert_eq!(one.hash, two.hash, "seed {seed}");
+    }
+}
