@@ -129,7 +129,7 @@ const MEANINGLESS: [(&str, &[&str]); 9] = [
 /// What stands for an option that is not given; Swift's last one is where the caller runs.
 const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 
-/// What the packages leave to Rust and to the program `annulet`; `docs/bindings.md` says why.
+/// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says why.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
     ("Bucket", &["name"]),
     ("Entry", &["siblings_with_expiry"]),
@@ -370,7 +370,7 @@ fn the_facade_has_every_method_of_the_rust_client_that_applications_call() {
         lacking,
         excepted.collect(),
         "left: what the façade lacks; right: what it is to lack. Add a method to the façade and \
-         the packages, or say in `RUST_ONLY` and docs/bindings.md why it is not for applications"
+         the packages, or say in `RUST_ONLY` and docs/internals/bindings.md why it is not for applications"
     );
 }
 

@@ -5,7 +5,8 @@
 //! what is not there says so, and it ends. Now and then it is started again as it is, and must be
 //! refused again; in the end another one takes its place, as where a disk is lost.
 //!
-//! Two things are not noticed, as `docs/operations.md` says, and from then on nothing is promised.
+//! Two things are not noticed, as `docs/operations/backup.md` says, and
+//! from then on nothing is promised.
 //! A copy that is too young to be told from the newest data is not put back here. And where nobody
 //! who knows better can be reached for so long that the server answers with what it has, the run is
 //! over.

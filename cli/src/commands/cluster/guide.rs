@@ -1,6 +1,9 @@
-//! What `docs/operations.md` shows of the output. Its examples are real ones, and stay so.
+//! What `docs/operations` shows of the output. Its examples are real ones, and stay so.
 
-const GUIDE: &str = include_str!("../../../../docs/operations.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../../docs/operations/scaling.md"),
+    include_str!("../../../../docs/operations/troubleshooting.md"),
+);
 
 /// Fails unless the guide shows this line. The cells of a table are two spaces apart here; there
 /// they may have more room.
@@ -13,6 +16,6 @@ pub(super) fn expect_shown(printed: &str) {
     };
     assert!(
         GUIDE.lines().any(|line| narrow(line) == printed),
-        "docs/operations.md shows no line `{printed}`"
+        "docs/operations shows no line `{printed}`"
     );
 }

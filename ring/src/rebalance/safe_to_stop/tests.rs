@@ -303,7 +303,7 @@ fn the_guide_shows_reasons_as_they_are_told() {
         others: 1,
         keepers: 3,
     };
-    let guide = include_str!("../../../../docs/operations.md");
+    let guide = include_str!("../../../../docs/operations/upgrade.md");
     for reason in [quorum, keepers] {
         let told = format!("\n- {}\n", reason.describe(&view));
         assert!(guide.contains(&told), "{told}");
