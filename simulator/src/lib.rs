@@ -1,4 +1,17 @@
-//! HEADER
+//! Deterministic simulation and model checking of Annulet. A simulation runs the real replication
+//! logic in one thread, and its seed reproduces it exactly. A model checker explores every
+//! interleaving of a few operations.
+//!
+//! # Layout
+//! - [`sim`]: simulates whole clusters, with the real coordinators and replica rules
+//! - [`rounds`]: simulates clients that contend for one key of a strong bucket
+//! - [`recoveries`]: simulates forced reconfigurations of the metadata log
+//! - [`ring_model`]: model of one key during a rebalance
+//! - [`siblings_model`]: model of the concurrent values of one key
+//! - [`metadata_model`]: model of the metadata log and its voters
+//! - [`seeds`]: runs many seeds, or replays one
+//! - [`versions`]: builds messages as older and newer releases would write them
+//! - `mixed`, `origins`: the hasher and the trace reconstruction that the models share
 
 pub mod metadata_model;
 mod mixed;

@@ -1,44 +1,47 @@
-//! The chain of epochs and its keepers, every course of few proposals: who decides the next epoch
-//! while keepers change, die and leave, and how the chain is begun anew when too few of them are
-//! left. Breadth first, so that the course to a broken rule is a shortest one.
+//! Model checker for the metadata log. It explores every interleaving of a few proposals while
+//! metadata voters change, crash and leave, and of forced reconfigurations when too few voters
+//! remain. The search is breadth-first, so the trace to a violation is a shortest one.
 //!
-//! | what may happen | |
+//! | step | meaning |
 //! |---|---|
-//! | begin | of a proposal, by a server that acts under the epoch before, with its receipts |
-//! | deliver | of a prepare or an accept, at any time, also once more, with or without an answer |
-//! | conclude | of a phase, when enough have answered |
-//! | take | a server holds a record that somebody held at any time, however late |
-//! | settle | a server acts under what it holds, once enough keepers hold that |
-//! | leave | a server that keeps nothing any more, and its disk with it |
-//! | die | and perhaps return later, with its disk |
-//! | ask, write | of a recovery: a server is sealed and answers; the new record is written |
+//! | begin | a node that serves under the previous epoch starts a proposal, with its receipts |
+//! | deliver | a prepare or accept arrives: at any time, possibly again, with or without a reply |
+//! | conclude | a phase ends once enough voters have replied |
+//! | take | a node stores a record that any node held at any time, however late |
+//! | settle | a node serves under the epoch that it holds, once enough voters hold it |
+//! | leave | a node that is no longer a voter leaves, with its disk |
+//! | die | a node crashes, and may return later with its disk |
+//! | ask, write | in a recovery: a node is fenced and replies; the new record is written |
 //!
-//! An answer that is late is no other than one that came at once, since nothing that it says
-//! becomes wrong: so it comes at once or never. A proposer that gives up is one to which nothing
-//! happens.
+//! A late reply is equivalent to an immediate one, because nothing in a reply ever becomes false.
+//! Replies therefore arrive at once or never. A proposer that gives up is modelled as one that
+//! takes no further step.
 //!
-//! The votes are those of the real [`Acceptor`](annulet_replica::acceptor::Acceptor), and how two
-//! chains stand to each other is said by the real [`relation`](annulet_ring::metadata::relation). The
-//! rest of [`Chain`](annulet_replica::metadata::MetadataLog) and of the
-//! [`Proposer`](annulet_ring::metadata::proposer::Proposer) is modelled in small plain data: they hold
-//! whole views and a store, and a search has millions of states. So this is a check of the rules,
-//! not of that code, which the simulator drives. Recovery is modelled in the same way;
-//! [`recoveries`](crate::recoveries) drives the real one.
+//! Votes come from the real [`Acceptor`](annulet_replica::acceptor::Acceptor), and logs are
+//! compared by the real [`relation`](annulet_ring::metadata::relation). The rest of
+//! [`MetadataLog`](annulet_replica::metadata::MetadataLog) and the
+//! [`Proposer`](annulet_ring::metadata::proposer::Proposer) are modelled as small plain data,
+//! because they hold whole views and a store, and a search visits millions of states. The model
+//! therefore checks the rules and not that code, which the simulator runs. Recovery is modelled the
+//! same way, and [`recoveries`](crate::recoveries) runs the real implementation.
 //!
-//! The rules.
-//! - One record at most is decided to follow an epoch, and what anybody holds was decided.
-//! - Nobody acts under an epoch before a majority of its keepers holds it.
-//! - As long as a majority of the keepers is alive, of the newest epoch that anybody acts under and
-//!   of those that are proposed to follow it, another one can be decided. Who may die is limited to
-//!   that, unless there are recoveries.
-//! - No server passes from an epoch that it acted under to one whose chain does not hold that.
-//! - Where each recovery has asked every server that was alive, no two servers that go on hold
-//!   different chains, and none that was alive has to stop. A server that returns asks one that
-//!   holds the newest recovery before it goes on, and joins or stops.
+//! The invariants:
+//! - At most one record is decided as the successor of an epoch, and every record that a node holds
+//!   was decided.
+//! - No node serves under an epoch before a majority of that epoch's voters holds it.
+//! - Another epoch can be decided as long as a majority of the voters is alive, both in the newest
+//!   epoch that any node serves under and in the epochs proposed to follow it. Crashes are limited
+//!   to preserve those majorities, unless recoveries are enabled.
+//! - No node moves from an epoch that it served under to one whose log does not contain that epoch.
+//! - If every recovery has asked every live node, no two running nodes hold different logs, and no
+//!   node that was alive has to stop. A returning node first asks a node that holds the newest
+//!   recovery, and then joins or stops.
 //!
-//! Where a recovery did not ask everybody, what the others hold may be undone, and they stop.
+//! If a recovery did not ask every node, the epochs of the remaining nodes may be undone, and those
+//! nodes stop.
 //!
-//! Not here: what the records say beside their keepers, the lists, and proposals after a recovery.
+//! Not modelled: the contents of records other than their voters, preference lists, and proposals
+//! after a recovery.
 
 mod checks;
 mod records;

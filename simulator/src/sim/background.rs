@@ -1,5 +1,5 @@
-//! What servers do by themselves, over an imagined network between them: they hand hints over, look
-//! at all that they hold, and bring back what is damaged.
+//! The background tasks of simulated nodes, over a simulated peer network: hint replay, the sweep,
+//! and corruption repair.
 
 use super::Fault;
 #[cfg(feature = "faults")]

@@ -1,4 +1,4 @@
-//! What a store holds of a key, and whether that is sound.
+//! Corruption in simulated stores: what a store holds for a key, and whether it is intact.
 
 use super::server::Server;
 use super::strong::{is_strong, stored, value_apart};

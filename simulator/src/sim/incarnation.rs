@@ -1,15 +1,14 @@
-//! By which data servers know each other, and disks that come back as they were some time ago, from
-//! a backup or from a snapshot of the machine, or empty.
+//! Store incarnations, by which nodes recognise each other's data, and disks that come back empty
+//! or rolled back to a backup or a machine snapshot.
 //!
-//! A server that starts greets the others before it answers anybody else. Whoever has seen it with
-//! what is not there says so, and it ends. Now and then it is started again as it is, and must be
-//! refused again; in the end another one takes its place, as where a disk is lost.
+//! A starting node sends heartbeats to its peers before it serves any request. A peer that has seen
+//! a newer state of its store reports that, and the node exits. Sometimes it is restarted unchanged
+//! and must be rejected again. Finally it is replaced, as after a disk loss.
 //!
-//! Two things are not noticed, as `docs/operations/backup.md` says, and
-//! from then on nothing is promised.
-//! A copy that is too young to be told from the newest data is not put back here. And where nobody
-//! who knows better can be reached for so long that the server answers with what it has, the run is
-//! over.
+//! Two cases go undetected, as `docs/operations/backup.md` describes, and no guarantee holds after
+//! them. The first is a copy too recent to be distinguished from the newest data; the simulator
+//! never restores one. The second is that no peer that saw the newer state is reachable before the
+//! node starts serving; the run ends there.
 
 use super::network::Link;
 use super::scenario::Micros;

@@ -1,5 +1,5 @@
-//! The chain of epochs on simulated servers: what they hold of it, over a store that forgets what
-//! was not synced, and what they say to each other about it.
+//! The metadata log on simulated nodes: each node's copy, on a store that loses unsynced writes,
+//! and the messages that nodes exchange about it.
 
 use super::Fault;
 use super::changes::{Attempt, Change};

@@ -1,4 +1,5 @@
-//! When servers come to own something, and own it no more: they empty it, copy it, hand it over.
+//! Rebalancing on simulated nodes: clearing and streaming the ranges that a node gains, and
+//! draining those that it loses.
 
 use super::background::Asked;
 use super::server::State;

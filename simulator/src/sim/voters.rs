@@ -1,5 +1,5 @@
-//! Members that come and go, and lists that change hands, by epochs that the keepers decide.
-//! Whoever leads them proposes what is to follow its view, and what people ask for.
+//! Membership and preference list changes, made through epochs that the metadata voters decide. The
+//! leading voter proposes the next automatic step for its view, and the operator's commands.
 
 use super::members::Wish;
 use super::metadata::Part;
