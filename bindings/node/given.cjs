@@ -25,7 +25,7 @@ function areBytes(given) {
     // Copies nothing, but only from memory that is there.
     NOTHING.set(given)
   } catch (cause) {
-    throw new TypeError('the memory of these bytes was transferred: copy them before', { cause })
+    throw new TypeError('the buffer was transferred: copy the bytes before the transfer', { cause })
   }
   return true
 }
@@ -36,20 +36,20 @@ function areBytes(given) {
  */
 function wellFormed(what, given, instead = '') {
   if (given.isWellFormed()) return given
-  const why = 'half of a surrogate pair, which has no UTF-8'
-  throw new TypeError(`${what} has ${why}: cut text between characters${instead}`)
+  const why = 'an unpaired surrogate, which UTF-8 cannot encode'
+  throw new TypeError(`${what} has ${why}: split strings only between code points${instead}`)
 }
 
 /** A key: a string, which stands for its UTF-8, or bytes. */
 function key(given) {
-  if (typeof given === 'string') return wellFormed('a key', given, ', or give bytes')
+  if (typeof given === 'string') return wellFormed('a key', given, ', or pass bytes')
   if (areBytes(given)) return given
-  throw wrong('a key is a string or a Uint8Array', given)
+  throw wrong('a key must be a string or a Uint8Array', given)
 }
 
 function keys(given) {
   if (typeof given === 'string' || isUint8Array(given) || given?.[Symbol.iterator] === undefined) {
-    throw wrong('keys are several: give an array of them', given)
+    throw wrong('keys must be an array or iterable of keys', given)
   }
   return packed([...given].map(key))
 }
@@ -90,7 +90,7 @@ function write(bytes, at, text) {
 function value(given) {
   if (areBytes(given)) return given
   const hint = typeof given === 'string' ? ': encode it first' : ''
-  throw new TypeError(`a value is a Buffer or a Uint8Array, not ${kind(given)}${hint}`)
+  throw new TypeError(`a value must be a Buffer or a Uint8Array, not ${kind(given)}${hint}`)
 }
 
 /** A value, if there is one. */
@@ -101,26 +101,26 @@ function stored(given) {
 /** Elements of a set, which are what keys are. */
 function elements(given) {
   if (typeof given === 'string' || isUint8Array(given) || given?.[Symbol.iterator] === undefined) {
-    throw wrong('elements are several: give an array of them', given)
+    throw wrong('elements must be an array or iterable of elements', given)
   }
   return packed([...given].map(key))
 }
 
 /** What is added to a counter. */
 function amount(given) {
-  if (given === undefined) throw wrong('an amount is a whole number', given)
+  if (given === undefined) throw wrong('an amount must be an integer', given)
   return whole('an amount', given)
 }
 
 /** Keys and values in turn, of a `Map` or pairs. */
 function entries(given) {
   if (given?.[Symbol.iterator] === undefined || typeof given === 'string') {
-    throw wrong('entries are a Map or an array of pairs', given)
+    throw wrong('entries must be a Map or an array of pairs', given)
   }
   const turns = []
   for (const pair of given) {
     if (!Array.isArray(pair) || pair.length !== 2) {
-      throw wrong('an entry is a pair of a key and a value', pair)
+      throw wrong('an entry must be a [key, value] pair', pair)
     }
     turns.push(key(pair[0]), value(pair[1]))
   }
@@ -133,18 +133,18 @@ function text(name, given) {
 
 function words(name, given) {
   if (typeof given === 'string') return wellFormed(name, given)
-  throw wrong(`${name} is a string`, given)
+  throw wrong(`${name} must be a string`, given)
 }
 
 function number(name, given) {
   if (given === undefined || typeof given === 'number') return given
-  throw wrong(`${name} is a number`, given)
+  throw wrong(`${name} must be a number`, given)
 }
 
 function whole(name, given) {
   if (given === undefined || Number.isSafeInteger(given)) return given
-  if (typeof given === 'number') throw new RangeError(`${name} is a whole number, not ${given}`)
-  throw wrong(`${name} is a whole number`, given)
+  if (typeof given === 'number') throw new RangeError(`${name} must be an integer, not ${given}`)
+  throw wrong(`${name} must be an integer`, given)
 }
 
 function moment(name, given) {
@@ -154,23 +154,23 @@ function moment(name, given) {
 function flag(name, given) {
   if (given === undefined) return false
   if (typeof given === 'boolean') return given
-  throw wrong(`${name} is true or false`, given)
+  throw wrong(`${name} must be true or false`, given)
 }
 
 function bytes(name, given) {
   if (given === undefined || given === null) return undefined
   if (areBytes(given)) return given
-  throw wrong(`${name} is a Buffer or a Uint8Array`, given)
+  throw wrong(`${name} must be a Buffer or a Uint8Array`, given)
 }
 
 function signal(name, given) {
   if (given === undefined || given instanceof AbortSignal) return given
-  throw wrong(`${name} is an AbortSignal`, given)
+  throw wrong(`${name} must be an AbortSignal`, given)
 }
 
 function called(name, given) {
   if (typeof given === 'function') return given
-  throw wrong(`${name} is a function`, given)
+  throw wrong(`${name} must be a function`, given)
 }
 
 const TAKERS = {
@@ -209,13 +209,13 @@ function options(...names) {
     if (given === undefined) return none
     // Bytes have a property for each of them: to list those takes seconds, or all memory.
     if (given === null || typeof given !== 'object' || ArrayBuffer.isView(given)) {
-      throw wrong('options are an object', given)
+      throw wrong('options must be an object', given)
     }
     const taken = { ...defaults }
     for (const name in given) {
       const take = takers.get(name)
       if (take === undefined) {
-        throw new TypeError(`there is no option \`${name}\` here; there are: ${names.join(', ')}`)
+        throw new TypeError(`unknown option \`${name}\`; valid options: ${names.join(', ')}`)
       }
       taken[name] = take(name, given[name])
     }

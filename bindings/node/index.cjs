@@ -120,7 +120,7 @@ class Bucket {
 
   constructor(bucket, name) {
     if (typeof bucket?.multiGet !== 'function') {
-      throw new TypeError('a bucket is made by `client.bucket(name)`')
+      throw new TypeError('use `client.bucket(name)` to get a Bucket')
     }
     this.#native = bucket
     this.#name = name
@@ -225,7 +225,7 @@ class Bucket {
 
   resolve(of, opId, given) {
     return run(aborting, given, read.resolved, (id) =>
-      this.#native.resolve(id, key(of), words('the name of a write', opId)),
+      this.#native.resolve(id, key(of), words('an operation id', opId)),
     )
   }
 

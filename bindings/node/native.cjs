@@ -11,12 +11,12 @@ const local = join(__dirname, `annulet.${name}.node`)
 
 /** Why the package of this platform was not loaded, and what to do. */
 function reason({ code, message }) {
-  if (!['darwin', 'linux'].includes(process.platform)) return `is for Linux and macOS, not ${name}`
+  if (!['darwin', 'linux'].includes(process.platform)) return `needs Linux or macOS, not ${name}`
   if (code !== 'MODULE_NOT_FOUND') return `cannot load its native module for ${name}: ${message}`
   // Files, and no name that somebody might ask the registry for: there it may be anybody's.
   return (
-    `has no native module for ${name}: \`scripts/node.sh install release\` builds it in the ` +
-    `sources, and \`make packages\` as annulet-${name}-${version}.tgz, to be installed together ` +
+    `has no native module for ${name}: run \`scripts/node.sh install release\` in the source ` +
+    `tree, or run \`make packages\` and install annulet-${name}-${version}.tgz together ` +
     `with annulet-${version}.tgz. If the program was bundled or copied, see "Bundlers" in the ` +
     "package's README.md"
   )
@@ -45,7 +45,7 @@ if (existsSync(local)) {
 const readers = ['parcel.cjs', 'values.cjs'].map((name) => readFileSync(join(__dirname, name)))
 if (module.exports.readers?.() !== readers.join('')) {
   throw new Error(
-    'annulet has a native module of another build: run `scripts/node.sh install release` again, ' +
-      'or install both packages of one `make packages`',
+    'annulet has a native module from another build: run `scripts/node.sh install release` ' +
+      'again, or install both packages from the same run of `make packages`',
   )
 }

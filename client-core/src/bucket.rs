@@ -182,7 +182,7 @@ impl Bucket {
             Ok(Err(untold)) => Err(untold),
             Err(_) => {
                 let why = format!(
-                    "{unknown}, as far as is known, and no server said more within {limit_ms} ms"
+                    "{unknown} in the cached view, and the lookup timed out after {limit_ms} ms"
                 );
                 Err(Error::new(ErrorKind::Timeout, why))
             }
@@ -216,8 +216,8 @@ impl Bucket {
             let left_ms = start.budget_ms(self.client.shared().clock.mono_ms());
             if failures == ROOM_TRIES || left_ms == 0 {
                 let why = format!(
-                    "the session has seen {KEYS_MAX} keys that a majority may lack as it saw \
-                     them, and has no room for another: {}",
+                    "the session is full: it tracks {KEYS_MAX} keys whose versions a majority of \
+                     replicas may lack: {}",
                     error.message()
                 );
                 return Err(Error::new(ErrorKind::Unavailable, why));
@@ -236,7 +236,7 @@ impl Bucket {
     ) -> Result<()> {
         match start.budget_ms(self.client.shared().clock.mono_ms()) {
             0 => {
-                let why = "no time is left to see that a majority has what the session forgets";
+                let why = "timed out while confirming the session's keys at a majority of replicas";
                 Err(Error::new(ErrorKind::Timeout, why))
             }
             left_ms => {
@@ -354,7 +354,7 @@ impl Bucket {
             .as_ref()
             .is_some_and(|context| !context.is_empty());
         if has_context {
-            start.expect(Mode::Siblings, "context").map_err(refused)?;
+            start.expect(Mode::Siblings, "`context`").map_err(refused)?;
         }
         if start.bucket().mode == Mode::Strong || condition != Condition::Always {
             return Box::pin(self.write_strong(start, value, condition, options)).await;
@@ -472,7 +472,7 @@ fn refuse_stale(options: &ReadOptions) -> Result<()> {
     if !options.stale {
         return Ok(());
     }
-    let why = "`stale` is for strong buckets: ask for level `one`";
+    let why = "`stale` requires a strong bucket: use level `one` instead";
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
@@ -488,7 +488,7 @@ fn expires_at_ms_of(ttl: Ttl, of_bucket: Option<u64>, now_ms: u64) -> Result<Opt
     match after {
         0 => Err(Error::new(
             ErrorKind::InvalidInput,
-            "a time to live of zero: use at least 1 ms",
+            "invalid TTL of zero: use at least 1 ms",
         )),
         after => Ok(Some(now_ms.saturating_add(after))),
     }

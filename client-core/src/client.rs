@@ -391,7 +391,7 @@ impl Client {
                 let ((state, error), report) = match others {
                     // It has the address of the one whose place it takes.
                     Some(node) => {
-                        let why = format!("server {node} answers at its address");
+                        let why = format!("node {node} responds at this address");
                         (("down", Some(why)), None)
                     }
                     None => (probe, report),
@@ -415,7 +415,7 @@ impl Client {
         // They say its number, for people.
         let newest = ordinal(view.tip.generation, newest);
         if let Err(why) = self.shared.refresh(newest).await {
-            tracing::debug!(%why, "no view of what a server acts under");
+            tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
         }
         members
     }
@@ -460,7 +460,7 @@ impl Client {
             }
         };
         if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
-            tracing::debug!("closed with messages under way");
+            tracing::debug!("client closed with requests still in flight");
         }
         for channel in self.shared.pool.channels() {
             channel.close_if_idle();
@@ -490,7 +490,7 @@ impl Client {
             let member = member.clone();
             async move {
                 let read = |body: Bytes| {
-                    codec::decode_hints(&body).map_err(|error| format!("its answer: {error}"))
+                    codec::decode_hints(&body).map_err(|error| format!("invalid response: {error}"))
                 };
                 let report = match self.ask(&member.address, "/v1/hints").await {
                     Ok(body) => read(body),
@@ -562,7 +562,7 @@ impl Client {
             connection.get_any(path).await
         };
         tokio::time::timeout(limit, ask).await.unwrap_or_else(|_| {
-            let why = format!("no answer within {} ms", limit.as_millis());
+            let why = format!("no response within {} ms", limit.as_millis());
             Err(SendFailure::Unanswered(why))
         })
     }
@@ -574,19 +574,18 @@ const NO_MORE: &[u8] = b"stopping\n";
 const NO_DISK: &[u8] = b"disk does not answer\n";
 const READY_FULL: &[u8] = b"ready, disk full\n";
 const READY_FILLING: &[u8] = b"ready, disk filling\n";
-const STARTING: &str = "it starts, and asks the others what it missed";
-const STOPPING: &str = "it stops";
-const STUCK: &str = "its disk does not answer";
-const FULL: &str = "its disk is full: it takes deletes, but no new values";
-const FILLING: &str = "its disk is filling up: what other servers have does not move to it until \
-    there is room";
+const STARTING: &str = "the node is starting and catching up with its peers";
+const STOPPING: &str = "the node is shutting down";
+const STUCK: &str = "its disk is not responding";
+const FULL: &str = "its disk is full: it accepts deletes but no new values";
+const FILLING: &str = "its disk is filling up: no data is rebalanced to it until space is freed";
 
 /// What to do where no server could be reached.
 fn advised(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Unavailable => {
             let why = error.message();
-            let advice = "see that its servers run, or correct the profile's `seeds`";
+            let advice = "check that its nodes are running, or correct the profile's `seeds`";
             let why = format!("the cluster cannot be reached: {why}: {advice}");
             Error::new(ErrorKind::Unavailable, why)
         }

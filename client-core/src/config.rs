@@ -87,11 +87,11 @@ impl Config {
         let (timeout_ms, idle_ms) = (self.timeout.as_millis(), self.idle_after.as_millis());
         let why = if !(1..=u128::from(BUDGET_MS_MAX)).contains(&timeout_ms) {
             // Every operation that names none would refuse it.
-            format!("a timeout of {timeout_ms} ms; it must be 1 to {BUDGET_MS_MAX} ms")
+            format!("invalid timeout of {timeout_ms} ms: it must be 1 to {BUDGET_MS_MAX} ms")
         } else if self.connections_max == 0 {
-            "no connections at most: there must be at least 1".into()
+            "invalid connection limit of 0: it must be at least 1".into()
         } else if self.idle_after < IDLE_MIN {
-            format!("an idle time of {idle_ms} ms: it must be at least a second")
+            format!("invalid idle time of {idle_ms} ms: it must be at least a second")
         } else {
             return Ok(());
         };

@@ -1,4 +1,10 @@
-//! HEADER
+//! Runs the coordinators of `annulet_coordinator` on tokio: sends their messages through
+//! [`net`](crate::net), and passes responses, views and timer events back to them.
+//!
+//! # Layout
+//! - [`run`]: drives one operation
+//! - [`shared`]: the state and background tasks shared by all operations of a client
+//! - [`key_lock`]: serialises one client's writes to a key of a strong bucket
 
 pub(crate) mod key_lock;
 pub(crate) mod run;

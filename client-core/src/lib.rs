@@ -1,5 +1,5 @@
-//! The client of Annulet, a distributed key-value store whose consistency is chosen per bucket and
-//! per request.
+//! The Rust client of Annulet, a distributed key-value store whose consistency is chosen per bucket
+//! and per request.
 //!
 //! ```
 //! #[tokio::main]
@@ -15,31 +15,31 @@
 //! }
 //! ```
 //!
-//! A [`Client`] is connected once in a program and kept: it holds the view of the ring, picks the
-//! replicas, counts the quorums that a call asks for, hedges, merges and repairs. It works on the
-//! tokio runtime that it was connected in; dropping a future of it gives the call up.
+//! Connect one [`Client`] per program and reuse it. It caches the cluster view, selects replicas,
+//! counts quorums, hedges reads, merges responses and performs read repair. It runs on the tokio
+//! runtime in which it was connected. Dropping the future of a call cancels the call.
 //!
-//! # Which call for what
-//! - read and write bytes under a key: [`Bucket::get`], [`Bucket::put`], [`Bucket::delete`],
-//!   [`Bucket::exists`]
-//! - renew a session without sending it: [`Bucket::touch`]
-//! - many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`], [`Bucket::multi_delete`]
-//! - go through a bucket: [`Bucket::scan`]
-//! - compare and set, count exactly: [`Bucket::put_if_version`], [`Bucket::put_if_absent`],
-//!   [`Bucket::update`], in a bucket of [`Mode::Strong`]
-//! - keep concurrent writes and merge them: [`Entry::context`], [`Bucket::get_merged`], in a bucket
-//!   of [`Mode::Siblings`]
-//! - read what one has written, at any level: [`Client::session`]
-//! - say how many replicas must answer: [`ReadOptions::level`], [`WriteOptions::level`], [`Level`]
-//! - make and change buckets: [`Client::create_bucket`], [`Client::set_bucket`],
-//!   [`Client::delete_bucket`]
-//! - look after the servers: [`Client::members`], [`Client::plan`], [`Client::set_member`],
-//!   [`Client::remove_member`], [`Client::set_list_length`]
+//! # Common tasks
+//! - Read and write a key: [`Bucket::get`], [`Bucket::put`], [`Bucket::delete`], [`Bucket::exists`]
+//! - Renew a TTL without resending the value: [`Bucket::touch`]
+//! - Work on many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`],
+//!   [`Bucket::multi_delete`]
+//! - Iterate over a bucket: [`Bucket::scan`]
+//! - Compare-and-set, or count exactly, in a [`Mode::Strong`] bucket: [`Bucket::put_if_version`],
+//!   [`Bucket::put_if_absent`], [`Bucket::update`]
+//! - Keep and merge concurrent writes in a [`Mode::Siblings`] bucket: [`Entry::context`],
+//!   [`Bucket::get_merged`]
+//! - Read your own writes at any consistency level: [`Client::session`]
+//! - Choose the consistency level: [`ReadOptions::level`], [`WriteOptions::level`], [`Level`]
+//! - Manage buckets: [`Client::create_bucket`], [`Client::set_bucket`], [`Client::delete_bucket`]
+//! - Administer the cluster, with the types in [`admin`]: [`Client::members`], [`Client::plan`],
+//!   [`Client::set_member`], [`Client::remove_member`], [`Client::set_list_length`]
 //!
 //! # Errors
-//! There is one [`Error`]. Its [kind](Error::kind) says what to do, its [outcome](Error::outcome)
-//! what became of a write that failed, and [`Error::is_retryable`] whether the same call may
-//! succeed later. The client tries again by itself where that is safe, up to the call's deadline.
+//! Every call fails with the same [`Error`] type. Its [kind](Error::kind) tells the caller how to
+//! react, its [outcome](Error::outcome) whether a failed write may have taken effect, and
+//! [`Error::is_retryable`] whether the same call may succeed later. Where a retry is safe, the
+//! client retries automatically until the call's deadline.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -59,26 +59,57 @@
 //! ```
 //!
 //! # Features
-//! None that users need. `faults` breaks rules on purpose, for the tests of the tests: no program
-//! turns it on.
+//! Applications need no Cargo features. `faults` injects deliberate bugs to check Annulet's own
+//! tests; never enable it in an application.
 //!
 //! # Versions
-//! Semantic versions: before 1.0 a minor version may break, a patch may not. The oldest Rust that
-//! is tested is `rust-version` of the manifest, 1.95; asking for a newer one is no breaking change.
-//! What is `#[non_exhaustive]` may grow with every version, and so may options that have defaults:
-//! name what you set and leave the rest to `..Default::default()`, then a new field breaks nothing.
-//! Others, as [`Written`] and [`BucketPolicy`], grow only where a version may break; who only reads
-//! their fields notices nothing. What an error's message says may change any time.
-//! Tests of what takes an [`Entry`] begin with `Entry::default()` and set its fields.
-//! [`core`] and [`facade`] are for the simulator and for the packages of other languages, and may
-//! change with every version.
+//! **A program written against a release keeps working in every later release.** Releases add and
+//! deprecate items, but never remove them. Correcting a wrong result is not a breaking change, and
+//! the text of error and log messages can change in any release.
+//!
+//! **Stored data opens whole in every later release.** Old and new clients and servers work
+//! together, so a cluster and its applications can be upgraded one at a time and in either order.
+//! Mixed versions are supported between one release and the next.
+//!
+//! Types evolve by these rules:
+//! - `#[non_exhaustive]` types may gain fields or variants. To build an [`Entry`] in a test, start
+//!   from `Entry::default()` and set its fields.
+//! - The option structs that implement `Default` may gain fields: [`Config`], [`ReadOptions`],
+//!   [`WriteOptions`], [`ScanOptions`], [`BucketChanges`] and [`admin::MemberChanges`]. Build them
+//!   with `..Default::default()`, as below, so that a new field breaks nothing.
+//! - All other exhaustive structs and enums, such as [`Written`], [`BucketOptions`] and
+//!   [`BucketPolicy`], are frozen. New types are added beside them.
+//!
+//! ```
+//! use annulet::{Level, ReadOptions};
+//!
+//! let options = ReadOptions {
+//!     level: Some(Level::One),
+//!     ..Default::default()
+//! };
+//! assert!(!options.stale);
+//! ```
+//!
+//! The administration types are in [`annulet::admin`](admin). Their earlier paths at the crate root
+//! are deprecated and keep working.
+//!
+//! The hidden modules `core` and `facade`, and the other `annulet-*` crates, are unstable and
+//! exempt from these promises. They serve the simulator and the language bindings, and can change
+//! in any release. Types that this crate documents as its own are covered, wherever they are
+//! defined.
+//!
+//! The oldest tested Rust version is the manifest's `rust-version`, 1.95. Raising it is not a
+//! breaking change.
 //!
 //! # Layout
-//! - [`Client`], [`Bucket`], [`Profile`], [`Config`], [`Error`]: what users hold
-//! - [`Client::plan`], [`Progress`]: what would move, and how far it is with what moves
-//! - [`core`]: everything that decides, as plain synchronous code: coordinators and policies
-//! - `net`: connections, batching, views; `run` and `shared`: coordinators over them
-//! - [`facade`]: the API in plain types, for the packages of other languages
+//! - [`Client`], [`Bucket`], [`Session`], [`Scan`], [`Profile`], [`Config`], [`Error`]: the data
+//!   API
+//! - [`admin`]: cluster administration
+//! - `core` (hidden): the `annulet-coordinator` crate, which holds the replication logic as
+//!   synchronous state machines
+//! - `driver` (private): runs those state machines on tokio
+//! - `net` (private): connections, message batching and view fetching
+//! - `facade` (hidden): the API in plain types, for the language bindings
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

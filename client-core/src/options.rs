@@ -186,7 +186,7 @@ impl FromStr for Context {
 
     fn from_str(text: &str) -> Result<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|error| {
-            let why = format!("a context that is none: {error}; hand it back as it was given");
+            let why = format!("invalid context: {error}; pass it exactly as a read returned it");
             Error::new(ErrorKind::InvalidInput, why)
         })?;
         Ok(Self(bytes.into()))

@@ -106,14 +106,14 @@ impl Profile {
             .map(|folders| folders.config_dir().join("profile.toml"));
         match local.chain(user).find(|path| path.is_file()) {
             Some(path) if is_strangers(&path) => Err(invalid(format!(
-                "the profile {} was left by somebody else where everybody can write: name it, or \
-                 set {PROFILE_VARIABLE} to it, if you trust them",
+                "the profile {} belongs to another user and is in a world-writable directory: if \
+                 you trust it, pass its path explicitly or set {PROFILE_VARIABLE} to it",
                 path.display()
             ))),
             Some(path) => Self::load(&path),
             None => Err(invalid(format!(
-                "no profile found: name one, set {PROFILE_VARIABLE}, or start a local cluster \
-                 with `annulet dev`, which makes {LOCAL_PROFILE}"
+                "no profile found: pass its path, set {PROFILE_VARIABLE}, or start a local cluster \
+                 with `annulet dev`, which creates {LOCAL_PROFILE}"
             ))),
         }
     }
@@ -165,7 +165,7 @@ impl Profile {
     /// `InvalidInput` if it is not one.
     pub fn parse(text: &str) -> Result<Self> {
         let profile: Self =
-            toml::from_str(text).map_err(|e| invalid(format!("not a profile: {e}")))?;
+            toml::from_str(text).map_err(|e| invalid(format!("invalid profile: {e}")))?;
         profile.validate()?;
         Ok(profile)
     }
@@ -189,8 +189,12 @@ impl Profile {
     /// # Errors
     /// `InvalidInput` if the file cannot be written.
     pub fn save(&self, path: &Path) -> Result<()> {
-        let text = toml::to_string(self)
-            .map_err(|e| Error::new(ErrorKind::Internal, format!("profile to TOML: {e}")))?;
+        let text = toml::to_string(self).map_err(|e| {
+            Error::new(
+                ErrorKind::Internal,
+                format!("cannot encode the profile: {e}"),
+            )
+        })?;
         files::replace(path, text.as_bytes(), true)
             .map_err(|e| invalid(format!("cannot write the profile {}: {e}", path.display())))
     }
@@ -198,7 +202,7 @@ impl Profile {
     fn validate(&self) -> Result<()> {
         if self.seeds.is_empty() {
             return Err(invalid(
-                "the profile has no seeds: name at least one server".into(),
+                "the profile has no seeds: add the address of at least one node".into(),
             ));
         }
         let most = u64::from(BUDGET_MS_MAX);
@@ -246,15 +250,15 @@ fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     file.read_to_string(&mut text)?;
     match file.limit() {
-        0 => Err(io::Error::other("it is longer than any profile")),
+        0 => Err(io::Error::other("the file is too large to be a profile")),
         _ => Ok(text),
     }
 }
 
 fn unreadable(path: &Path, why: &io::Error) -> Error {
     invalid(format!(
-        "cannot read the profile {}: {why}: name a file that is there, or start a local cluster \
-         with `annulet dev`, which makes {LOCAL_PROFILE}",
+        "cannot read the profile {}: {why}: check the path, or start a local cluster with `annulet \
+         dev`, which creates {LOCAL_PROFILE}",
         path.display()
     ))
 }
@@ -325,7 +329,7 @@ mod tests {
         // It has none.
         let error = Profile::load(Path::new("/dev/zero")).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
-        assert!(error.message().contains("longer than any"), "{error}");
+        assert!(error.message().contains("too large to be"), "{error}");
     }
 
     #[test]

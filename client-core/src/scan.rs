@@ -242,7 +242,7 @@ impl Scan {
     pub(crate) fn new(bucket: Bucket, options: ScanOptions) -> Result<Self> {
         if !(1..=PAGE_ENTRIES_MAX).contains(&options.page_entries) {
             let why = format!(
-                "a page of {} entries; it must be 1 to {PAGE_ENTRIES_MAX}",
+                "invalid page size {}: it must be 1 to {PAGE_ENTRIES_MAX}",
                 options.page_entries
             );
             return Err(Error::new(ErrorKind::InvalidInput, why));
@@ -370,7 +370,7 @@ impl Scan {
         self.uses = fetch.uses;
         let done = (&mut fetch.task).await;
         self.ahead.pop_front();
-        let lost = |_| Err(self.bucket.lost("a part of a scan"));
+        let lost = |_| Err(self.bucket.lost("a scan request"));
         let done = done
             .unwrap_or_else(lost)
             .inspect_err(|_| self.ahead.clear())?;
@@ -491,7 +491,7 @@ fn parse_cursor(cursor: &str) -> Result<Bytes> {
         Some(bytes) if bytes.len() == 8 || parse_storage_key(&bytes).is_some() => Ok(bytes.into()),
         Some(_) | None => Err(Error::new(
             ErrorKind::InvalidInput,
-            "this is no cursor of a scan: take one from a page, as it is",
+            "invalid scan cursor: pass it exactly as a page returned it",
         )),
     }
 }

@@ -76,11 +76,11 @@ impl Session {
         let invalid = |why: String| Error::new(ErrorKind::InvalidInput, why);
         let token = Token::decode(bytes).map_err(|error| {
             invalid(format!(
-                "a session that is none: {error}; hand it on as it was given"
+                "invalid session token: {error}; pass it exactly as it was exported"
             ))
         })?;
         if token.cluster != client.view().cluster {
-            return Err(invalid("a session of another cluster".into()));
+            return Err(invalid("the session belongs to another cluster".into()));
         }
         let memory = Memory::from_token(token);
         let wall_ms = client.shared().clock.now().wall_ms;
@@ -147,8 +147,8 @@ impl Session {
                 Err(unsettled) => unsettled,
             };
             if unsettled.is_empty() {
-                let why = "the session knows too many keys that it has not read itself: read some \
-                           of them at `quorum`";
+                let why = "cannot export the session, which has too many imported keys that it has \
+                           not read: read some of them at `quorum`";
                 return Err(Error::new(ErrorKind::InvalidInput, why));
             }
             self.state.settle_any(&self.client, unsettled, None).await?;
@@ -228,7 +228,7 @@ impl State {
         match self.settle_any(client, next, Some(SETTLE_MAX)).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::debug!(%error, "a session cannot forget any key yet");
+                tracing::debug!(%error, "the session cannot evict any key yet");
                 let now_ms = client.shared().clock.mono_ms();
                 self.lock().settling_failed(now_ms);
                 false

@@ -73,5 +73,5 @@ pub(crate) fn seed() -> Result<u64> {
 
 fn fill(bytes: &mut [u8]) -> Result<()> {
     getrandom::fill(bytes)
-        .map_err(|e| Error::new(ErrorKind::Internal, format!("no randomness to be had: {e}")))
+        .map_err(|e| Error::new(ErrorKind::Internal, format!("cannot get random bytes: {e}")))
 }

@@ -27,7 +27,7 @@ pub(crate) struct Silent {
 }
 
 impl Silent {
-    /// A client with the view of one bucket `b`; see [`core::testing`](annulet_coordinator::testing).
+    /// A client with the view of one bucket `b`; see [`annulet_coordinator::testing`].
     pub(crate) async fn new() -> Self {
         Self::of(View::clone(&annulet_coordinator::testing::view(1))).await
     }

@@ -1,4 +1,5 @@
-//! Which owners were asked, and how that went.
+//! Tracks the requests that one operation has sent to each replica, and decides whether to retry a
+//! replica that failed.
 
 use super::client::{Core, Now, OpContext};
 use super::policy::retry::{TRIES_MAX, backoff_ms};
@@ -13,7 +14,7 @@ use smallvec::SmallVec;
 /// are sent a value at once then take half of a link of 100 Mbit/s.
 const BYTES_PER_MS: usize = 2_000;
 
-/// Where one owner stands.
+/// The state of an operation's request to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnerState {
     /// Not asked yet.
@@ -40,7 +41,7 @@ pub enum OwnerState {
     Lost,
 }
 
-/// One owner of the key.
+/// One replica of the key, with its request state and retry count.
 #[derive(Clone, Debug)]
 pub struct Owner {
     /// Who.
@@ -53,7 +54,7 @@ pub struct Owner {
     pub absent: bool,
 }
 
-/// The owners of one operation under one view.
+/// The replicas of one operation under one view.
 #[derive(Clone, Debug, Default)]
 pub struct Owners {
     list: SmallVec<[Owner; 3]>,
@@ -188,7 +189,10 @@ impl Owners {
     pub fn failure(&mut self, what: &str) -> Error {
         match self.error.take() {
             Some(error) => Error::new(error.kind(), format!("{what}: {}", error.message())),
-            None => Error::new(ErrorKind::Unavailable, format!("{what}: no owner answered")),
+            None => Error::new(
+                ErrorKind::Unavailable,
+                format!("{what}: no replica responded"),
+            ),
         }
     }
 
@@ -198,7 +202,7 @@ impl Owners {
         if self.error.is_some() && !self.any_in_flight() {
             return self.failure(what);
         }
-        Error::new(ErrorKind::Timeout, format!("{what} before its deadline"))
+        Error::new(ErrorKind::Timeout, format!("{what} before the deadline"))
     }
 
     /// An owner did not do what was asked: it is asked again later if the verdict, the number of
@@ -457,7 +461,7 @@ pub(super) fn travel_ms(bytes: usize) -> u64 {
     (bytes / BYTES_PER_MS) as u64
 }
 
-/// What to do about an owner that did not do what was asked.
+/// How to handle a replica that refused or failed a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     /// Ask it again, not before so many milliseconds if it named a time.
@@ -559,7 +563,7 @@ pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::Unsupported
         | RefusalKind::Other => ErrorKind::Internal,
     };
-    Error::new(kind, format!("server {node}: {}", refusal.message))
+    Error::new(kind, format!("node {node}: {}", refusal.message))
 }
 
 /// The public error that a failure becomes when it decides an operation.
@@ -567,11 +571,11 @@ pub(super) fn failure_error(node: NodeId, failure: &SendFailure) -> Error {
     match failure {
         SendFailure::NotSent(why) => Error::new(
             ErrorKind::Unavailable,
-            format!("server {node} cannot be reached: {why}"),
+            format!("node {node} is unreachable: {why}"),
         ),
         SendFailure::Unanswered(why) => Error::new(
             ErrorKind::Unavailable,
-            format!("server {node} did not answer: {why}"),
+            format!("node {node} did not respond: {why}"),
         ),
         SendFailure::Rejected(error, _) => error.clone(),
     }

@@ -1,4 +1,4 @@
-//! What all operations of one client share.
+//! State shared by all operations of one client, and the context in which each operation starts.
 
 use super::clock::ClientClock;
 use super::policy::admission::Class;
@@ -26,7 +26,7 @@ use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A moment, by both clocks.
+/// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
     /// Milliseconds of a clock that never jumps: deadlines and waits.
@@ -35,7 +35,7 @@ pub struct Now {
     pub wall_ms: u64,
 }
 
-/// Where a client is, for the choice of replicas.
+/// The client's zone and region, used to prefer nearby replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Home {
     /// Its zone; empty: none in particular.
@@ -44,7 +44,7 @@ pub struct Home {
     pub region: String,
 }
 
-/// What a caller says of an operation.
+/// The caller's parameters for one operation.
 #[derive(Clone, Debug)]
 pub struct Call<'a> {
     /// Name of the bucket.
@@ -57,7 +57,7 @@ pub struct Call<'a> {
     pub timeout_ms: u64,
 }
 
-/// What every operation begins with.
+/// The validated inputs of an operation: view, bucket, key, id, level and deadline.
 #[derive(Clone, Debug)]
 pub struct OpContext {
     /// The view that the owners are read off.
@@ -113,7 +113,7 @@ impl OpContext {
         if let (Level::Explicit { read: 0, .. }, Side::Read)
         | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
         {
-            let why = format!("level `{level}` asks no owner; it must ask at least one");
+            let why = format!("level `{level}` requires no replica: it must require at least one");
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         let owners = self.counted(level, side, owners);
@@ -172,7 +172,7 @@ impl OpContext {
             return Ok(());
         }
         let why = format!(
-            "bucket `{}` has mode {}, where there is no {what}: that is of mode {mode}",
+            "{what} requires a bucket of mode {mode}, but `{}` has mode {}",
             bucket.name, bucket.mode
         );
         Err(Error::new(ErrorKind::InvalidInput, why))
@@ -254,7 +254,7 @@ impl Home {
     }
 }
 
-/// What a reply says of its server.
+/// The latency, clock and load information that a reply gives about its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
     /// From request to reply, in microseconds.
@@ -267,7 +267,7 @@ pub struct Heard {
     pub compared: Option<Side>,
 }
 
-/// How often some things were done.
+/// Event counters for the client's statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Reads for which another replica was asked since the first took longer than most do.
@@ -280,7 +280,7 @@ pub struct Counts {
     pub widened: u64,
 }
 
-/// One client core.
+/// The state of one client: its view, clock, node statistics, and retry and hedging budgets.
 #[derive(Debug)]
 pub struct Core {
     /// Drawn at random for this core alone.
@@ -329,7 +329,7 @@ pub fn check_key(key: &[u8]) -> Result<()> {
         return Ok(());
     }
     let why = format!(
-        "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
+        "the key is {} bytes long: it must be 1 to {KEY_BYTES_MAX} bytes",
         key.len()
     );
     Err(Error::new(ErrorKind::InvalidInput, why))
@@ -502,7 +502,7 @@ impl Core {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why));
         if timeout_ms == 0 || timeout_ms > u64::from(BUDGET_MS_MAX) {
             return invalid(format!(
-                "a timeout of {timeout_ms} ms; it must be 1 to {BUDGET_MS_MAX} ms"
+                "invalid timeout of {timeout_ms} ms: it must be 1 to {BUDGET_MS_MAX} ms"
             ));
         }
         let Some(&place) = self.buckets.get(name) else {
@@ -556,8 +556,8 @@ impl Core {
             true => Ok(()),
             false => Err(Error::new(
                 ErrorKind::Overloaded,
-                "the owners have too much to do, and this would be done too late: ask for less at \
-                 a time",
+                "the replicas are overloaded and the request would miss its deadline: reduce the \
+                 request rate",
             )),
         }
     }

@@ -1,4 +1,5 @@
-//! The client's clock: the machine's, set right by what the servers say, and made to rise.
+//! The client's hybrid logical clock: the machine's clock, corrected by the times that nodes
+//! report, and kept monotonic.
 
 use super::client::Now;
 use annulet_protocol::clock::{HybridClock, Stamp};
@@ -19,7 +20,7 @@ const AHEAD_MS_MAX: u64 = SKEW_MS_MAX / 2;
 /// A change of the machine's clock against the monotonic one that is no mere drift.
 const SET_MS: u64 = 250;
 
-/// Mints the stamps of one client.
+/// Assigns the timestamps of one client's writes.
 #[derive(Clone, Debug, Default)]
 pub struct ClientClock {
     hybrid: HybridClock,

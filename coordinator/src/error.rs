@@ -1,10 +1,10 @@
-//! The one public error.
+//! The error type of the client API.
 
 use crate::op_id::OpId;
 use annulet_protocol::siblings::merges::MergeError;
 use std::fmt;
 
-/// What a caller can do about an error.
+/// The category of an error, which tells the caller how to react.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -29,29 +29,29 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The request itself cannot be: a key or value over a limit, an unknown bucket, a level that
-    /// needs more replicas than there are. Change the request.
+    /// The request is invalid: for example, a key or value is too large, the bucket does not exist,
+    /// or the level needs more replicas than the bucket has. Correct the request.
     InvalidInput,
-    /// The condition of a conditional write did not hold. Read again, then decide anew.
+    /// The condition of a conditional write did not hold. Read the key again before retrying.
     Conflict,
-    /// Too few replicas could be reached, or they refused. Try again later, or at a lower level,
-    /// of which strong buckets have none.
+    /// Too few replicas were reachable or accepted the request. Retry later, or use a lower
+    /// consistency level (strong buckets have no levels).
     Unavailable,
-    /// The deadline passed. If [`Error::is_retryable`], try again, or give it more time; a write
-    /// may have been applied.
+    /// The deadline passed, and a write may or may not have been applied. If
+    /// [`Error::is_retryable`] is true, retry, possibly with a longer timeout.
     Timeout,
-    /// The servers have too much to do. Try again later and slower.
+    /// The nodes are overloaded. Back off and retry at a lower rate.
     Overloaded,
-    /// The servers do not accept this client's certificate or role. Change the profile.
+    /// The nodes rejected this client's certificate or role. Correct the profile.
     Unauthorized,
-    /// The client was shut down. Connect a new one.
+    /// The client was closed. Connect a new one.
     Closed,
-    /// A fault of Annulet's own. Report it.
+    /// A bug in Annulet. Please report it.
     Internal,
 }
 
 impl ErrorKind {
-    /// Every kind there is today.
+    /// All error kinds of this release.
     ///
     /// ```
     /// use annulet::ErrorKind;
@@ -69,7 +69,7 @@ impl ErrorKind {
         Self::Internal,
     ];
 
-    /// The name, the same in every language.
+    /// Returns the name, which is the same in every language binding.
     ///
     /// ```
     /// assert_eq!(annulet::ErrorKind::InvalidInput.as_str(), "InvalidInput");
@@ -94,7 +94,7 @@ impl fmt::Display for ErrorKind {
     }
 }
 
-/// What became of a write that failed.
+/// Whether a failed write may have taken effect.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -113,14 +113,14 @@ impl fmt::Display for ErrorKind {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It was not applied anywhere and never will be.
+    /// The write was not applied on any replica and never will be.
     NotApplied,
-    /// It may have been applied, or be applied later.
+    /// The write may have been applied, or may still be applied later.
     Unknown,
 }
 
 impl Outcome {
-    /// The name, the same in every language.
+    /// Returns the name, which is the same in every language binding.
     ///
     /// ```
     /// assert_eq!(annulet::Outcome::NotApplied.as_str(), "not_applied");
@@ -133,7 +133,8 @@ impl Outcome {
     }
 }
 
-/// Why an operation failed. The kind says what to do; the message is for people and may change.
+/// The error of a failed operation. Programs should act on its [kind](Error::kind). The message is
+/// for people and can change in any release.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -161,7 +162,7 @@ pub struct Error {
     op_id: Option<Box<OpId>>,
 }
 
-/// The result of everything that can fail here.
+/// The result of a fallible client call.
 ///
 /// ```
 /// fn number(value: &[u8]) -> annulet::Result<u64> {
@@ -174,7 +175,7 @@ pub struct Error {
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// An error of this kind.
+    /// Creates an error with the given kind and message.
     ///
     /// ```
     /// use annulet::{Error, ErrorKind};
@@ -192,7 +193,7 @@ impl Error {
         }
     }
 
-    /// The same error, of a write with this outcome.
+    /// Returns this error with the outcome of its write attached.
     ///
     /// ```
     /// use annulet::{Error, ErrorKind, Outcome};
@@ -206,32 +207,32 @@ impl Error {
         self
     }
 
-    /// Of a value that its bucket's merge does not take, with what to do instead.
+    /// The error for a value that the bucket's merge function rejects, with advice.
     #[doc(hidden)]
     pub fn of_merge(error: MergeError) -> Self {
         let advice = match error {
             MergeError::Malformed { .. } => {
-                "store there only what this package makes of counts or sets"
+                "store only values encoded by this package's counter or set functions"
             }
-            MergeError::TooMany { .. } => "spread it over several keys, or use a strong bucket",
+            MergeError::TooMany { .. } => "split it across several keys, or use a strong bucket",
         };
         Self::new(ErrorKind::InvalidInput, format!("{error}: {advice}"))
     }
 
-    /// What is told of an operation whose caller has given it up.
+    /// The error for an operation that its caller cancelled.
     #[doc(hidden)]
     pub fn given_up() -> Self {
-        Self::new(ErrorKind::Closed, "the operation was given up")
+        Self::new(ErrorKind::Closed, "the operation was cancelled")
     }
 
-    /// The same error, of the write of this name.
+    /// Returns this error with the id of its write attached.
     #[must_use]
     pub(crate) fn with_op_id(mut self, op_id: OpId) -> Self {
         self.op_id = Some(Box::new(op_id));
         self
     }
 
-    /// What the caller can do about it.
+    /// Returns the error's category, which tells the caller how to react.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -248,7 +249,7 @@ impl Error {
         self.kind
     }
 
-    /// What happened, for people.
+    /// Returns the human-readable description. Do not parse it: it can change in any release.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -264,7 +265,8 @@ impl Error {
         &self.message
     }
 
-    /// What became of the write; `None` for anything but writes.
+    /// Returns whether the failed write may have taken effect, or `None` if the operation was not a
+    /// write.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -285,8 +287,8 @@ impl Error {
         self.outcome
     }
 
-    /// The name of a write of unknown outcome in a strong bucket: [`annulet::Bucket::resolve`] tells
-    /// what became of it.
+    /// Returns the id of a strong write whose outcome is unknown. Pass it to `Bucket::resolve` to
+    /// find out whether the write was applied.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -307,9 +309,11 @@ impl Error {
         self.op_id.as_deref()
     }
 
-    /// Whether the same call may succeed later. A last-write-wins write of unknown outcome may be
-    /// repeated: at worst it is written twice. One of a strong bucket may not, since it may be
-    /// applied after others by then: ask what became of it first.
+    /// Returns whether the same call may succeed if it is retried later.
+    ///
+    /// A last-write-wins write with an unknown outcome is retryable: at worst it is written twice.
+    /// A strong write with an unknown outcome is not, because the retry could apply it again after
+    /// other writes. Call `Bucket::resolve` first.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

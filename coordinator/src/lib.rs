@@ -1,20 +1,26 @@
-//! What a client decides: coordinators of operations as state machines, and small policies.
+//! The client's replication logic: one state machine, a [`Coordinator`], for each kind of
+//! operation, and the policies that they share.
 //!
-//! Everything here is plain data and synchronous code. Inputs are `handle_*` calls, outputs are
-//! [`Effect`]s, time and events come from outside. The client's shell drives it over real
-//! connections, the simulator over imagined ones.
+//! Everything here is plain data and synchronous code, without I/O or clocks. Time and events come
+//! in through `handle_*` calls, and [`Effect`]s come out. The `annulet` crate drives the
+//! coordinators over real connections, and the simulator over simulated ones.
+//!
+//! This crate is internal and can change in any release. Applications use the `annulet` crate,
+//! which re-exports the stable types, such as [`Error`] and [`OpId`].
 //!
 //! # Layout
-//! - [`client`]: what all operations of a client share: view, clock, peers, budget
-//! - [`write`](mod@write): put and delete; [`read`]: get and exists, with repair; [`touch`]: a new
-//!   expiry; [`scan`]: a page of all
-//! - [`siblings`]: the same where concurrent values are kept; [`strong`]: all of it in a strong
-//!   bucket
-//! - [`session`]: what was seen, so that nothing older is shown
-//! - [`then`]: two of them, one after the other; [`many`]: many at once; [`gather`]: gets that
-//!   share their messages; [`scatter`]: puts that do
-//! - [`attempts`]: which owner was asked, and how that went
-//! - [`policy`]: the choice of replicas, and when to try again
+//! - [`client`]: state shared by all operations of a client; [`clock`]: its timestamps
+//! - [`read`](mod@read): get and exists, with read repair, for `lww` and `siblings` buckets
+//! - [`lww`]: put, delete and touch in last-write-wins buckets, with hinted handoff
+//! - [`siblings`]: operations in buckets that keep concurrent values
+//! - [`strong`]: linearizable operations, using CASPaxos
+//! - [`scan`]: one page of a bucket scan
+//! - [`session`]: read-your-writes and monotonic reads
+//! - [`batch`]: many operations that share their messages
+//! - [`sequence`]: an operation in two phases
+//! - [`attempts`]: the state of each replica during an operation
+//! - [`policy`]: replica selection, hedging, retries and overload control
+//! - `error`, `op_id`: the public error type and write id; `testing`: test fixtures
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -46,7 +52,7 @@ use client::{Core, Now};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What a coordinator wants done. Its shell does it and calls back.
+/// An action that a coordinator requests. The driver performs it and reports the result.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<T> {
     /// Send this and call `handle_answer` or `handle_failure` with the same node and attempt.
@@ -59,7 +65,7 @@ pub enum Effect<T> {
     Complete(Result<T>),
 }
 
-/// One message to one server.
+/// One message to one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outgoing {
     /// To whom.
@@ -80,8 +86,7 @@ pub struct Outgoing {
     pub operation: Operation,
 }
 
-/// Names one message of an operation: the number of times it started under a view, and the number
-/// of the message; and which of several operations that go together it belongs to.
+/// Identifies one message of an operation, so that a response can be matched to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Attempt {
     /// Counts the views the operation was started under.
@@ -100,7 +105,7 @@ pub type Effects<T> = Vec<Effect<T>>;
 /// their ids.
 pub type ByNode<T> = HashMap<NodeId, T, foldhash::fast::RandomState>;
 
-/// Why a message has no answer.
+/// The reason why a message got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendFailure {
     /// It never left: the server could not be reached.
@@ -114,8 +119,8 @@ pub enum SendFailure {
 /// The two ways a message ends.
 pub type Response = std::result::Result<Answer, SendFailure>;
 
-/// An operation as a state machine. Its shell calls `start`, does what the effects say, and hands
-/// in what happens until [`Coordinator::is_finished`].
+/// An operation as a state machine. The driver calls `start`, performs the effects, and passes in
+/// responses, views and timer events until [`Coordinator::is_finished`] is true.
 pub trait Coordinator {
     /// What it gives when it succeeds.
     type Done;

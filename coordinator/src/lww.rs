@@ -1,4 +1,8 @@
-//! HEADER
+//! Writes in last-write-wins (`lww`) buckets. Reads are in [`read`](mod@crate::read), which also
+//! serves `siblings` buckets.
+//!
+//! - [`write`](mod@write): put and delete, with hinted handoff
+//! - [`touch`]: a new expiry for the current version
 
 pub mod touch;
 pub mod write;

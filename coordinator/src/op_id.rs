@@ -1,12 +1,13 @@
-//! Names of single writes, for asking later what became of them.
+//! Write ids, with which a caller can later resolve an unknown outcome.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids;
 use std::fmt;
 use std::str::FromStr;
 
-/// Names one write of a strong bucket whose outcome is not known. [`annulet::Bucket::resolve`] tells
-/// what became of it, in this process or another: it can be kept as text.
+/// Identifies a write to a strong bucket whose outcome is unknown. Pass it to `Bucket::resolve` to
+/// find out whether the write was applied. The id converts to and from a string, so it can be
+/// stored or resolved by another process.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -26,7 +27,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OpId {
     op: ids::OpId,
-    /// Number of the round in which it may first have been accepted.
+    /// The ballot number of the first round in which the write may have been accepted.
     since: u64,
 }
 
@@ -36,12 +37,12 @@ impl OpId {
         Self { op, since }
     }
 
-    /// The operation.
+    /// The id of the operation.
     pub(crate) fn op(&self) -> ids::OpId {
         self.op
     }
 
-    /// The round in which it may first have been accepted.
+    /// The ballot of the first round in which the write may have been accepted.
     pub(crate) fn since(&self) -> Ballot {
         Ballot {
             number: self.since,
@@ -69,7 +70,7 @@ impl FromStr for OpId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` does not name a write");
+        let wrong = || format!("`{text}` is not a valid operation id");
         let number = |part: &str| {
             let digits = (1..=16).contains(&part.len());
             let digits = digits && part.bytes().all(|byte| byte.is_ascii_hexdigit());

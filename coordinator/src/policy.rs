@@ -1,4 +1,11 @@
-//! Decisions that stand alone: each is a small piece of data and a function over it.
+//! Self-contained client policies. Each is a small piece of state with functions over it.
+//!
+//! - [`replicas`]: the order in which replicas are tried
+//! - [`hedge`]: when to send a hedged read
+//! - [`retry`]: the retry budget and backoff
+//! - [`admission`], [`throttle`]: load shedding when nodes are overloaded
+//! - [`batch_backoff`]: when to stop batching for a while
+//! - [`unknown_buckets`]: a negative cache of bucket lookups
 
 pub mod admission;
 pub mod batch_backoff;

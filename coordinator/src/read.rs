@@ -1,18 +1,20 @@
-//! Get and exists, with repair: of last-write-wins records, and of concurrent values.
+//! Get and exists, with read repair, for `lww` and `siblings` buckets.
 //!
-//! A read asks as many of the best replicas as its level needs, and another one for each that
-//! fails or is slow. The newest answer wins. If answers differ, the newest record is written back
-//! to the owners that showed an older one, and the read returns once so many hold it that every
-//! later read at the same level must see it: that is what makes quorum reads monotonic (hazard:
-//! read repair is not an optimisation). A read at level `one` returns at once; a sample of them
-//! looks at the other owners afterwards. So does one at level `available`, which may have asked
-//! servers that are no owners.
+//! A read asks as many of the best-ranked replicas as its level requires, plus one more for each
+//! that fails or is slow. The newest response wins. If the responses differ, the newest record is
+//! written back to the stale replicas. The read returns only when enough replicas hold that record
+//! for every later read at the same level to see it. This makes quorum reads monotonic, so read
+//! repair is required for correctness and is not just an optimisation.
 //!
-//! | phase | what is outstanding |
+//! A read at level `one` returns at once, and a sample of such reads checks the other replicas in
+//! the background. The same applies at level `available`, where the read may also have asked
+//! fallback nodes.
+//!
+//! | phase | outstanding requests |
 //! |---|---|
-//! | ask | reads at the owners |
-//! | fetch | a full read at an owner that showed the newest head |
-//! | repair | the newest record, at owners that have not shown it; goes on after the result |
+//! | ask | reads at the replicas |
+//! | fetch | a full read at a replica that returned the newest record header |
+//! | repair | writes of the newest record to replicas that lack it; continues after the result |
 
 mod ask;
 mod batched;
@@ -42,7 +44,7 @@ use std::sync::Arc;
 /// whatever the budget for hedges says: it may have stopped. One that is far has longer.
 pub const SLOW_MS: u64 = 100;
 
-/// What a read that is done says.
+/// The result of a successful read in an `lww` bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadDone {
     /// The newest head seen: a value's or a tombstone's, expired or not.
@@ -64,7 +66,7 @@ enum Phase {
 /// One get or exists in a last-write-wins bucket.
 pub type ReadOperation = Reading<LwwReplies>;
 
-/// One get or exists.
+/// The coordinator of one get or exists, generic over the [`Replies`] of the bucket's mode.
 #[derive(Debug)]
 pub struct Reading<S> {
     start: OpContext,
@@ -99,7 +101,7 @@ pub struct Reading<S> {
     completed: bool,
 }
 
-/// Who is brought the newest record.
+/// The replicas that read repair sends the newest record to.
 #[derive(Debug)]
 struct Repair {
     /// Owners that hold it.
@@ -117,7 +119,7 @@ impl<S: Replies> Reading<S> {
     /// `InvalidInput` if the level asks for more owners than there are, or the bucket is of another
     /// mode; nothing was sent.
     pub fn new(start: OpContext, head_only: bool) -> Result<Self> {
-        start.expect(S::MODE, "such read")?;
+        start.expect(S::MODE, "this read")?;
         let owners = start.owners();
         let quorum = start.quorum(Side::Read, &owners)?;
         let owned: Nodes = owners.all().collect();
@@ -179,7 +181,7 @@ impl<S: Replies> Reading<S> {
             }
             (Phase::Repair | Phase::Over, other) => {
                 // What it showed before still stands: others are brought it.
-                let why = format!("server {node} answered a repair with {other:?}");
+                let why = format!("node {node} sent an unexpected response to a repair: {other:?}");
                 let error = Error::new(ErrorKind::Unavailable, why);
                 self.owners.lose(node, error);
             }
@@ -259,8 +261,8 @@ impl<S: Replies> Reading<S> {
             let error = self.owners.failure(match self.phase {
                 Phase::Ask if self.widened => NOT_AS_MUCH,
                 Phase::Ask => TOO_FEW,
-                Phase::Fetch => "no owner sent the newest value",
-                Phase::Repair | Phase::Over => "too few owners took the newest value",
+                Phase::Fetch => "no replica returned the newest value",
+                Phase::Repair | Phase::Over => "too few replicas acknowledged the read repair",
             });
             self.fail(error, effects);
         }
@@ -613,12 +615,11 @@ impl<S: Replies> Coordinator for Reading<S> {
     }
 }
 
-const TOO_FEW: &str = "too few owners answered the read";
-const NOT_AS_MUCH: &str = "no server that answers has what this session has seen or written (if \
-                           it was lost for good, delete the key)";
+const TOO_FEW: &str = "too few replicas responded to the read";
+const NOT_AS_MUCH: &str = "no reachable node has the version that this session has read or written \
+                           (if it is permanently lost, delete the key)";
 /// The same while those that have it may still answer.
-const NOT_AS_MUCH_YET: &str = "no server that has answered has what this session has seen or \
-                               written";
+const NOT_AS_MUCH_YET: &str = "no node returned the version that this session has read or written";
 
 /// How many must hold what a read returns: so many that every later read at its level meets one,
 /// and at `quorum` a majority, which also lasts when the owners change. `one` and `available`

@@ -1,19 +1,21 @@
-//! Scan: what a bucket holds in one arc of the ring, a page at a time, in order of hashes.
+//! Scan: reads one token range of a bucket, a page at a time, in hash order.
 //!
-//! Each page is read from as many owners as the bucket's read level needs. One sends values, the
-//! others heads. A page ends where the first of those answers ends that were cut off: up to there
-//! each answer is whole, so a key that one of them lacks is absent there. A key of which they
-//! differ is left to be read by itself, with repair.
+//! Each page is read from as many replicas as the bucket's read level requires. One returns values
+//! and the others return record headers. The page ends where the earliest truncated response ends.
+//! Up to that point every response is complete, so a key missing from a response is absent on that
+//! replica. A key on which the replicas disagree is left for a single-key read, with read repair.
 //!
-//! Of buckets of other modes than `lww` owners tell keys only, and which of them are absent: what
-//! is not absent by the word of all that were asked is read by itself. A strong bucket has no
-//! levels: there a majority is asked, as by a read of a key.
+//! In buckets of other modes than `lww`, replicas return only keys and whether each is absent.
+//! Every key that is not absent on all the replicas asked is read individually. A strong bucket has
+//! no levels, so a majority is asked, as for a single-key read.
 //!
-//! In a session a majority is asked at least, and more owners where that one does not show what the
-//! session has seen in another process. The rest is compared when it is given out: see [`part`].
+//! In a session, at least a majority is asked. More replicas are asked if that majority lacks
+//! something that the session saw in another process. The remaining session checks happen when
+//! entries are returned: see [`part`].
 //!
-//! A cursor is the storage key of the last entry, or the beginning of an arc. It means the same
-//! under any view, so a page that is refused for a newer one is asked again from the same cursor.
+//! A cursor is the storage key of the last entry, or the start of a token range. It means the same
+//! under every view, so a page that is refused because of a newer view is retried from the same
+//! cursor.
 
 pub mod part;
 
@@ -37,7 +39,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What a page is to hold.
+/// The size limits of one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimits {
     /// Most entries.
@@ -48,7 +50,7 @@ pub struct PageLimits {
     pub value_bytes: u32,
 }
 
-/// One page, or a part of one.
+/// The result of a scan request: one page, or part of one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ScanDone {
     /// The number of the bucket.
@@ -68,7 +70,7 @@ pub struct ScanDone {
     pub is_whole: bool,
 }
 
-/// A key on which the owners agree.
+/// An entry on which the replicas agree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Scanned {
     /// The key.
@@ -79,7 +81,7 @@ pub struct Scanned {
     pub value: Option<Bytes>,
 }
 
-/// One page.
+/// The coordinator that reads one page.
 #[derive(Debug)]
 pub struct ScanOperation {
     start: OpContext,
@@ -110,8 +112,8 @@ impl ScanOperation {
     pub fn new(start: OpContext, after: Bytes, limits: PageLimits) -> Result<Self> {
         let number = start.bucket().number;
         if parse_storage_key(&after).is_some_and(|(_, bucket, _)| bucket != number) {
-            let why = "the cursor is of another bucket, or of one that was deleted since: take one \
-                       from a page of this bucket";
+            let why = "the cursor belongs to another bucket or to a deleted one: use a cursor from \
+                       a scan of this bucket";
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         let mut scan = Self {
@@ -257,8 +259,8 @@ impl ScanOperation {
     /// What it has not come to.
     fn lack(&self) -> &'static str {
         match self.widened {
-            true => "no owner that answers shows what this session has seen or written",
-            false => "too few owners answered the scan",
+            true => "no replica returned the versions that this session has read or written",
+            false => "too few replicas responded to the scan",
         }
     }
 
@@ -329,14 +331,15 @@ impl ScanOperation {
             let hash = self.start.view.hash(bucket, key);
             let at = storage_key(hash, bucket, key);
             if hash < self.arc.0 || hash > self.arc.1 || at <= last {
-                return Err("keys out of order or of another arc");
+                return Err("keys out of order or outside the token range");
             }
             last = at;
         }
         match &page.reached {
-            Some(reached) if *reached < last || *reached <= self.after => Err("a page that ends \
-                                                                               before it begins"),
-            Some(reached) if position(reached) > self.arc.1 => Err("a page of another arc"),
+            Some(reached) if *reached < last || *reached <= self.after => {
+                Err("a page that ends before it starts")
+            }
+            Some(reached) if position(reached) > self.arc.1 => Err("a page of another token range"),
             Some(_) | None => Ok(()),
         }
     }
@@ -432,7 +435,7 @@ impl Coordinator for ScanOperation {
             return effects;
         }
         let unsound = |why: &str| {
-            let why = format!("server {node} answered a scan with {why}");
+            let why = format!("node {node} responded to a scan with {why}");
             Error::new(ErrorKind::Internal, why)
         };
         match response {

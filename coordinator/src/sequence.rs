@@ -1,5 +1,5 @@
-//! Two operations of which the second begins with what the first found: a read before a write, a
-//! minting before it is sent on.
+//! An operation in two phases, where the second starts from the result of the first. Examples are a
+//! read followed by a write, and assigning a dot followed by replicating the record.
 
 use super::client::{Core, Now};
 use super::{Attempt, Coordinator, Effect, Effects, Response};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Messages of the second part are named from this round on.
 pub(crate) const ROUND: u16 = 1 << 15;
 
-/// What joins the two parts.
+/// Builds the second phase from the result of the first, and the final result from the second.
 pub trait Link: Debug {
     /// The first part.
     type First: Coordinator;
@@ -34,7 +34,7 @@ pub trait Link: Debug {
     fn end(&mut self, second: Result<<Self::Second as Coordinator>::Done>) -> Result<Self::Done>;
 }
 
-/// How it goes on after the first part.
+/// How a sequence continues after its first phase.
 pub enum Joined<L: Link + ?Sized> {
     /// With this result, and nothing more.
     Over(Result<L::Done>),
@@ -48,7 +48,7 @@ pub enum Joined<L: Link + ?Sized> {
     ),
 }
 
-/// See the module.
+/// A coordinator that runs the two phases of a [`Link`] in order.
 #[derive(Debug)]
 pub struct Sequence<L: Link> {
     /// What joins them.

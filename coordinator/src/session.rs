@@ -1,11 +1,12 @@
-//! What a session has seen and written, key by key, so that it is never shown anything older: its
-//! own writes are there, and nothing that it has read goes back, at any level and after failover.
+//! Session guarantees: read-your-writes and monotonic reads, at every level and after failover. A
+//! session records what it has read and written for each key, and never returns anything older.
 //!
-//! An entry may only be forgotten once a majority of the owners holds what it says; from then on,
-//! keys without an entry are read at `quorum`. While no majority answers there are more entries
-//! than there should be, up to [`KEYS_MAX`]: then there is no room for another key. One caller at a
-//! time reads what is too much at a majority, so that it may be forgotten; no other waits for that
-//! while there is room.
+//! An entry may be evicted only once a majority of the key's replicas holds its version. After the
+//! first eviction, keys without an entry are read at `quorum`. While no majority is reachable, the
+//! session grows past its normal size up to [`KEYS_MAX`], and then accepts no new keys.
+//!
+//! One caller at a time reads the excess keys at a majority, so that they can be evicted. Other
+//! callers wait for that only when the session is full.
 
 use super::clock::ClientClock;
 use annulet_protocol::bucket::Mode;
@@ -35,7 +36,7 @@ const PAST_SEEN_MAX: usize = 8 * PAST_MAX;
 /// or whoever goes on from a full token, and can forget nothing of it, could not hand it on.
 const OVERFLOWED_BYTES: usize = 12;
 
-/// See the module.
+/// The newest state that a session has read or written for each key, in eviction order.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     entries: BTreeMap<KeyHash, Entry>,
@@ -75,7 +76,7 @@ impl Entry {
     }
 }
 
-/// How something came to be known.
+/// The kind of operation through which a session learned a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
     /// A read.
@@ -86,7 +87,7 @@ pub enum By {
     Write,
 }
 
-/// A key that can only be forgotten once a read has seen to it that a majority has it.
+/// A key that cannot be evicted until a read has ensured that a majority holds its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsettled {
     /// Where it lies.

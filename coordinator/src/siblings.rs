@@ -1,9 +1,9 @@
-//! Operations in a bucket that keeps concurrent writes.
+//! Operations in `siblings` buckets, which keep concurrent writes.
 //!
-//! - [`read`](mod@read): all concurrent values, and the context to write under
-//! - [`put`]: one owner mints the value, and its record goes to the rest
-//! - [`delete`]: what was seen is merged away by every owner
-//! - [`resolve`]: values that stand unmerged, merged by the application
+//! - [`read`](mod@read): returns all siblings and the context for the next write
+//! - [`put`]: one replica assigns the value's dot, and its record is sent to the others
+//! - [`delete`]: every replica removes the siblings that the context covers
+//! - [`resolve`]: the application merges the siblings that remain
 
 pub mod delete;
 pub mod put;

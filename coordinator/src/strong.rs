@@ -1,23 +1,27 @@
-//! Operations on a key of a strong bucket: rounds of CASPaxos, driven by the client.
+//! Linearizable operations on a key of a strong bucket: CASPaxos rounds, driven by the client.
 //!
-//! A write runs a **round**: a quorum of the owners promises the client's ballot and shows what it
-//! accepted; the change is made of the highest of that; a quorum accepts the result. A round whose
-//! ballot a quorum has reserved with the last one needs its second half only. A failed condition
-//! runs its round to the end as well, or an earlier attempt of anybody could still take effect.
+//! A write runs a **round**. A quorum of replicas promises the client's ballot and returns what it
+//! has accepted. The client applies the change to the state with the highest ballot, and a quorum
+//! accepts the result. If a quorum reserved the ballot in the previous round, only the accept phase
+//! is needed. A write whose condition fails also completes its round, because an earlier attempt by
+//! any client could otherwise still take effect.
 //!
-//! A read asks a quorum what it accepted. If that is **clean** (see [`Votes::are_clean`]), it is
-//! the answer; else it looks again after a moment, since a round of its own would take the place of
-//! one that is under way; after some looks a round settles what is there.
-//! A stale read takes what any one owner shows, but not one that is only to own the key, which may
-//! have nothing of it yet. If its session has seen more, it goes on like the others.
+//! A read asks a quorum what it has accepted. If the replies are **clean** (see
+//! [`Votes::are_clean`]), they are the result. Otherwise the read retries after a short delay,
+//! because a round of its own would preempt a round in progress. After several retries it runs a
+//! round to commit the current state.
 //!
-//! | phase | what is outstanding |
+//! A stale read returns the state of any one replica. It does not use a node that is still becoming
+//! a replica, which may not have the key yet. If the session has seen a newer state, a stale read
+//! continues as a normal read.
+//!
+//! | phase | outstanding requests |
 //! |---|---|
 //! | look | reads at a quorum, for a read |
-//! | prepare | promises of a quorum |
-//! | fetch | a value over 4 KiB, from an owner that accepted it |
-//! | accept | acceptances of all owners; goes on after the result |
-//! | pause | nothing: somebody else's round came first, and gets time to end |
+//! | prepare | promises from a quorum |
+//! | fetch | a value over 4 KiB, from a replica that accepted it |
+//! | accept | accepts at all replicas; continues after the result |
+//! | pause | none: the round was preempted, and backs off so that the other round can finish |
 
 mod backoff;
 mod fetch;
@@ -62,7 +66,7 @@ const OUTBID_MS: u64 = 20;
 /// client that has begun one and gone no further.
 const STOPPED_MS: u64 = 500;
 
-/// What is to be done with a key.
+/// The request that a [`StrongOperation`] carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Read it.
@@ -100,7 +104,7 @@ enum Phase {
     Over,
 }
 
-/// One operation.
+/// The coordinator of one read, write or resolve in a strong bucket.
 #[derive(Debug)]
 pub struct StrongOperation {
     start: OpContext,
@@ -154,14 +158,14 @@ impl StrongOperation {
             Task::Read { .. } | Task::Resolve(_) => error,
         };
         start
-            .expect(Mode::Strong, "conditional write")
+            .expect(Mode::Strong, "a conditional write")
             .map_err(refuse)?;
         let most = start.view.value_bytes_max as usize;
         if let Task::Write(Change::Set { value, .. }) = &task
             && value.len() > most
         {
             let why = format!(
-                "the value has {} bytes, at most {most} are taken",
+                "the value is {} bytes long: the limit is {most} bytes",
                 value.len()
             );
             return Err(refuse(Error::new(ErrorKind::InvalidInput, why)));
@@ -384,7 +388,7 @@ impl StrongOperation {
 
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<StrongDone>) {
         let Some(operation) = self.operation(node) else {
-            let why = format!("server {node} lacks the value, and nobody sends it");
+            let why = format!("node {node} lacks the value, and no replica sent it");
             return self
                 .owners
                 .lose(node, Error::new(ErrorKind::Unavailable, why));
@@ -436,7 +440,7 @@ impl StrongOperation {
             register && value && shown.ballot <= promise.promised
         });
         if !sound || is_promise && promise.promised != self.ballot {
-            let why = format!("server {node} sent a damaged register");
+            let why = format!("node {node} sent a corrupt register");
             let error = Error::new(ErrorKind::Unavailable, why);
             return self.owners.lose(node, error);
         }
@@ -570,7 +574,7 @@ impl StrongOperation {
             }
             (other, _) => {
                 self.exposed |= self.carries();
-                let why = format!("server {node} answered a round with {other:?}");
+                let why = format!("node {node} sent an unexpected Paxos response: {other:?}");
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
         }
@@ -582,7 +586,7 @@ pub(super) fn quorum(start: &OpContext) -> Result<Quorum> {
     start.quorum_at(Level::Quorum, Side::Write, &start.owners())
 }
 
-const TOO_FEW: &str = "too few owners took part in the round";
+const TOO_FEW: &str = "too few replicas took part in the Paxos round";
 
 impl Coordinator for StrongOperation {
     type Done = StrongDone;

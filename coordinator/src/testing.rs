@@ -1,12 +1,12 @@
-//! A coordinator under test: what it sent, what it said, and what it is told.
+//! Test fixtures: views, and a harness that feeds events to a coordinator and records its effects.
 //!
 //! ```text
-//! view of epoch 1   bucket `b`, owners 1, 2, 3
-//! view of epoch 2   bucket `b`, owners 1, 2, 4
-//! joint view        of epoch 2: bucket `b`, owners 1, 2, 3, and 1, 2, 4 to be
-//! grown view        of epoch 2: as in epoch 1, and another bucket
-//! wide view         bucket `b`, owners 1, 2, 3; fallbacks 4, 5, 6
-//! wide joint view   of epoch 2: the same, and owners 1, 2, 4 to be
+//! view of epoch 1   bucket `b`, replicas 1, 2, 3
+//! view of epoch 2   bucket `b`, replicas 1, 2, 4
+//! joint view        epoch 2: bucket `b`, moving from replicas 1, 2, 3 to 1, 2, 4
+//! grown view        epoch 2: as in epoch 1, plus another bucket
+//! wide view         bucket `b`, replicas 1, 2, 3; fallbacks 4, 5, 6
+//! wide joint view   epoch 2: as the wide view, moving to replicas 1, 2, 4
 //! ```
 
 use super::client::{Call, Core, Home, Now, OpContext};
@@ -202,7 +202,7 @@ pub fn too_busy() -> SendFailure {
     SendFailure::Rejected(Error::new(ErrorKind::Overloaded, "too much to do"), None)
 }
 
-/// See the module.
+/// A coordinator under test, with its clock, the messages that it sent and its result.
 pub struct Rig<C: Coordinator> {
     pub core: Core,
     pub now: Now,

@@ -79,7 +79,7 @@ fn check_key(key: &Bytes, operations: &[&Operation], steps_max: usize) -> Result
     let (is_violation, why) = match search.run() {
         End::Found => return Ok(()),
         End::Nowhere => {
-            let why = "no order of the operations explains their answers";
+            let why = "no order of the operations explains their results";
             (true, why.to_owned())
         }
         End::GivenUp => (false, format!("no order was found in {steps_max} steps")),
@@ -107,7 +107,7 @@ pub(crate) fn failure(key: &Bytes, operations: &[&Operation], flaw: Flaw) -> Fai
     match flaw {
         Flaw::Contradiction { why, operations } => Failure::Violation(evidence(why, &operations)),
         Flaw::RepeatedValue(one, other) => {
-            let why = "two operations write the same value, so that reads do not tell which";
+            let why = "two operations write the same value, so a read of it is ambiguous";
             Failure::Undecided(evidence(why.to_owned(), &[one, other]))
         }
     }

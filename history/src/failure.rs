@@ -34,10 +34,10 @@ impl fmt::Display for Evidence {
         write!(f, "key {}: {}", Short(&self.key), self.why)?;
         if !self.prefix.is_empty() {
             let count = self.prefix.len();
-            write!(f, "\n  {count} operations can be put in order, at last:")?;
+            write!(f, "\n  {count} operations can be ordered, ending with:")?;
             let skipped = count.saturating_sub(PRINTED_MAX);
             list(f, self.prefix.iter().skip(skipped))?;
-            f.write_str("\n  and then not all of these:")?;
+            f.write_str("\n  but not all of these can follow:")?;
         }
         list(f, self.unplaced.iter().take(PRINTED_MAX))?;
         match self.unplaced.len().saturating_sub(PRINTED_MAX) {

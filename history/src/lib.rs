@@ -1,16 +1,16 @@
-//! Histories of operations on single keys, and whether a store that is linearizable can have given
-//! their answers.
+//! A linearizability checker for histories of single-key operations.
 //!
-//! Linearizable means: each operation takes effect at one moment between its call and its return,
-//! and in the order of these moments every answer is that of a register which one process uses
-//! alone. Keys have nothing to do with each other, so each is checked by itself.
+//! A history is linearizable if each operation can take effect at one instant between its call and
+//! its return, such that every response matches that of a register used by a single process in that
+//! order. Keys are independent, so each key is checked separately.
 //!
 //! # Layout
-//! - [`operation`]: what was asked and what came of it; [`lines`]: the same as JSON Lines
-//! - [`mod@check`]: is there such an order? [`register`]: what an operation asks of it
-//! - [`versions`]: do versions rise? [`failure`]: what is wrong, for people
+//! - [`operation`]: a request and its outcome; [`lines`]: the JSON Lines format of a history
+//! - [`mod@check`]: the search for a valid order; `register`: the constraints that each operation
+//!   puts on that order
+//! - [`versions`]: the check that versions increase; [`failure`]: the human-readable report
 //!
-//! Nothing here runs operations or reads clocks: the simulator and `annulet check` do.
+//! This crate neither runs operations nor reads clocks. The simulator and `annulet check` do that.
 
 pub mod check;
 pub mod failure;

@@ -223,7 +223,7 @@ impl<'a> Arg<'a> {
             (OpName::Get | OpName::Delete, ..) => Err(String::from("this op has no arg")),
             (OpName::Put, None, _) => Err(String::from("op `put` needs arg.value")),
             (OpName::Put, Some(_), Some(_)) => {
-                Err(String::from("op `put` has no condition: it is `cas` then"))
+                Err(String::from("op `put` takes no condition: use op `cas`"))
             }
             (OpName::Cas, _, None) => Err(String::from(
                 "op `cas` needs arg.if_version or arg.if_absent",

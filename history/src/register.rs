@@ -160,7 +160,7 @@ impl<'a> Facts<'a> {
         for (index, operation) in operations.iter().enumerate() {
             if !operation.is_answered_in_kind() {
                 return Err(contradiction(
-                    "an answer is none to what was asked",
+                    "a result does not match its operation",
                     [index],
                 ));
             }
@@ -192,7 +192,7 @@ impl<'a> Facts<'a> {
                 Some(other) if other != version => {
                     let witness = shown_by.get(&writer).copied().unwrap_or(writer);
                     return Err(contradiction(
-                        "one value was shown at two versions",
+                        "one value was returned with two versions",
                         [witness, index],
                     ));
                 }
@@ -207,7 +207,10 @@ impl<'a> Facts<'a> {
             if let Some(version) = version
                 && let Some(other) = self.makers.insert(version, index)
             {
-                return Err(contradiction("two writes have one version", [other, index]));
+                return Err(contradiction(
+                    "two writes have the same version",
+                    [other, index],
+                ));
             }
         }
         Ok(())
@@ -222,7 +225,7 @@ impl<'a> Facts<'a> {
             };
             if let Some(other) = replaced_by.insert(version, index) {
                 return Err(contradiction(
-                    "two writes replaced one version: an update was lost",
+                    "two writes replaced the same version: an update was lost",
                     [other, index],
                 ));
             }
@@ -246,7 +249,7 @@ impl<'a> Facts<'a> {
                 "a value was read whose write never took effect",
                 [refused, index],
             ),
-            None => contradiction("a value was read that nobody wrote", [index]),
+            None => contradiction("a value was read that was never written", [index]),
         }
     }
 

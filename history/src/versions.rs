@@ -62,7 +62,7 @@ fn check_key(key: &Bytes, operations: &[&Operation]) -> Result<(), Failure> {
         };
         if sight.made.is_some_and(|made| made <= highest) {
             return violation(
-                "a write made a version that is not higher than an earlier one",
+                "a write created a version that is not higher than an earlier one",
                 &[shower, operation],
             );
         }

@@ -31,40 +31,56 @@ class NoDate extends Date {
 
 test('wrong types are type errors that say what is expected', async () => {
   const wrong = [
-    [() => bucket.get(7), /a key is a string or a Uint8Array, not number/],
+    [() => bucket.get(7), /a key must be a string or a Uint8Array, not number/],
     [() => bucket.get(), /not undefined/],
-    [() => bucket.put('k', 'text'), /a value is a Buffer or a Uint8Array, not string: encode it/],
+    [
+      () => bucket.put('k', 'text'),
+      /a value must be a Buffer or a Uint8Array, not string: encode it/,
+    ],
     [() => bucket.put('k', null), /not null/],
     [() => bucket.put('k', [1, 2]), /not Array/],
-    [() => bucket.put('k', Buffer.from('v'), { ttl: 5 }), /no option `ttl` here; there are: ttlMs/],
-    [() => bucket.put('k', Buffer.from('v'), { ttlMs: '5' }), /ttlMs is a number, not string/],
-    [() => bucket.put('k', Buffer.from('v'), 5), /options are an object, not number/],
-    [() => bucket.delete('k', Buffer.from('v')), /options are an object, not Buffer/],
-    [() => bucket.get('k', { level: 1 }), /level is a string/],
-    [() => bucket.get('k', { stale: 'yes' }), /stale is true or false/],
-    [() => bucket.get('k', { signal: {} }), /signal is an AbortSignal/],
-    [() => bucket.touch('k', { expiresAtMs: new NoDate() }), /expiresAtMs is a number, not string/],
-    [() => bucket.putIfVersion('k', Buffer.from('v')), /a version is a string/],
-    [() => bucket.update('k', 'v'), /change is a function/],
-    [() => bucket.multiGet('key'), /keys are several/],
-    [() => bucket.put('k', new Proxy(new Uint8Array(1), {})), /a value is a Buffer/],
-    [() => bucket.get(Object.setPrototypeOf(new Float64Array(1), Uint8Array.prototype)), /a key is/],
-    [() => bucket.multiPut([['k']]), /an entry is a pair/],
-    [() => client.createBucket('b', { replicas: 256 }), AnnuletError, /256 replicas: that is more/],
-    [() => client.createBucket('b', { replicas: -1 }), AnnuletError, /there must be at least 1/],
-    [() => connect({ profile, connectionsMax: 0 }), AnnuletError, /there must be at least 1/],
-    [async () => client.bucket(7), /a name is a string/],
-    [async () => new Bucket('plain'), /a bucket is made by `client.bucket\(name\)`/],
-    [async () => client.sessionFrom('token'), /a value is a Buffer/],
-    [async () => bucket.scan({ pageEntries: 1.5 }), RangeError, /a whole number/],
-    [async () => counterTotal('7'), /a value is a Buffer or a Uint8Array, not string/],
-    [async () => counterAdd(null), /an amount is a whole number, not undefined/],
-    [async () => counterAdd(null, 0.5), RangeError, /a whole number, not 0.5/],
-    [async () => setElements(7), /a value is a Buffer/],
-    [async () => setOf('text'), /elements are several/],
-    [async () => setOf(7), /elements are several/],
-    [() => connect(profile), /options are an object/],
-    [() => connect({ profile: 5 }), /profile is a string/],
+    [
+      () => bucket.put('k', Buffer.from('v'), { ttl: 5 }),
+      /unknown option `ttl`; valid options: ttlMs/,
+    ],
+    [() => bucket.put('k', Buffer.from('v'), { ttlMs: '5' }), /ttlMs must be a number, not string/],
+    [() => bucket.put('k', Buffer.from('v'), 5), /options must be an object, not number/],
+    [() => bucket.delete('k', Buffer.from('v')), /options must be an object, not Buffer/],
+    [() => bucket.get('k', { level: 1 }), /level must be a string/],
+    [() => bucket.get('k', { stale: 'yes' }), /stale must be true or false/],
+    [() => bucket.get('k', { signal: {} }), /signal must be an AbortSignal/],
+    [
+      () => bucket.touch('k', { expiresAtMs: new NoDate() }),
+      /expiresAtMs must be a number, not string/,
+    ],
+    [() => bucket.putIfVersion('k', Buffer.from('v')), /a version must be a string/],
+    [() => bucket.update('k', 'v'), /change must be a function/],
+    [() => bucket.multiGet('key'), /keys must be an array/],
+    [() => bucket.put('k', new Proxy(new Uint8Array(1), {})), /a value must be a Buffer/],
+    [
+      () => bucket.get(Object.setPrototypeOf(new Float64Array(1), Uint8Array.prototype)),
+      /a key must be/,
+    ],
+    [() => bucket.multiPut([['k']]), /an entry must be a \[key, value\] pair/],
+    [
+      () => client.createBucket('b', { replicas: 256 }),
+      AnnuletError,
+      /replicas 256: it is too large/,
+    ],
+    [() => client.createBucket('b', { replicas: -1 }), AnnuletError, /it must be at least 1/],
+    [() => connect({ profile, connectionsMax: 0 }), AnnuletError, /it must be at least 1/],
+    [async () => client.bucket(7), /a name must be a string/],
+    [async () => new Bucket('plain'), /use `client.bucket\(name\)` to get a Bucket/],
+    [async () => client.sessionFrom('token'), /a value must be a Buffer/],
+    [async () => bucket.scan({ pageEntries: 1.5 }), RangeError, /an integer/],
+    [async () => counterTotal('7'), /a value must be a Buffer or a Uint8Array, not string/],
+    [async () => counterAdd(null), /an amount must be an integer, not undefined/],
+    [async () => counterAdd(null, 0.5), RangeError, /an integer, not 0.5/],
+    [async () => setElements(7), /a value must be a Buffer/],
+    [async () => setOf('text'), /elements must be an array/],
+    [async () => setOf(7), /elements must be an array/],
+    [() => connect(profile), /options must be an object/],
+    [() => connect({ profile: 5 }), /profile must be a string/],
   ]
   for (const [call, ...expected] of wrong) {
     const kind = expected.length === 2 ? expected[0] : TypeError
@@ -129,7 +145,7 @@ test('bytes that are gone are refused, and not taken for none', async () => {
       async () => counterAdd(bytes, 1),
       async () => setOf([bytes]),
     ]
-    const refused = { name: 'TypeError', message: /the memory of these bytes was transferred/ }
+    const refused = { name: 'TypeError', message: /the buffer was transferred/ }
     for (const call of calls) await assert.rejects(call, refused, `${call}`)
   }
   assert.equal((await bucket.get('gone')).value.toString(), 'v')
@@ -168,7 +184,7 @@ test('text that has no UTF-8 is refused wherever text goes in', async () => {
     (half) => connect({ profile, zone: half }),
     (half) => connect({ profile, region: half }),
   ]
-  const refused = { name: 'TypeError', message: /has half of a surrogate pair.*: cut text between/ }
+  const refused = { name: 'TypeError', message: /has an unpaired surrogate.*: split strings only/ }
   for (const call of calls) {
     for (const half of ['k\ud800', '\udc00k', '\udc00\ud800']) {
       await assert.rejects(() => call(half), refused, `${call}`)

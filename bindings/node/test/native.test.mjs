@@ -16,9 +16,9 @@ test('whoever has no native module is told where one comes from', async () => {
       await import('annulet').catch(({ message }) => console.log(message))`,
       profile,
     )
-  assert.match(await said('platform', 'sunos'), /is for Linux and macOS, not sunos-/)
+  assert.match(await said('platform', 'sunos'), /needs Linux or macOS, not sunos-/)
   // A file: of the packages' names the registry has none, and anybody may take them.
-  assert.match(await said('arch', 'mips'), /no native module .* as annulet-\w+-mips\S*\.tgz, /)
+  assert.match(await said('arch', 'mips'), /no native module .* install annulet-\w+-mips\S*\.tgz /)
 })
 
 test('what copies only the files that a program needs finds the native module', () => {

@@ -68,7 +68,7 @@ test('methods take the options that their types have, and no others', async () =
   const compare = async (name, type, call) => {
     const error = await call({ nothing: 1 }).catch((error) => error)
     assert.ok(error instanceof TypeError, `${name}: ${error}`)
-    const [, named] = /there are: (.*)$/.exec(error.message)
+    const [, named] = /valid options: (.*)$/.exec(error.message)
     assert.deepEqual(named.split(', ').sort(), [...interfaces.get(type)].sort(), name)
     checked += 1
   }

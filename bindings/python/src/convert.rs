@@ -31,7 +31,7 @@ impl<'py> FromPyObject<'_, 'py> for Key {
         }
         match given.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(Bytes::copy_from_slice(bytes.as_bytes()))),
-            Err(_) => Ok(Self(viewed(&given, "a key is str or bytes-like")?)),
+            Err(_) => Ok(Self(viewed(&given, "a key must be str or bytes-like")?)),
         }
     }
 }
@@ -42,7 +42,7 @@ impl<'py> FromPyObject<'_, 'py> for Value {
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         match given.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(copied(&bytes))),
-            Err(_) => Ok(Self(viewed(&given, "a value is bytes-like")?)),
+            Err(_) => Ok(Self(viewed(&given, "a value must be bytes-like")?)),
         }
     }
 }
@@ -67,7 +67,7 @@ fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
             false => "",
         };
         let name = given.get_type().name().map(|name| name.to_string());
-        let name = name.unwrap_or_else(|_| "something else".into());
+        let name = name.unwrap_or_else(|_| "an unknown type".into());
         PyTypeError::new_err(format!("{expected}, not {name}{hint}"))
     };
     let view = match PyMemoryView::from(given) {
@@ -84,7 +84,7 @@ impl<'py> FromPyObject<'_, 'py> for Milliseconds {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        let what = "a duration is a number of seconds or a timedelta";
+        let what = "a duration must be a number of seconds or a timedelta";
         seconds(&given, intern!(given.py(), "total_seconds"), what).map(Self)
     }
 }
@@ -93,7 +93,7 @@ impl<'py> FromPyObject<'_, 'py> for Moment {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
-        let what = "a moment is a number of seconds since 1970 or a datetime";
+        let what = "an expiry time must be a number of seconds since 1970 or a datetime";
         seconds(&given, intern!(given.py(), "timestamp"), what).map(Self)
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn set_of<'py>(
     elements: &Bound<'py, PyAny>,
 ) -> PyResult<Bound<'py, PyBytes>> {
     if elements.is_instance_of::<PyString>() {
-        let why = "elements are several, and not a str: give a list of one";
+        let why = "elements must be an iterable, not a str: wrap a single element in a list";
         return Err(PyTypeError::new_err(why));
     }
     let elements = elements.try_iter()?.map(|element| {

@@ -83,7 +83,7 @@ impl Operation {
             State::Ready(work) => Ok(work),
             other => {
                 *state = other;
-                Err(PyRuntimeError::new_err("the operation was begun before"))
+                Err(PyRuntimeError::new_err("the operation was already started"))
             }
         }
     }
@@ -126,7 +126,7 @@ impl Operation {
             (Some(Ok(answer)), _) => answer(py),
             (Some(Err(error)), _) => Err(raised(py, &error)),
             (None, Some(interrupted)) => Err(interrupted),
-            (None, None) => Err(PyRuntimeError::new_err("the operation was given up")),
+            (None, None) => Err(PyRuntimeError::new_err("the operation was cancelled")),
         }
     }
 }

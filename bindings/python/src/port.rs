@@ -103,8 +103,8 @@ impl Port {
         if self.process == facade::process() {
             return Ok(());
         }
-        let why = "this event loop ran before the process was forked: make a new one in the child, \
-                   as `asyncio.run` does, and connect there";
+        let why = "this event loop ran before the process was forked: create a new one in the \
+                   child, for example with `asyncio.run`, and connect there";
         Err(raised(
             py,
             &annulet::Error::new(annulet::ErrorKind::Closed, why),
@@ -192,7 +192,7 @@ impl Port {
             Ok(answer) => answer(py),
             Err(error) => Err(raised(py, &error)),
         }));
-        let no_memory = |_| Err(PyMemoryError::new_err("no memory for a result"));
+        let no_memory = |_| Err(PyMemoryError::new_err("out of memory for a result"));
         let shown = shown.unwrap_or_else(no_memory);
         match shown {
             Ok(value) => future.call_method1(intern!(py, "set_result"), (value,))?,
@@ -206,8 +206,8 @@ impl Port {
 
     /// Ends what waits in a forked process, whose parent alone gets the results.
     fn end(&self, py: Python<'_>) {
-        let why = "this call was begun before the process was forked: only the parent is told what \
-                   comes of it";
+        let why = "this call was started before the process was forked: only the parent receives \
+                   its result";
         let error = annulet::Error::new(annulet::ErrorKind::Closed, why);
         let waiting = std::mem::take(&mut *self.waiting());
         for (_, future) in waiting {

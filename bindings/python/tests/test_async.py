@@ -145,7 +145,7 @@ def test_an_operation_that_is_given_up_is_over_at_once(scene: dict[str, Any]) ->
                 operation = native(bucket).get("given up", None, 60, False)
                 future = operation.begin()
                 operation.cancel()
-                with pytest.raises(annulet.Closed, match="given up"):
+                with pytest.raises(annulet.Closed, match="cancelled"):
                     await future
 
     asyncio.run(main())
@@ -261,7 +261,7 @@ def test_what_a_change_or_a_merge_forgets_to_give_is_no_deletion(profile: str) -
             assert not await strong.exists("forgotten")
             await carts.put("forgotten", b"a")
             await carts.put("forgotten", b"b")
-            with pytest.raises(annulet.InvalidInput, match="nothing was made"):
+            with pytest.raises(annulet.InvalidInput, match="the merge returned no value"):
                 await carts.get_merged("forgotten", lambda values: values.sort())  # type: ignore[arg-type, return-value]
 
     asyncio.run(main())

@@ -32,17 +32,19 @@ def client(profile: str) -> Any:
 
 def test_wrong_types_are_type_errors_that_say_what_is_expected(client: Any) -> None:
     bucket = client.bucket("plain")
-    with pytest.raises(TypeError, match="a key is str or bytes-like, not int"):
+    with pytest.raises(TypeError, match="a key must be str or bytes-like, not int"):
         bucket.get(7)
-    with pytest.raises(TypeError, match="a value is bytes-like, not str: encode it first"):
+    with pytest.raises(TypeError, match="a value must be bytes-like, not str: encode it first"):
         bucket.put("k", "text")
-    with pytest.raises(TypeError, match="a value is bytes-like, not NoneType"):
+    with pytest.raises(TypeError, match="a value must be bytes-like, not NoneType"):
         bucket.put("k", None)
     with pytest.raises(
-        TypeError, match="a duration is a number of seconds or a timedelta, not str"
+        TypeError, match="a duration must be a number of seconds or a timedelta, not str"
     ):
         bucket.put("k", b"v", ttl="soon")
-    with pytest.raises(TypeError, match="a moment is a number of seconds since 1970 or a datetime"):
+    with pytest.raises(
+        TypeError, match="an expiry time must be a number of seconds since 1970 or a datetime"
+    ):
         bucket.put("k", b"v", expires_at="tomorrow")
     with pytest.raises(TypeError):
         bucket.get("k", level=1)
@@ -50,7 +52,7 @@ def test_wrong_types_are_type_errors_that_say_what_is_expected(client: Any) -> N
         bucket.get("k", "quorum")
     with pytest.raises(TypeError):
         client.bucket(7)
-    with pytest.raises(TypeError, match="give a list of one"):
+    with pytest.raises(TypeError, match=r"not str: use \[key\]"):
         bucket.multi_get("key")
     with pytest.raises(ValueError):
         bucket.multi_put([("k",)])
@@ -63,13 +65,13 @@ def test_wrong_types_are_type_errors_that_say_what_is_expected(client: Any) -> N
 def test_counters_and_sets_take_plain_types_and_no_others() -> None:
     wrong: list[Any] = [7, "text", Odd]
     for value in wrong:
-        with pytest.raises(TypeError, match="a value is bytes-like"):
+        with pytest.raises(TypeError, match="a value must be bytes-like"):
             annulet.counter_total(value)
     with pytest.raises(TypeError):
         annulet.counter_add(None, Odd)
     with pytest.raises(OverflowError):
         annulet.counter_add(None, 2**70)
-    with pytest.raises(TypeError, match="give a list of one"):
+    with pytest.raises(TypeError, match="wrap a single element in a list"):
         annulet.set_of("text")
     with pytest.raises(TypeError):
         annulet.set_of([Odd])
@@ -79,12 +81,12 @@ def test_counters_and_sets_take_plain_types_and_no_others() -> None:
 
 def test_numbers_out_of_range_are_refused_with_a_sentence(client: Any, profile: str) -> None:
     for most in (0, -1, 2**40, 2**200, -(2**200)):
-        with pytest.raises(annulet.InvalidInput, match="most connections"):
+        with pytest.raises(annulet.InvalidInput, match="connection limit"):
             annulet.sync.connect(profile=profile, connections_max=most)
     for replicas in (0, -1, 300, 2**70):
         with pytest.raises(annulet.InvalidInput, match="replicas"):
             client.create_bucket("odd", replicas=replicas)
-    with pytest.raises(annulet.InvalidInput, match="entries of a page"):
+    with pytest.raises(annulet.InvalidInput, match="page size"):
         client.bucket("plain").scan(page_entries=-1)
     with pytest.raises(OverflowError):
         client.bucket("plain").get("k", timeout=10**400)

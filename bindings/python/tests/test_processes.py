@@ -396,7 +396,7 @@ def test_a_value_that_is_too_long_is_refused_where_there_is_no_memory_for_it(pro
         """,
         profile,
     )
-    assert said.startswith("the value has 2147483648 bytes, at most ")
+    assert said.startswith("the value is 2147483648 bytes long: the limit is ")
 
 
 def test_the_interpreter_ends_whatever_is_under_way(scene: dict[str, Any]) -> None:

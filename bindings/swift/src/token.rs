@@ -43,7 +43,7 @@ impl Token {
         let task = {
             let mut state = self.lock();
             if matches!(*state, State::Cancelled) {
-                let error = Error::new(ErrorKind::Closed, "the operation was given up");
+                let error = Error::new(ErrorKind::Closed, "the operation was cancelled");
                 return Err(error.into());
             }
             let task = facade::spawn(operation)?;

@@ -1,5 +1,5 @@
-//! Making, changing and deleting buckets. The servers decide each change among themselves; any one
-//! of them takes it.
+//! Creating, changing, deleting and listing buckets. Any node accepts a change, and the metadata
+//! voters commit it.
 
 use crate::admin::changes::make;
 use crate::client::Client;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The policy of a new bucket. All but levels and time to live never changes.
+/// The policy of a new bucket. Only the consistency levels and the TTL can be changed later.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -50,26 +50,26 @@ use std::time::Duration;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketOptions {
-    /// How concurrent writes are settled.
+    /// How the bucket handles concurrent writes.
     pub mode: Mode,
-    /// Owners of each key in each region, 1 to 7, at most the cluster's list length; `None`: 3, or
-    /// that length if it is less.
+    /// The replication factor per region: 1 to 7, and at most the cluster's maximum replication
+    /// factor. `None` means 3, or that maximum if it is lower.
     pub replicas: Option<u8>,
-    /// When a write is acknowledged. Strong buckets take `group` only.
+    /// Whether a write is acknowledged before or after its fsync. Strong buckets require `group`.
     pub durability: Durability,
-    /// Level of reads that name none. Strong buckets take no other than `quorum`.
+    /// The default consistency level of reads. Strong buckets require `quorum`.
     pub read_level: Level,
-    /// Level of writes that name none. Strong buckets take no other than `quorum`.
+    /// The default consistency level of writes. Strong buckets require `quorum`.
     pub write_level: Level,
-    /// How long a value lives if its writer does not say; `None`: for good.
+    /// The default TTL of values. `None` means that they never expire.
     pub ttl: Option<Duration>,
-    /// What readers make of concurrent values by themselves, in a bucket of mode `siblings`.
+    /// The function with which reads merge siblings automatically. Only for mode `siblings`.
     pub merge: Option<Merge>,
 }
 
 impl BucketOptions {
-    /// A bucket of this mode with the defaults: 3 replicas, durability `group`, quorum reads and
-    /// writes, values that live for good.
+    /// Returns the default options for this mode: 3 replicas, durability `group`, quorum reads and
+    /// writes, and no TTL.
     ///
     /// ```
     /// use annulet::{BucketOptions, Durability, Level, Mode};
@@ -92,7 +92,7 @@ impl BucketOptions {
     }
 }
 
-/// What is to change of a bucket. The default leaves everything as it is.
+/// Changes to a bucket's policy. The default value changes nothing.
 ///
 /// ```
 /// use annulet::{BucketChanges, Level, Ttl};
@@ -107,18 +107,17 @@ impl BucketOptions {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketChanges {
-    /// How long a value lives if its writer does not say: [`Ttl::After`] or [`Ttl::Never`].
-    /// Values that are there keep the end that they have.
+    /// The new default TTL: [`Ttl::After`] or [`Ttl::Never`]. Existing values keep their expiry.
     pub ttl: Ttl,
-    /// Level of reads that name none. Strong buckets have none to change.
+    /// The new default consistency level of reads. Not available for strong buckets.
     pub read_level: Option<Level>,
-    /// Level of writes that name none. Strong buckets have none to change.
+    /// The new default consistency level of writes. Not available for strong buckets.
     pub write_level: Option<Level>,
 }
 
 impl Client {
-    /// Makes a bucket, whose name has 1 to 64 characters, and gives it as it was made. It can be
-    /// used at once, from every client. A cluster has up to 10,000 buckets.
+    /// Creates a bucket and returns its policy. Every client can use the bucket immediately. A name
+    /// has 1 to 64 characters, and a cluster holds up to 10,000 buckets.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -140,10 +139,12 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Conflict` if there is a bucket of that name, `InvalidInput` if the policy cannot be,
-    /// `Unauthorized` without the role `admin`, `Unavailable` if too few servers can be reached to
-    /// decide it, `Timeout` if none does within 12 s: then [`Error::outcome`] says whether it may
-    /// be made later all the same.
+    /// - `Conflict` if a bucket with this name exists.
+    /// - `InvalidInput` if the policy is invalid.
+    /// - `Unauthorized` if the client lacks the `admin` role.
+    /// - `Unavailable` if too few nodes are reachable to commit the change.
+    /// - `Timeout` if no node commits it within 12 s. [`Error::outcome`] then tells whether the
+    ///   bucket may still be created.
     pub async fn create_bucket(
         &self,
         name: impl Into<String>,
@@ -175,7 +176,7 @@ impl Client {
         made
     }
 
-    /// Changes a bucket's policy, and gives it as it is now.
+    /// Changes a bucket's policy and returns the new policy.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -198,15 +199,15 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::create_bucket`]; `InvalidInput` if there is no such bucket, `Conflict`
-    /// if it was deleted or made anew meanwhile.
+    /// The same as [`Client::create_bucket`]. Also `InvalidInput` if the bucket does not exist, and
+    /// `Conflict` if it was deleted or recreated concurrently.
     pub async fn set_bucket(&self, name: &str, changes: &BucketChanges) -> Result<BucketPolicy> {
         let ttl_ms = match changes.ttl {
             Ttl::Bucket => None,
             Ttl::Never => Some(0),
             Ttl::After(ttl) => Some(milliseconds(ttl)?),
             Ttl::Until(_) => {
-                let why = "a bucket's time to live is a duration, not a moment";
+                let why = "a bucket's TTL must be a duration, not a point in time";
                 return Err(Error::new(ErrorKind::InvalidInput, why));
             }
         };
@@ -221,8 +222,8 @@ impl Client {
         self.change(BucketCommand::Set(set)).await
     }
 
-    /// Deletes a bucket with all that is in it, for good: a bucket made anew under its name is
-    /// another one, and empty.
+    /// Permanently deletes a bucket and all of its data. A bucket created later with the same name
+    /// is a different bucket and starts empty.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -240,7 +241,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::set_bucket`].
+    /// The same as [`Client::set_bucket`].
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
         let number = Some(self.number_of(name).await?);
         let delete = DeleteBucket {
@@ -251,8 +252,8 @@ impl Client {
         Ok(())
     }
 
-    /// The buckets of the cluster, in order of their making. Looks for the newest view first, and
-    /// goes by the one that is known if no server has a newer one.
+    /// Lists the cluster's buckets in creation order. Refreshes the view first, and uses the cached
+    /// view if no node returns a newer one.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -268,20 +269,22 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Closed` once the client was closed.
+    /// `Closed` if the client was closed.
     pub async fn buckets(&self) -> Result<Vec<BucketPolicy>> {
         let shared = self.shared();
         shared.check_open()?;
         let newer = self.view().ordinal() + 1;
         if let Err(why) = shared.refresh(newer).await {
-            tracing::debug!(%why, "no newer view");
+            tracing::debug!(%why, "no newer view was found");
         }
         Ok(self.view().buckets.clone())
     }
 
-    /// The bucket of this name, as this client knows it; `None`: the cluster has none. One that is
-    /// not known here may be new: then the servers are asked, though not twice within a second, and
-    /// ever less often while they have none, down to every 8 s.
+    /// Returns the policy of the named bucket from the cached view, or `None` if the cluster has no
+    /// such bucket.
+    ///
+    /// A bucket that is missing from the cached view may be new, so the client asks the nodes. It
+    /// asks at most once a second, and backs off to once every 8 s while the bucket is not found.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -295,8 +298,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if no bucket can have this name, `Unavailable` if too few servers say whether
-    /// there is one, `Closed` once the client was closed.
+    /// `InvalidInput` if the name is not a valid bucket name, `Unavailable` if too few nodes
+    /// respond to tell whether the bucket exists, and `Closed` if the client was closed.
     pub async fn find_bucket(&self, name: &str) -> Result<Option<BucketPolicy>> {
         let shared = self.shared();
         shared.check_open()?;
@@ -335,7 +338,7 @@ impl Client {
         let BucketReply { epoch, bucket, .. } = reply;
         if let Err(why) = shared.refresh(epoch).await {
             // It is fetched when it is needed.
-            tracing::debug!(%why, epoch = number_of(epoch), "the view of a change that was made");
+            tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
         }
         Ok(bucket)
     }
@@ -349,7 +352,7 @@ fn milliseconds(ttl: Duration) -> Result<u64> {
         Ok(ms) if ms > 0 => Ok(ms),
         Ok(_) | Err(_) => Err(Error::new(
             ErrorKind::InvalidInput,
-            "a time to live must be at least 1 ms, and less than 2^64 ms",
+            "a TTL must be at least 1 ms and less than 2^64 ms",
         )),
     }
 }

@@ -1,4 +1,5 @@
-//! Changes that the servers decide among themselves: any one of them takes it.
+//! Submits a metadata change. Any node accepts one, so the client tries them in turn and tracks
+//! whether the change may have been committed.
 
 use crate::driver::shared::Shared;
 use crate::net::connection::{Connection, Frames};
@@ -18,7 +19,7 @@ const SERVER_MAX: Duration = Duration::from_secs(6);
 /// Reads a reply.
 type Decode<R> = fn(&[u8]) -> std::result::Result<R, DecodeError>;
 
-/// How long something that servers decide is waited for.
+/// The timeouts of a metadata request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
     /// In all.
@@ -72,7 +73,7 @@ pub(crate) async fn make_within<R>(
     make_at(addresses, patience.whole, open, post).await
 }
 
-/// What is known of a change that no server has confirmed.
+/// The outcome so far of a change that no node has confirmed.
 struct Course {
     outcome: Outcome,
     /// Why the last server that was asked has not.
@@ -147,12 +148,12 @@ where
                 Err(failure) => course.failed(before, &address, failure)?,
             }
         }
-        let unknown = || Error::new(ErrorKind::Unavailable, "no server is known");
+        let unknown = || Error::new(ErrorKind::Unavailable, "no node address is known");
         Err(course.last.clone().unwrap_or_else(unknown))
     };
     let made = tokio::time::timeout(limit, asking).await;
     made.unwrap_or_else(|_| {
-        let mut why = format!("no server made the change within {} s", limit.as_secs());
+        let mut why = format!("no node committed the change within {} s", limit.as_secs());
         if let Some(last) = &course.last {
             why = format!("{why}: {}", last.message());
         }
@@ -174,7 +175,7 @@ async fn post<R>(
     let body = tokio::time::timeout(limit, posted)
         .await
         .unwrap_or_else(|_| {
-            let why = format!("no answer within {} s", limit.as_secs());
+            let why = format!("no response within {} s", limit.as_secs());
             Err(SendFailure::Unanswered(why))
         })?;
     decode(&body).map_err(|error| SendFailure::Unanswered(error.to_string()))

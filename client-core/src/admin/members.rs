@@ -1,6 +1,5 @@
-//! Changing members, and how many of them own each partition. The servers decide each change among
-//! themselves; what follows of it, as the copying of what a server comes to own, they do by
-//! themselves.
+//! Changing nodes and the maximum replication factor. The metadata voters commit each change, and
+//! the cluster then rebalances automatically.
 
 use crate::admin::changes::make;
 use crate::client::Client;
@@ -15,7 +14,7 @@ use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::Member;
 use bytes::Bytes;
 
-/// What is to change of a member. The default leaves everything as it is.
+/// Changes to a node's settings. The default value changes nothing.
 ///
 /// ```
 /// let changes = annulet::admin::MemberChanges {
@@ -26,17 +25,17 @@ use bytes::Bytes;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberChanges {
-    /// Its share of the data, relative to the others', at least 1.
+    /// The node's share of the data, relative to the other nodes. At least 1.
     pub capacity: Option<u32>,
-    /// What fails together with it.
+    /// The node's failure domain, such as a rack.
     pub zone: Option<String>,
-    /// Host and port that clients and servers connect to.
+    /// The host and port that clients and other nodes connect to.
     pub address: Option<String>,
 }
 
 impl Client {
-    /// Changes a member, and gives it as it is now. Where its share of the data changes, the
-    /// servers move what must be moved, a few partitions at a time, while everything goes on.
+    /// Changes a node's settings and returns the updated node. If its share of the data changes,
+    /// the cluster rebalances a few partitions at a time while it keeps serving requests.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -57,9 +56,11 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Conflict` if there is no such member, `InvalidInput` if it cannot be so, `Unauthorized`
-    /// without the role `admin`, `Unavailable` if too few servers can be reached to decide it,
-    /// `Timeout` if none does within 12 s.
+    /// - `Conflict` if the node is not a member of the cluster.
+    /// - `InvalidInput` if the change is invalid.
+    /// - `Unauthorized` if the client lacks the `admin` role.
+    /// - `Unavailable` if too few nodes are reachable to commit the change.
+    /// - `Timeout` if no node commits it within 12 s.
     pub async fn set_member(&self, id: NodeId, changes: &MemberChanges) -> Result<Option<Member>> {
         let set = SetMember {
             id,
@@ -70,9 +71,12 @@ impl Client {
         self.change_member(MemberCommand::Set(set)).await
     }
 
-    /// Lets a member leave: the others copy what it owns, then it is no member any more. It must
-    /// run until then; one that is lost for good leaves in the same way, and the others copy from
-    /// those who are left, where these are a majority: see [`Client::accept_loss`].
+    /// Starts to decommission a node: its data moves to other nodes, and then it is removed from
+    /// the cluster. Keep the node running until then.
+    ///
+    /// A permanently lost node is removed the same way. Its data is rebuilt from the surviving
+    /// replicas wherever they are a majority. For the other partitions, see
+    /// [`Client::accept_loss`].
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
@@ -88,17 +92,20 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::set_member`]; `InvalidInput` if nobody would be left.
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if no node would remain.
     pub async fn remove_member(&self, id: NodeId) -> Result<Option<Member>> {
         let leave = MemberCommand::Leave(LeaveMember { id });
         self.change_member(leave).await
     }
 
-    /// Gives up a member that is **lost for good**, with all that only it had: it leaves as by
-    /// [`Client::remove_member`], and where those that are left are no majority of the owners of
-    /// something, what they have is taken for all that there is. [`Client::plan_loss`] says where
-    /// that is. Without it such partitions wait for the member. A member that comes back after
-    /// all hands over what it still has, if it comes before the others are done without it.
+    /// Declares a node **permanently lost**, which **can lose data**: anything stored only on that
+    /// node is abandoned.
+    ///
+    /// The node is decommissioned as by [`Client::remove_member`]. Partitions whose surviving
+    /// replicas are not a majority are rebuilt from whatever those replicas hold.
+    /// [`Client::plan_loss`] lists these partitions. Without this call, they wait for the node to
+    /// return. If the node returns before the rebalance finishes, it hands over the data that it
+    /// still has.
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
@@ -111,15 +118,18 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::remove_member`]; `Conflict` if the member answers.
+    /// The same as [`Client::remove_member`]. Also `Conflict` if the node still responds.
     pub async fn accept_loss(&self, id: NodeId) -> Result<Option<Member>> {
         let lost = MemberCommand::AcceptLoss(LeaveMember { id });
         self.change_member(lost).await
     }
 
-    /// Sets how many servers own each partition, in each region that has so many: no bucket can be
-    /// made with more replicas. A cluster begins with 3. The servers copy to further owners, a few
-    /// partitions at a time, while everything goes on; buckets that are there keep their replicas.
+    /// Sets the maximum replication factor: the length of each partition's preference list, in
+    /// every region that has enough nodes. No bucket can be created with more replicas. A new
+    /// cluster starts with 3.
+    ///
+    /// The cluster extends the lists a few partitions at a time while it keeps serving requests.
+    /// Existing buckets keep their replication factor.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -134,8 +144,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::set_member`]; `InvalidInput` if it is not from 1 to 7, if a bucket has
-    /// more replicas, or if the server is of a version that cannot change it.
+    /// The same as [`Client::set_member`]. Also `InvalidInput` if `length` is not 1 to 7, if a
+    /// bucket has more replicas than `length`, or if the node's version does not support this
+    /// change.
     pub async fn set_list_length(&self, length: u8) -> Result<()> {
         let set = MemberCommand::ListLength(SetListLength { length });
         self.change_member(set).await.map(drop)
@@ -154,7 +165,7 @@ impl Client {
         let MemberReply { epoch, member, .. } = reply;
         if let Err(why) = shared.refresh(epoch).await {
             // It is fetched when it is needed.
-            tracing::debug!(%why, epoch = number_of(epoch), "the view of a change that was made");
+            tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
         }
         Ok(member)
     }

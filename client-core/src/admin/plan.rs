@@ -1,7 +1,5 @@
-//! What would move if members were changed, how far it is with what moves, what would be lost with
-//! members, and whether a server can be stopped.
-//!
-//! All of it is for people and their tools: it reads, and changes nothing.
+//! Read-only administration calls, for operators and their tools: rebalance plans, rebalance
+//! progress, the data at risk if nodes are lost, and the safe-to-stop check.
 
 mod progress;
 
@@ -20,19 +18,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Client {
-    /// What would move after these changes of the ring, before anything does; without any, what is
-    /// still to move now. It sets out from the newest view, and takes how much data that is from
-    /// what the servers say they hold. Nothing is changed: see [`Client::set_member`],
-    /// [`Client::remove_member`] and [`Client::set_list_length`].
+    /// Returns a rebalance plan: the data that would move if these changes were made. With no
+    /// changes, it returns the moves that are still pending.
+    ///
+    /// The plan starts from the newest view, and estimates sizes from the stored bytes that the
+    /// nodes report. This is a dry run. To apply a change, use [`Client::set_member`],
+    /// [`Client::remove_member`] or [`Client::set_list_length`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
     /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
     /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// use annulet::{Newcomer, RingChange};
+    /// use annulet::admin::{JoiningNode, RingChange};
     ///
-    /// let comes = RingChange::Join(Newcomer {
+    /// let comes = RingChange::Join(JoiningNode {
     ///     capacity: 1,
     ///     zone: "rack-4".into(),
     ///     region: client.view().members[0].region.clone(),
@@ -44,7 +44,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if such a cluster cannot be, `Closed` once the client was closed.
+    /// `InvalidInput` if the changes would produce an invalid cluster, and `Closed` if the client
+    /// was closed.
     pub async fn plan(&self, changes: &[RingChange]) -> Result<RebalancePlan> {
         self.newest_view().await?;
         let stored = stored(&self.members().await);
@@ -60,7 +61,8 @@ impl Client {
         }
     }
 
-    /// How far it is with all that moves, and how long it will take: asks every server.
+    /// Queries every node and returns the progress of the rebalance, with an estimate of the time
+    /// left.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -75,16 +77,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Closed` once the client was closed.
+    /// `Closed` if the client was closed.
     pub async fn progress(&self) -> Result<Progress> {
         self.newest_view().await?;
         let members = self.members().await;
         Ok(Progress::of(&self.view(), &members))
     }
 
-    /// What would be lost of each bucket if these members were gone for good, besides those of
-    /// which that is accepted already; buckets of which nothing would be are left out. Nothing is
-    /// changed: see [`Client::accept_loss`].
+    /// Returns the data that each bucket would lose if these nodes were permanently lost, in
+    /// addition to nodes already declared lost. Buckets that would lose nothing are omitted. This
+    /// is a dry run of [`Client::accept_loss`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -99,7 +101,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Closed` once the client was closed.
+    /// `Closed` if the client was closed.
     pub async fn plan_loss(&self, gone: &[NodeId]) -> Result<Vec<BucketLoss>> {
         let view = self.newest_view().await?;
         let is_lost = |id| {
@@ -109,7 +111,7 @@ impl Client {
         Ok(losses(&view, |id| gone.contains(&id) || is_lost(id)))
     }
 
-    /// The newest view that any server has; the one that is known if there is no newer one.
+    /// Fetches the newest view from the nodes. Returns the cached view if none has a newer one.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -122,15 +124,15 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Closed` once the client was closed.
+    /// `Closed` if the client was closed.
     pub async fn newest_view(&self) -> Result<Arc<View>> {
         self.buckets().await?;
         Ok(self.view())
     }
 
-    /// Asks a server whether it can be stopped now: whether every quorum that it is part of can
-    /// still be had without it, and it holds nothing that others should have by now. Stop one
-    /// server at a time, and ask anew before the next.
+    /// Asks a node whether it can be stopped now. It can if every quorum that it belongs to is
+    /// still available without it, and it holds no data that other nodes should already have. Stop
+    /// one node at a time, and check again before each one.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -147,27 +149,30 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Unavailable` if it does not answer, `InvalidInput` if there is no such member or it is too
-    /// old to say.
+    /// `Unavailable` if the node does not respond. `InvalidInput` if it is not a member of the
+    /// cluster, or if its version does not support this check.
     pub async fn safe_to_stop(&self, id: NodeId) -> Result<StopReply> {
         self.shared().check_open()?;
         let view = self.view();
         let member = view.member(id).ok_or_else(|| {
-            let why = format!("there is no member {id}");
+            let why = format!("the cluster has no node {id}");
             Error::new(ErrorKind::InvalidInput, why)
         })?;
         let path = "/v1/safe-to-stop";
         let body = match self.ask_any(&member.address, path, STOP_ANSWER_MAX).await {
             Ok((StatusCode::OK | StatusCode::CONFLICT, body)) => body,
             Ok((StatusCode::NOT_FOUND, _)) => {
-                let why = format!("{} is of a version that does not say it", member.address);
+                let why = format!(
+                    "{} does not support safe-to-stop: upgrade it",
+                    member.address
+                );
                 return Err(Error::new(ErrorKind::InvalidInput, why));
             }
             Ok((status, body)) => accepted(crate::net::connection::accepted(status, body))?,
             Err(failure) => accepted(Err(failure))?,
         };
         let unreadable = |error: codec::DecodeError| {
-            let why = format!("{}: its answer: {error}", member.address);
+            let why = format!("{}: invalid response: {error}", member.address);
             Error::new(ErrorKind::Internal, why)
         };
         codec::decode_stop_reply(&body).map_err(unreadable)

@@ -1,4 +1,5 @@
-//! Beginning the chain of epochs anew after a majority of its keepers was lost for good.
+//! Forced reconfiguration: restarts the metadata log after a majority of the metadata voters is
+//! permanently lost.
 
 use crate::admin::changes::{Patience, make_within};
 use crate::client::Client;
@@ -18,7 +19,7 @@ const PATIENCE: Patience = Patience {
 };
 
 impl Client {
-    /// What [`Client::recover`] would find and do. Changes nothing.
+    /// A dry run of [`Client::recover`]: reports what it would find and do, and changes nothing.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -34,15 +35,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As those of [`Client::recover`].
+    /// The same as [`Client::recover`].
     pub async fn plan_recovery(&self) -> Result<RecoverReply> {
         self.ask_to_recover(false).await
     }
 
-    /// Lets the servers go on without a majority of the keepers, which is lost **for good**: what
-    /// only the lost ones knew of buckets and members is given up, and each of them that comes
-    /// back and knew something of that kind stops. It is refused while a majority of the keepers
-    /// answers. The reply says what was found and what became of it.
+    /// Forces a reconfiguration after a majority of the metadata voters is **permanently lost**.
+    ///
+    /// Bucket and membership changes known only to the lost voters are discarded. A lost voter that
+    /// returns with such a change exits. The request is refused while a majority of the voters
+    /// responds. The reply reports the state of the nodes and the outcome.
     ///
     /// ```no_run
     /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
@@ -58,8 +60,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `Unauthorized` without the role `admin`, `Unavailable` if no server can be reached,
-    /// `Timeout` if none answers within 5 minutes.
+    /// `Unauthorized` if the client lacks the `admin` role, `Unavailable` if no node is reachable,
+    /// and `Timeout` if none responds within 5 minutes.
     pub async fn recover(&self) -> Result<RecoverReply> {
         self.ask_to_recover(true).await
     }
@@ -79,7 +81,7 @@ impl Client {
             && let Err(why) = shared.refresh(anew.epoch.ordinal()).await
         {
             // It is fetched when it is needed.
-            tracing::debug!(%why, "the view of a chain that was begun anew");
+            tracing::debug!(%why, "failed to fetch the view after a forced reconfiguration");
         }
         Ok(reply)
     }

@@ -91,7 +91,7 @@ impl Bucket {
         let key = Bytes::copy_from_slice(key.as_ref());
         let read = async {
             let start = self.begin_read(key, options).await?;
-            start.expect(Mode::Siblings, "merge of concurrent values")?;
+            start.expect(Mode::Siblings, "merging siblings")?;
             self.read_siblings(start, options, false).await
         };
         let found = Resolution::new(self.counted_read(read.await)?);

@@ -399,8 +399,8 @@ pub(super) fn parse(version: &str) -> Result<Ballot> {
 /// What a majority of the owners agrees on has no levels.
 pub(super) fn refuse_read_level(options: &ReadOptions) -> Result<()> {
     if options.level.is_some() {
-        let why = "a strong bucket takes no level: its reads see every write that was \
-                   acknowledged, or, with `stale`, what any one owner has";
+        let why = "a strong bucket takes no level: omit it for a linearizable read, or use `stale` \
+                   to read from any one replica";
         return Err(Error::new(ErrorKind::InvalidInput, why));
     }
     Ok(())
@@ -411,7 +411,7 @@ pub(super) fn refuse_level(options: &WriteOptions) -> Result<()> {
     match options.level {
         None => Ok(()),
         Some(level) => {
-            let why = format!("a strong bucket takes no level, and the write names `{level}`");
+            let why = format!("a strong bucket takes no level: remove `{level}` from the write");
             let error = Error::new(ErrorKind::InvalidInput, why);
             Err(error.with_outcome(Outcome::NotApplied))
         }

@@ -89,12 +89,12 @@ impl Bucket {
         let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
         let is_strong = start.bucket().mode == Mode::Strong;
         if !is_strong {
-            start.expect(Mode::Lww, "touch").map_err(refused)?;
+            start.expect(Mode::Lww, "`touch`").map_err(refused)?;
         }
         if options.ttl == Ttl::Bucket && start.bucket().ttl_ms.is_none() {
             // Renewing a session must not make it live for good by mistake.
-            let why = "neither the touch nor its bucket says how long the value is to live: name \
-                       a time, or say that it lives for good";
+            let why = "the touch has no TTL and the bucket has no default TTL: pass a TTL, or \
+                       specify that the value never expires";
             return Err(refused(Error::new(ErrorKind::InvalidInput, why)));
         }
         if is_strong {

@@ -123,7 +123,7 @@ impl Bucket {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let call = self.call(key.clone(), None, options.timeout);
         let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
-        start.expect(Mode::Strong, "update").map_err(refused)?;
+        start.expect(Mode::Strong, "`update`").map_err(refused)?;
         refuse_level(options)?;
         Ok(Update {
             bucket: self.clone(),
@@ -259,7 +259,7 @@ impl Update {
     /// before.
     pub async fn commit(&mut self, value: Option<Bytes>) -> Result<Committed> {
         if !self.is_read {
-            let why = "the update has not read the value that it is to replace: read it first";
+            let why = "the update has not read the current value: read it before committing";
             let error = Error::new(ErrorKind::InvalidInput, why);
             return Err(error.with_outcome(Outcome::NotApplied));
         }

@@ -1,11 +1,12 @@
-//! Turns of what one client does with one key of a strong bucket.
+//! Per-key locks that serialise one client's operations on a key of a strong bucket.
 //!
-//! Two rounds that are under way at a time outbid each other, and of two updates that have read the
-//! same value one begins anew. One after the other, each needs as little as it can. So they queue
-//! up in the client that makes them; clients compete with each other by rounds.
+//! Concurrent Paxos rounds preempt each other, and when two updates read the same value, one must
+//! start again. Running them in sequence avoids that wasted work, so they queue inside the client.
+//! Different clients still compete through Paxos rounds.
 //!
-//! Only time is at stake: rounds and conditions keep their promises whoever has the turn. So nobody
-//! waits for long for one that has stopped: the others go on beside it, in a queue of their own.
+//! The locks affect only performance: rounds and conditions are correct whoever holds a lock.
+//! Waiters therefore do not wait long for a stalled holder. They move to a new queue and run
+//! alongside it.
 
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
@@ -25,14 +26,13 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 /// been given up, too: other languages drop what nobody needs any more when they get to it.
 const THINKING_MAX: Duration = Duration::from_millis(20);
 
-/// The queues of the keys that somebody does something with. Keys of one hash share a queue, which
-/// harms nobody.
+/// The lock queues of the keys in use. Keys with the same hash share a queue, which is harmless.
 #[derive(Debug, Default)]
 pub(crate) struct KeyLocks {
     queues: Mutex<HashMap<KeyHash, Wanted>>,
 }
 
-/// A queue, and how many have or want a turn in it.
+/// A queue, and the number of operations that hold or wait for its lock.
 #[derive(Debug, Default)]
 struct Wanted {
     queue: Arc<Queue>,
@@ -48,7 +48,7 @@ struct Queue {
     ended: AtomicU64,
 }
 
-/// A turn, which is over when it is dropped.
+/// The guard of one key's lock. Dropping it releases the lock.
 #[derive(Debug)]
 pub(crate) struct KeyLock {
     turns: Arc<KeyLocks>,
@@ -58,7 +58,7 @@ pub(crate) struct KeyLock {
     held: Option<OwnedSemaphorePermit>,
 }
 
-/// A turn of somebody who thinks, see [`KeyLock::lend`].
+/// A lock held while the application computes a new value; see [`KeyLock::lend`].
 #[derive(Debug)]
 pub(crate) struct Lent(Arc<Mutex<Option<KeyLock>>>);
 
@@ -71,8 +71,8 @@ impl KeyLocks {
     pub(crate) async fn wait(self: &Arc<Self>, hash: KeyHash, left: Duration) -> Result<KeyLock> {
         let turn = tokio::time::timeout(left * 3 / 4, self.next(hash)).await;
         turn.map_err(|_| {
-            let why = "most of the time was over while other writes of the key by this client \
-                       were under way: allow more time";
+            let why =
+                "timed out waiting for this client's other writes of the key: increase the timeout";
             Error::new(ErrorKind::Timeout, why)
         })
     }

@@ -1,4 +1,5 @@
-//! What all parts of one client share.
+//! The state shared by all handles and operations of one client, and its background tasks: view
+//! refresh, deferred wake-ups and closing idle connections.
 
 use crate::config::Config;
 use crate::driver::key_lock::KeyLocks;
@@ -47,7 +48,7 @@ const LOOK_AGAIN_MS: u64 = 1_000;
 const SEEDS_EARLY: usize = 4;
 const SERVERS_BEFORE_SEEDS: usize = 2;
 
-/// See the module.
+/// One client's configuration, coordinator state, current view and connection pool.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: Config,
@@ -79,8 +80,8 @@ pub(crate) struct Shared {
     closed: OnceLock<&'static str>,
 }
 
-/// Operations whose callers have their results, and when to wake them. A timer for each would cost
-/// more than most of them do, and nobody waits: one task looks after all.
+/// The wake-up times of operations that continue after returning their result. One task serves them
+/// all, because a timer each would cost more than most of them do, and no caller is waiting.
 #[derive(Debug, Default)]
 struct Later {
     entries: Vec<(u64, Sleeper)>,
@@ -109,7 +110,7 @@ const CHANNELS_KNOWN: usize = 6;
 /// How often it is looked whom to wake.
 const LATER: Duration = Duration::from_millis(20);
 
-/// What a client is made from.
+/// The inputs from which [`Shared`] is built.
 pub(crate) struct Parts {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
@@ -175,7 +176,12 @@ impl Shared {
 
     /// Why a task gave no result: it went with its runtime, or there is a fault.
     pub(crate) fn lost(&self, what: &str) -> Error {
-        let fault = || Error::new(ErrorKind::Internal, format!("{what} was lost"));
+        let fault = || {
+            Error::new(
+                ErrorKind::Internal,
+                format!("{what} ended without a result"),
+            )
+        };
         self.check_open().err().unwrap_or_else(fault)
     }
 
@@ -217,7 +223,9 @@ impl Shared {
                         Some(channel) => channel.push(self, pending),
                         // The node left the view a moment ago: the newer view comes to the
                         // operation by the refusal of another owner, or its deadline ends it.
-                        None => tracing::debug!(%node, "not a member"),
+                        None => {
+                            tracing::debug!(%node, "dropped a message to a node that left the view")
+                        }
                     }
                 }
                 Out::NeedView(epoch, target) => self.refresh_for(epoch, Some(target)),
@@ -316,7 +324,7 @@ impl Shared {
                     break;
                 };
                 if left == 0 {
-                    tracing::warn!(%why, epoch = number_of(epoch), "no newer view");
+                    tracing::warn!(%why, epoch = number_of(epoch), "failed to fetch a newer view");
                 } else {
                     tokio::time::sleep(again).await;
                     again = (again * 2).min(REFRESH_AGAIN_MAX);
@@ -366,7 +374,7 @@ impl Shared {
             missed.note(wanted, told.clone(), shared.clock.mono_ms());
             told.map(|()| false)
         });
-        let lost = |_| Err(self.lost("a look for a bucket"));
+        let lost = |_| Err(self.lost("a bucket lookup"));
         look.await.unwrap_or_else(lost)
     }
 
@@ -401,8 +409,8 @@ impl Shared {
         match fetched {
             Err(why) if told.load(Ordering::Relaxed) <= keepers.len() / 2 => {
                 let what = format!(
-                    "this client does not know the bucket, and too few servers say whether it is \
-                     new; try again once more of them answer: {}",
+                    "the bucket is not in this client's view, and too few nodes responded to tell \
+                     whether it is new; retry when more nodes are reachable: {}",
                     why.message()
                 );
                 Err(Error::new(why.kind(), what))
@@ -462,7 +470,7 @@ impl Shared {
         add(&self.counters.views, 1);
         let found = Arc::new(told.view);
         if self.core().install(Arc::clone(&found)) {
-            tracing::info!(epoch = found.epoch, "new view");
+            tracing::info!(epoch = found.epoch, "installed a new view");
             self.view.store(found);
             self.pool.keep_members(&self.view());
         }
@@ -543,7 +551,7 @@ impl Host for Shared {
         self.runtime.spawn(async move {
             let next = shared.view().ordinal() + 1;
             if let Err(why) = shared.refresh(next).await {
-                tracing::debug!(%why, "nobody answers, and there is no newer view");
+                tracing::debug!(%why, "no node responds, and no newer view was found");
             }
         });
     }
@@ -567,8 +575,8 @@ impl Host for Shared {
     }
 }
 
-/// Closes idle connections for as long as the client exists, even a closed one: a connection that
-/// was busy at the close becomes idle later.
+/// Closes idle connections for as long as the client exists. It also runs after `close`, because a
+/// connection that was busy then becomes idle later.
 struct Sweeper(Weak<Shared>);
 
 impl Sweeper {
@@ -587,9 +595,7 @@ impl Drop for Sweeper {
     /// If there still is a client, it has lost its runtime: nothing would be sent or answered.
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
-            shared.close(
-                "the tokio runtime has ended that this client was connected on: connect a new one",
-            );
+            shared.close("the tokio runtime of this client has shut down: connect a new one");
         }
     }
 }

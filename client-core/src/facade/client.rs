@@ -183,12 +183,12 @@ async fn read(options: ConnectOptions, limit: Duration) -> Result<(Prepared, Con
         _ = done.send(read);
     });
     begun.map_err(|error| {
-        let why = format!("no thread to read the profile's files on: {error}");
+        let why = format!("cannot start a thread to read the profile: {error}");
         Error::new(ErrorKind::Unavailable, why)
     })?;
     match tokio::time::timeout(limit, reading).await {
         Ok(Ok(read)) => read,
-        Ok(Err(_)) => Err(Error::new(ErrorKind::Internal, "connecting broke off")),
+        Ok(Err(_)) => Err(Error::new(ErrorKind::Internal, "the profile reader failed")),
         Err(_) => {
             let why = format!("the profile's files could not be read within {limit:?}");
             Err(Error::new(ErrorKind::Timeout, why))
@@ -211,8 +211,8 @@ impl Reader {
             return Ok(reader);
         }
         let why = format!(
-            "the files of {READERS_MAX} other connections' profiles are still being read: does \
-             their disk answer?"
+            "{READERS_MAX} other connection attempts are still reading their profile files: check \
+             that the disk is responding"
         );
         Err(Error::new(ErrorKind::Timeout, why))
     }

@@ -96,7 +96,7 @@ mod tests {
         for refusal in refusals {
             let error = refusal.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidInput);
-            assert!(error.message().contains("store there only"), "{error}");
+            assert!(error.message().contains("store only values"), "{error}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Options as languages without types for them give them: names as text, durations and moments as
-//! milliseconds in a floating-point number. What is not given stays out; nothing is filled in here.
+//! Options in the plain types that the language bindings pass: names as strings, and durations and
+//! times as floating-point milliseconds. This module validates and converts them. It defines no
+//! defaults of its own for options that are unset.
 
 use crate::admin::buckets as policy;
 use crate::client::Prepared;
@@ -15,7 +16,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// How to connect.
+/// Options for connecting a client: the profile, and overrides of its settings.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConnectOptions {
     /// The profile's file; without it, it is looked for as [`Profile::find`] says.
@@ -96,7 +97,7 @@ pub struct BucketOptions {
     pub merge: Option<String>,
 }
 
-/// What is to change of a bucket, see [`crate::BucketChanges`].
+/// Changes to a bucket's policy, see [`crate::BucketChanges`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BucketChanges {
     /// The level's name.
@@ -107,7 +108,7 @@ pub struct BucketChanges {
     pub ttl_ms: Option<f64>,
 }
 
-/// A bucket of a cluster, see [`crate::BucketPolicy`].
+/// The policy of an existing bucket, see [`crate::BucketPolicy`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct BucketPolicy {
     /// Its name.
@@ -157,7 +158,7 @@ impl ConnectOptions {
             timeout: timeout(self.timeout_ms)?.unwrap_or(found.timeout),
             level: parsed(self.level.as_deref())?.or(found.level),
             connections_max: match self.connections_max {
-                Some(most) => whole::<u32>("most connections", most, 1)? as usize,
+                Some(most) => whole::<u32>("connection limit", most, 1)? as usize,
                 None => found.connections_max,
             },
             idle_after: match self.idle_after_ms {
@@ -165,7 +166,7 @@ impl ConnectOptions {
                 None => found.idle_after,
             },
             check_one_in: match self.check_one_in {
-                Some(one_in) => whole("reads of which one is checked", one_in, 0)?,
+                Some(one_in) => whole("read repair chance", one_in, 0)?,
                 None => found.check_one_in,
             },
         };
@@ -197,7 +198,7 @@ impl WriteOptions<'_> {
             (Some(ms), None) => ttl(ms)?,
             (None, Some(at_ms)) => Ttl::Until(moment(at_ms)?),
             (Some(_), Some(_)) => {
-                let why = "a time to live and a moment to expire at: give one of them";
+                let why = "both a TTL and an expiry time were given: pass only one";
                 return Err(invalid(why.into()));
             }
         };
@@ -216,7 +217,7 @@ impl ScanOptions<'_> {
         Ok(scan::ScanOptions {
             keys_only: self.keys_only,
             page_entries: match self.page_entries {
-                Some(entries) => whole("entries of a page", entries, 1)?,
+                Some(entries) => whole("page size", entries, 1)?,
                 None => default.page_entries,
             },
             cursor: self.cursor,
@@ -229,7 +230,9 @@ impl ScanOptions<'_> {
 impl BucketOptions {
     pub(super) fn read(&self) -> Result<policy::BucketOptions> {
         let default = policy::BucketOptions::new(Mode::Lww);
-        let replicas = self.replicas.map(|given| whole("replicas", given, 1));
+        let replicas = self
+            .replicas
+            .map(|given| whole("number of replicas", given, 1));
         // Every field by name, as above.
         Ok(policy::BucketOptions {
             mode: parsed(self.mode.as_deref())?.unwrap_or(default.mode),
@@ -287,8 +290,10 @@ fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Option<T>> {
 fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     let number = T::try_from(given).ok().filter(|_| given >= least);
     number.ok_or_else(|| match given < least {
-        true => invalid(format!("{given} {what}: there must be at least {least}")),
-        false => invalid(format!("{given} {what}: that is more than there can be")),
+        true => invalid(format!(
+            "invalid {what} {given}: it must be at least {least}"
+        )),
+        false => invalid(format!("invalid {what} {given}: it is too large")),
     })
 }
 
@@ -299,7 +304,7 @@ fn timeout(ms: Option<f64>) -> Result<Option<Duration>> {
 fn ttl(ms: f64) -> Result<Ttl> {
     match ms == f64::INFINITY {
         true => Ok(Ttl::Never),
-        false => Ok(Ttl::After(duration("time to live", ms)?)),
+        false => Ok(Ttl::After(duration("TTL", ms)?)),
     }
 }
 
@@ -309,7 +314,7 @@ fn duration(what: &str, ms: f64) -> Result<Duration> {
         Ok(duration) => Ok(duration),
         Err(_) if ms > 0.0 => Ok(Duration::MAX),
         Err(_) => Err(invalid(format!(
-            "a {what} of {ms} ms: it must be a positive time"
+            "invalid {what} of {ms} ms: it must be positive"
         ))),
     }
 }
@@ -320,7 +325,7 @@ fn moment(at_ms: f64) -> Result<u64> {
     match (0.0..=LAST).contains(&at_ms) {
         true => Ok(at_ms as u64),
         false => Err(invalid(format!(
-            "a value that expires {at_ms} ms after 1970 began: it must be 0 to 2^53 ms"
+            "invalid expiry time of {at_ms} ms since 1970: it must be 0 to 2^53 ms"
         ))),
     }
 }
@@ -471,7 +476,7 @@ mod tests {
             ..WriteOptions::default()
         };
         let error = late.read().expect_err("it is too late");
-        let expected = "expires 1700000000000000000000 ms after 1970 began";
+        let expected = "expiry time of 1700000000000000000000 ms since 1970";
         assert!(error.message().contains(expected), "{error}");
     }
 }

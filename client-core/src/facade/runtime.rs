@@ -212,7 +212,7 @@ async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<AutoBatch>>) 
 }
 
 fn no_threads(error: std::io::Error) -> Error {
-    let why = format!("no threads for the client's work: {error}");
+    let why = format!("cannot start the client's worker threads: {error}");
     Error::new(ErrorKind::Internal, why)
 }
 
@@ -472,7 +472,7 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
 }
 
 fn fault() -> Error {
-    let why = "a fault in an operation: report it, with what was printed";
+    let why = "an operation panicked: report this bug with the printed panic message";
     Error::new(ErrorKind::Internal, why)
 }
 

@@ -187,14 +187,14 @@ impl Merging {
             .as_ref()
             .is_some_and(|found| found.unmerged().is_some());
         if stands && merged.is_none() {
-            let why = "nothing was made of the concurrent values: give one value for all of them";
+            let why = "the merge returned no value: return one value that replaces the siblings";
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
         match merging.take() {
             Some(merging) => Ok(merging.finish(merged)),
             None => Err(Error::new(
                 ErrorKind::InvalidInput,
-                "these values were merged before: read the key again",
+                "these siblings were already merged: read the key again",
             )),
         }
     }

@@ -1,9 +1,11 @@
-//! Messages of one class to one server, batched as they wait.
+//! Sends the messages of one class to one node, batching them while they wait.
 //!
-//! A channel has a few requests on the way at once. What comes while they are out waits, and goes
-//! together as soon as one of them returns: an idle channel adds no delay, a busy one makes big
-//! batches by itself. Long values have a channel of their own, one to a request, so that nothing
-//! short waits behind them. What a server may have to look for goes apart: see
+//! A channel keeps a few requests in flight. Messages that arrive meanwhile are queued, and leave
+//! as one batch as soon as a request completes. An idle channel therefore adds no delay, and a busy
+//! one forms large batches without tuning.
+//!
+//! Large values have their own channel and are sent one per request, so that small messages never
+//! wait behind them. Messages that may make the node fetch newer epochs are sent separately: see
 //! [`queue`](super::queue).
 
 use super::connection::{Connection, Frames};
@@ -58,7 +60,7 @@ fn requests_max(class: Class) -> usize {
     }
 }
 
-/// See the module.
+/// The queue, connection and in-flight requests for one node and one message class.
 pub(crate) struct NodeChannel {
     node: NodeId,
     address: String,
@@ -77,7 +79,7 @@ pub(crate) struct NodeChannel {
     is_quick: AtomicBool,
 }
 
-/// The connection, or why there is none.
+/// The channel's connection, or its last failure and reconnect backoff.
 #[derive(Debug, Default)]
 struct Link {
     connection: Option<Connection>,
@@ -131,7 +133,10 @@ impl NodeChannel {
         let mut queue = self.lock();
         if queue.is_full_for(&pending.send, QUEUE_MAX) {
             drop(queue);
-            let why = format!("{QUEUE_MAX} messages wait for server {}", self.node);
+            let why = format!(
+                "the queue for node {} is full ({QUEUE_MAX} messages)",
+                self.node
+            );
             let full = SendFailure::Rejected(Error::new(ErrorKind::Overloaded, why), None);
             // Not from here: the caller may hold the operation's lock.
             let host = Arc::clone(host);
@@ -376,7 +381,7 @@ impl NodeChannel {
         limit: Duration,
     ) -> Option<Result<Bytes, SendFailure>> {
         let exchange = tokio::time::timeout(limit, self.exchange(host, sent, body));
-        let late = |_| Err(SendFailure::Unanswered("no answer in time".into()));
+        let late = |_| Err(SendFailure::Unanswered("the request timed out".into()));
         if self.class != Class::Read {
             return Some(exchange.await.unwrap_or_else(late));
         }
@@ -421,7 +426,11 @@ impl NodeChannel {
         let opened = host
             .runtime()
             .spawn(async move { channel.open_anew(&client).await });
-        let lost = |_| Err(SendFailure::NotSent("no connection was opened".into()));
+        let lost = |_| {
+            Err(SendFailure::NotSent(
+                "the connection attempt was aborted".into(),
+            ))
+        };
         opened.await.unwrap_or_else(lost)
     }
 
@@ -453,7 +462,7 @@ impl NodeChannel {
                 Ok(connection)
             }
             Err(why) => {
-                tracing::debug!(node = %self.node, ?why, "no connection");
+                tracing::debug!(node = %self.node, ?why, "failed to connect");
                 link.failures = link.failures.saturating_add(1);
                 // From 20 ms, doubling.
                 let whole_ms = (10u64 << link.failures.min(7)).min(AWAY_MS_MAX);
@@ -479,17 +488,20 @@ impl NodeChannel {
     ) -> Result<(Reply, usize), SendFailure> {
         let count = sent.len();
         let reply = codec::decode_reply(&body)
-            .map_err(|e| SendFailure::Unanswered(format!("an unreadable reply: {e}")))?;
+            .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
         if reply.cluster != host.cluster() || reply.node != self.node {
             let why = format!(
-                "server {} answers at the address of {}",
+                "node {} responded at the address of node {}",
                 reply.node, self.node
             );
             return Err(SendFailure::Unanswered(why));
         }
         self.note_used(host);
         if reply.results.len() != count {
-            let why = format!("{} answers to {count} operations", reply.results.len());
+            let why = format!(
+                "received {} results for {count} operations",
+                reply.results.len()
+            );
             return Err(SendFailure::Unanswered(why));
         }
         let mean = self.reply_bytes.load(Ordering::Relaxed);

@@ -98,7 +98,10 @@ impl Connection {
     ) -> Result<Self, SendFailure> {
         let open = Self::open_unlimited(address, tls, frames);
         tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
-            let why = format!("no connection to {address} within {} ms", limit.as_millis());
+            let why = format!(
+                "connecting to {address} timed out after {} ms",
+                limit.as_millis()
+            );
             Err(SendFailure::NotSent(why))
         })
     }
@@ -121,10 +124,10 @@ impl Connection {
             .map_err(|e| at("connecting to", &e))?;
         tcp.set_nodelay(true).map_err(|e| at("connecting to", &e))?;
         let stream = TlsConnector::from(tls).connect(name, Socket(tcp)).await;
-        let stream = stream.map_err(|e| at("TLS with", &e))?;
+        let stream = stream.map_err(|e| at("TLS handshake with", &e))?;
         let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
         let connection = Self::over(stream, address, frames, resumed).await;
-        connection.map_err(|e| at("HTTP/2 with", &e))
+        connection.map_err(|e| at("HTTP/2 handshake with", &e))
     }
 
     /// Speaks HTTP/2 over a stream that is open.
@@ -157,7 +160,7 @@ impl Connection {
                     certificate: is_certificate_trouble(&error),
                 }),
                 () = silent => Some(Ended {
-                    why: format!("no sign of life within {} s", SILENT_MAX.as_secs()),
+                    why: format!("the connection was silent for {} s", SILENT_MAX.as_secs()),
                     certificate: false,
                 }),
             };
@@ -243,7 +246,7 @@ impl Connection {
             .header(http::header::CONTENT_LENGTH, body.len())
             .header(http::header::ACCEPT_ENCODING, "zstd")
             .body(())
-            .map_err(|e| SendFailure::NotSent(format!("a malformed request: {e}")))?;
+            .map_err(|e| SendFailure::NotSent(format!("malformed request: {e}")))?;
         let _under_way = UnderWay::new(&self.signs);
         // One that has sent nothing yet is always ready.
         let mut sender = self.sender.clone();
@@ -295,7 +298,7 @@ impl Connection {
         }
         if certificate {
             let why = format!(
-                "{} and this client do not accept each other: {why}",
+                "mutual TLS authentication with {} failed: {why}",
                 self.authority
             );
             return unauthorized(&why);
@@ -321,7 +324,7 @@ async fn first_of<T, F>(mut attempts: impl Iterator<Item = F>) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
 {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
     let mut begun = FuturesUnordered::new();
     loop {
         let next = attempts.next();
@@ -355,7 +358,7 @@ async fn whole(mut body: RecvStream, mut hear: impl FnMut()) -> Result<Bytes, St
         hear();
         length += part.len();
         if length > REPLY_BYTES_MAX {
-            return Err(format!("an answer of over {REPLY_BYTES_MAX} bytes"));
+            return Err(format!("the response exceeds {REPLY_BYTES_MAX} bytes"));
         }
         // It fails only where more is given back than came.
         let _ = body.flow_control().release_capacity(part.len());
@@ -371,7 +374,7 @@ async fn whole(mut body: RecvStream, mut hear: impl FnMut()) -> Result<Bytes, St
 /// One side does not accept the other's certificate.
 fn unauthorized(why: &str) -> SendFailure {
     let why = format!(
-        "{why}: the profile's `ca`, `cert` and `key` must be those of this cluster, and valid"
+        "{why}: the profile's `ca`, `cert` and `key` must be valid and belong to this cluster"
     );
     SendFailure::Rejected(Error::new(ErrorKind::Unauthorized, why), None)
 }
@@ -431,7 +434,7 @@ pub(crate) fn accepted(status: StatusCode, body: Bytes) -> Result<Bytes, SendFai
 /// What a status other than 200 means.
 fn rejection(status: StatusCode, body: &[u8]) -> SendFailure {
     let Ok(failure) = codec::decode_failure(body) else {
-        let why = format!("the server answered {status} without saying why");
+        let why = format!("the node returned {status} without an error message");
         return SendFailure::Rejected(Error::new(ErrorKind::Internal, why), None);
     };
     let kind = match failure.kind {
@@ -456,7 +459,7 @@ fn unpack(body: &[u8]) -> Result<Bytes, String> {
         .read_to_end(&mut bytes)
         .map_err(|e| e.to_string())?;
     if bytes.len() as u64 > most {
-        return Err(format!("an answer of over {most} bytes"));
+        return Err(format!("the response exceeds {most} bytes"));
     }
     Ok(bytes.into())
 }

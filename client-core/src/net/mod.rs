@@ -1,13 +1,14 @@
-//! Connections to servers, and what travels over them.
+//! The network layer: connections to nodes, and the batching of messages over them.
 //!
 //! # Layout
-//! - [`tls`]: the client's certificates
-//! - [`connection`]: one HTTP/2 connection to one server, over a `socket` that raises no signals;
-//!   `silence`: when the server has gone without a word
-//! - [`channel`]: messages of one class to one server, batched as they wait; `queue`: which of them go
-//!   together; `under_way`: those that are on the way, to be given up
-//! - [`pool`]: all servers' channels, with a cap on open connections
-//! - [`views`]: where views come from
+//! - [`pool`]: the channels to all nodes, with a limit on open connections
+//! - [`channel`]: the messages of one class to one node, batched while they wait; `queue`: which
+//!   messages may share a request; `under_way`: requests in flight, for cancellation
+//! - [`connection`]: one HTTP/2 connection to a node; `socket`: a socket that does not raise
+//!   SIGPIPE; `silence`: detection of dead connections
+//! - [`tls`]: the client's TLS configuration
+//! - [`views`]: fetching and caching the cluster view
+//! - [`host`], [`target`]: the traits through which this layer calls the client and its operations
 
 pub(crate) mod channel;
 pub(crate) mod connection;

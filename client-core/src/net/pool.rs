@@ -1,4 +1,4 @@
-//! All servers' channels, and a cap on the connections that are open.
+//! The connection pool: the channels to all nodes, with a limit on the number of open connections.
 
 use super::channel::NodeChannel;
 use super::connection::Connection;
@@ -16,14 +16,14 @@ use std::time::Duration;
 const BUSY_LOOK: Duration = Duration::from_millis(5);
 const BUSY_LOOKS: usize = 4;
 
-/// One server as a client knows it.
+/// The client's entry for one node.
 #[derive(Debug)]
 struct Server {
     address: String,
     channels: [Arc<NodeChannel>; Class::ALL.len()],
 }
 
-/// Every server's channels; connections are opened when a channel first sends.
+/// The channels to every node. A channel opens its connection when it first sends.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     servers: RwLock<ByNode<Server>>,

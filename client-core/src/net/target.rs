@@ -23,7 +23,7 @@ pub(crate) enum Out {
     Wake(u64, Sleeper),
 }
 
-/// An operation that is to be woken.
+/// A reference to an operation that is waiting for a timer.
 #[derive(Clone)]
 pub(crate) enum Sleeper {
     /// The messages under way keep it. If they are answered first, there may be nothing left to
@@ -52,7 +52,7 @@ impl std::fmt::Debug for Sleeper {
     }
 }
 
-/// An operation, whatever its kind.
+/// A running operation of any kind, to which responses, views and timer events are delivered.
 pub(crate) trait Target: Send + Sync {
     fn respond(
         self: Arc<Self>,
@@ -72,13 +72,13 @@ pub(crate) trait Target: Send + Sync {
     fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool;
 }
 
-/// A message that waits for its turn, and who wants the answer.
+/// A queued message, and the operation that receives its response.
 pub(crate) struct Pending {
     pub(crate) send: Outgoing,
     pub(crate) target: Arc<dyn Target>,
 }
 
-/// A message that is under way.
+/// A message in flight.
 pub(crate) struct Sent {
     pub(crate) node: NodeId,
     pub(crate) attempt: Attempt,

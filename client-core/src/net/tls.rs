@@ -24,7 +24,7 @@ pub(crate) fn config(profile: &Profile) -> Result<Arc<ClientConfig>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|e| Error::new(ErrorKind::Internal, format!("TLS 1.3: {e}")))?
+        .map_err(|e| Error::new(ErrorKind::Internal, format!("cannot set up TLS 1.3: {e}")))?
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)
         .map_err(|e| bad(&profile.cert, &e))?;
@@ -39,7 +39,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
         .collect::<std::result::Result<Vec<_>, _>>()
         .map_err(|e| bad(path, &e))?;
     if all.is_empty() {
-        return Err(bad(path, &"it holds no certificate"));
+        return Err(bad(path, &"the file contains no certificate"));
     }
     Ok(all)
 }

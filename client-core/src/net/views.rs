@@ -60,8 +60,8 @@ pub(crate) async fn fetch(
     wanted: impl Fn(&str, &View) -> bool,
 ) -> Result<Told> {
     let nobody = match servers.is_empty() {
-        true => "no server is known",
-        false => "no server has answered",
+        true => "no node address is known",
+        false => "no node responded",
     };
     let mut last = Error::new(ErrorKind::Unavailable, nobody);
     let mut left = servers.into_iter().take(ASKED_MAX);
@@ -86,7 +86,7 @@ pub(crate) async fn fetch(
             answer = asked.join_next() => match answer {
                 Some(Ok((from, Ok(told)))) if wanted(&from, &told.view) => return Ok(told),
                 Some(Ok((_, Ok(told)))) => {
-                    let why = format!("a server is still at epoch {}", told.view.epoch);
+                    let why = format!("a node is still at epoch {}", told.view.epoch);
                     last = Error::new(ErrorKind::Unavailable, why);
                 }
                 // It speaks for one server alone, but says more than silence.
@@ -102,8 +102,8 @@ pub(crate) async fn fetch(
                 }
                 let limit_ms = limit.as_millis();
                 let why = match ended {
-                    Ok(()) => format!("no view within {limit_ms} ms: {}", last.message()),
-                    Err(_) => format!("no whole view within {LIMITS_MAX} times {limit_ms} ms"),
+                    Ok(()) => format!("no view received within {limit_ms} ms: {}", last.message()),
+                    Err(_) => format!("view incomplete after {LIMITS_MAX} times {limit_ms} ms"),
                 };
                 return Err(Error::new(ErrorKind::Unavailable, why));
             }
@@ -149,8 +149,12 @@ async fn ask(
     let got = connection.get_timed("/v1/view", || arrives.send_replace(()));
     let (body, time_ms) = got.await.map_err(fail)?;
     let time = time_ms.map(|time_ms| (time_ms, clock.now()));
-    let view = codec::decode_view(&body)
-        .map_err(|e| Error::new(ErrorKind::Internal, format!("the view of {address}: {e}")))?;
+    let view = codec::decode_view(&body).map_err(|e| {
+        Error::new(
+            ErrorKind::Internal,
+            format!("invalid view from {address}: {e}"),
+        )
+    })?;
     Ok(Told { view, time })
 }
 
@@ -199,7 +203,7 @@ fn is_near(view: &View, newest: EpochId) -> bool {
 pub(crate) fn load(path: &Path) -> Option<View> {
     let bytes = std::fs::read(path).ok()?;
     codec::decode_view(&bytes)
-        .inspect_err(|why| tracing::debug!(%why, "view cache"))
+        .inspect_err(|why| tracing::debug!(%why, "ignoring an invalid view cache"))
         .ok()
 }
 
@@ -242,7 +246,7 @@ pub(crate) async fn keep_saved(
 /// Leaves the view for the next run. It is only a help, so failing is not an error.
 fn save(path: &Path, view: &View) {
     if let Err(why) = files::replace(path, &codec::encode(view), false) {
-        tracing::debug!(%why, path = %path.display(), "view cache not written");
+        tracing::debug!(%why, path = %path.display(), "failed to write the view cache");
     }
 }
 

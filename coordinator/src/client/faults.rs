@@ -1,5 +1,5 @@
-//! Rules to break, so that tests can show that they would notice. Without the feature each is
-//! a constant that the compiler removes.
+//! Deliberate bugs, which tests inject to show that their checks detect them. Without the `faults`
+//! feature, each check for a fault is a constant that the compiler removes.
 
 use super::{Core, Level, OpContext, OpId};
 use annulet_protocol::siblings::Siblings;
@@ -23,7 +23,7 @@ macro_rules! breaks {
     }};
 }
 
-/// A rule to break. Only test builds have these.
+/// A deliberate bug. Only test builds can enable one.
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {

@@ -1,9 +1,9 @@
-//! Touch: a new expiry for exactly the version that a read finds, so that renewing a session never
-//! brings an older value back, nor a newer one down.
+//! Touch: sets a new expiry on exactly the version that a read finds. Renewing a TTL therefore
+//! never resurrects an older value or overwrites a newer one.
 //!
-//! First a read at the bucket's read level looks for the version, and repairs what differs. Then
-//! the expiry goes to all owners like a write. An owner that has moved on to a newer version in
-//! the meantime says so, and keeps it.
+//! First, a read at the bucket's read level finds the version and repairs stale replicas. Then the
+//! expiry is sent to all replicas like a write. A replica that has received a newer version in the
+//! meantime keeps that version and reports it.
 
 use super::write::{WriteDone, WriteOperation};
 use crate::client::{Core, Now, OpContext};
@@ -17,7 +17,7 @@ use annulet_protocol::view::View;
 use annulet_ring::quorum::Side;
 use std::sync::Arc;
 
-/// What a touch that is done says.
+/// The result of a successful touch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TouchDone {
     /// The version that was touched; `None`: there is no value that has not expired.
@@ -31,7 +31,7 @@ pub struct TouchDone {
 /// One touch.
 pub type TouchOperation = Sequence<Touching>;
 
-/// What joins a touch's read and its write.
+/// The [`Link`] from the read of a touch to its write.
 #[derive(Debug)]
 pub struct Touching {
     /// For the second part.

@@ -1,18 +1,18 @@
-//! Put and delete in a last-write-wins bucket: the same stamped record goes to all owners at once,
-//! and the operation is done when its level's quorum has taken it.
+//! Put and delete in a last-write-wins bucket. The same timestamped record is sent to all replicas
+//! at once, and the operation succeeds when as many have acknowledged it as its level requires.
 //!
-//! The record has one stamp and one op id for life, so any attempt may be repeated at any owner:
-//! merging it twice is merging it once. After it is done the coordinator goes on until every owner
-//! has answered or the deadline has passed, so that a refusal by one of them does not leave a
+//! The record's timestamp and op id never change, and merging is idempotent, so any attempt can be
+//! retried at any replica. After reporting its result, the coordinator continues until every
+//! replica has responded or the deadline has passed. This keeps a single refusal from leaving a
 //! stale replica behind.
 //!
-//! An owner that cannot be reached gets the record from a fallback that keeps it, once the write is
-//! done without it. At level `available` a fallback's word counts as an owner's would, so there the
-//! fallbacks are asked before.
+//! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
+//! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
+//! so hints are stored before the write succeeds.
 //!
-//! A touch goes the same way: it sets the expiry of the version that a read has shown. An owner
-//! that lacks that version is brought the record with it. And so do concurrent values, once an
-//! owner has minted one.
+//! A touch takes the same path to set the expiry of the version that a read found. A replica that
+//! lacks that version is sent the whole record as well. A `siblings` write also takes this path,
+//! once a replica has assigned its dot.
 
 mod change;
 mod hints;
@@ -42,7 +42,7 @@ const KEEP_AFTER_MS: u64 = 500;
 /// How long the owners have at level `available` before fallbacks are asked.
 const FALL_BACK_AFTER_MS: u64 = 50;
 
-/// What a write that is done says.
+/// The result of a successful write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteDone {
     /// The version written; of concurrent values none.
@@ -54,7 +54,7 @@ pub struct WriteDone {
     pub owners: usize,
 }
 
-/// One put, delete or touch.
+/// The coordinator of one put, delete or touch.
 #[derive(Debug)]
 pub struct WriteOperation {
     start: OpContext,
@@ -94,7 +94,7 @@ impl WriteOperation {
         let most = start.view.value_bytes_max as usize;
         if let Some(value) = value.as_ref().filter(|value| value.len() > most) {
             let why = format!(
-                "the value has {} bytes, at most {most} are taken",
+                "the value is {} bytes long: the limit is {most} bytes",
                 value.len()
             );
             let error = Error::new(ErrorKind::InvalidInput, why);
@@ -161,7 +161,7 @@ impl WriteOperation {
             Change::Record(_) | Change::Touch(_) => Mode::Lww,
             Change::Merge(_) => Mode::Siblings,
         };
-        start.expect(mode, "such write").map_err(refuse)?;
+        start.expect(mode, "this write").map_err(refuse)?;
         let owners = start.owners();
         let quorum = start.quorum(Side::Write, &owners).map_err(refuse)?;
         Ok(Self {
@@ -410,7 +410,7 @@ impl WriteOperation {
     }
 }
 
-const TOO_FEW: &str = "too few owners took the write";
+const TOO_FEW: &str = "too few replicas acknowledged the write";
 
 /// Whether a message without an answer may have been acted upon.
 pub(crate) fn may_have_arrived(failure: &SendFailure) -> bool {
@@ -492,7 +492,7 @@ impl Coordinator for WriteOperation {
             }
             Ok(other) => {
                 self.uncertain = true;
-                let why = format!("server {node} answered a write with {other:?}");
+                let why = format!("node {node} sent an unexpected response to a write: {other:?}");
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {

@@ -1,11 +1,11 @@
-//! When there is too much to do: an operation that would only wait until it is too late is refused
-//! at once, before anything is sent.
+//! Admission control: an operation that would spend its timeout in a queue is rejected at once,
+//! before anything is sent.
 //!
-//! Messages to a server wait in order until there is room. If what comes is more than what goes,
-//! they would in the end all wait so long that each is done just too late: all the work, and
-//! nothing for it. So the age of the oldest message that waits for a server is watched, as CoDel
-//! does (Nichols and Jacobson, 2012), and while it is more than half of the time that an operation
-//! has, the operation does not count on that server. Those that are begun are then done in time.
+//! Messages to a node wait in a FIFO queue. If they arrive faster than they leave, every message
+//! eventually completes just after its deadline, and all the work is wasted. The client therefore
+//! tracks the age of the oldest queued message for each node, as CoDel does (Nichols and Jacobson,
+//! 2012). While that age exceeds half of an operation's timeout, the operation does not count on
+//! that node. The operations that are admitted then finish in time.
 
 use annulet_protocol::message::Operation;
 
@@ -14,7 +14,7 @@ pub const ALONE_BYTES: usize = 64 << 10;
 /// How long it is believed what was seen of a queue.
 const SEEN_MS: u64 = 1_000;
 
-/// What waits together.
+/// A class of messages that share a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// Reads.
@@ -62,7 +62,7 @@ impl Class {
     }
 }
 
-/// How long the oldest message of each class waits for one server, and when that was seen.
+/// For one node, the age of the oldest queued message of each class, and when it was measured.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Admission {
     seen: [(u64, u64); Class::ALL.len()],

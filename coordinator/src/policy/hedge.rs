@@ -1,9 +1,9 @@
-//! When a read asks another replica although the first may still answer.
+//! Hedged reads: when to ask another replica although the first may still respond.
 //!
-//! After Dean and Barroso, "The Tail at Scale" (2013): once an answer takes longer than 95 of 100
-//! did, another replica is asked, and whoever answers first is taken. That cuts the tail for a few
-//! percent of load, so the load is bounded: one read in twenty may be hedged, and none while a
-//! server says that it has too much to do.
+//! This follows Dean and Barroso, "The Tail at Scale" (2013). Once a response takes longer than the
+//! 95th percentile, another replica is asked and the first response wins. That cuts tail latency
+//! for a few percent of extra load. The extra load is bounded: at most one read in twenty is
+//! hedged, and none while a node reports overload.
 
 /// Part of the answers that come sooner than a hedge, in percent.
 const PERCENTILE: u64 = 95;
@@ -27,7 +27,7 @@ const PATIENCE_MS_MAX: u64 = 500;
 /// Classes of peers: in the client's zone, in its region, elsewhere.
 pub const CLASSES: usize = 3;
 
-/// See the module.
+/// Recent read latencies and the remaining hedging budget of one client.
 #[derive(Clone, Debug, Default)]
 pub struct Hedging {
     classes: [Times; CLASSES],
@@ -92,7 +92,7 @@ const STEPS: u32 = 4;
 const OCTAVES: u32 = 28;
 const BUCKETS: usize = (STEPS * OCTAVES) as usize;
 
-/// How long answers took: counts in buckets that grow by a fifth each.
+/// A latency histogram in which each bucket is a fifth larger than the previous one.
 #[derive(Clone, Debug)]
 struct Times {
     counts: [u32; BUCKETS],

@@ -1,13 +1,14 @@
-//! Which replicas are asked first.
+//! Replica selection: the order in which replicas are asked.
 //!
-//! What is near comes first, then what is quick: a peer's score is its recent time to answer times
-//! the work that it is known to have, its own report's and what this client has under way there,
-//! after Prequal (Wydrowski et al., NSDI 2024) and C3 (Suresh et al., NSDI 2015). A peer that
-//! failed is asked last until it answers.
+//! Replicas are ranked by proximity, then by speed. A node's score is its recent latency multiplied
+//! by its known load, which is the load it reports plus this client's requests in flight to it.
+//! This follows Prequal (Wydrowski et al., NSDI 2024) and C3 (Suresh et al., NSDI 2015). A node
+//! that failed is ranked last until it responds again.
 //!
-//! Nobody waits to find out about a peer that is not asked: now and then a read asks it as well,
-//! and does not wait for the answer. Writes go to all owners, so the times of all are known:
-//! whoever needs a quorum to write first asks those whose disks are quick.
+//! No caller waits for a low-ranked node to be measured: an occasional read also probes that node,
+//! without waiting for its response. Writes go to all replicas, so every replica's write latency is
+//! known. An operation that only needs a quorum to write asks the replicas with the fastest disks
+//! first.
 
 use super::admission::{Admission, Class};
 use super::throttle::Throttle;
@@ -37,7 +38,7 @@ const OWN_FULL: u64 = 64;
 /// Steps of the scale of scores, doublings, from which on a peer is much slower than another one.
 const MUCH: u32 = 3;
 
-/// What is known of each peer.
+/// The latency, load and failure state of each node, as this client has observed them.
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     peers: ByNode<Peer>,
@@ -67,7 +68,7 @@ struct Peer {
     full_until_ms: u64,
 }
 
-/// How long a peer takes to answer.
+/// The recent latency of one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
     /// Recent mean; 0: not known.
@@ -76,7 +77,7 @@ struct Times {
     at_ms: u64,
 }
 
-/// How a peer comes into the order. Less is better.
+/// A node's sort key in the ranking. Lower is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Score {
     /// By its times and its work, on a coarse scale, so that equal peers share the load.

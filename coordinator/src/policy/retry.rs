@@ -1,8 +1,8 @@
-//! When to try again, and when not to.
+//! The retry budget and the backoff between attempts.
 //!
-//! The budget is a token bucket after Finagle's `RetryBudget`: first attempts earn a tenth of a
-//! retry each, so that retries never add more than a tenth to the load of servers in trouble, and
-//! a small reserve lets a quiet client retry at all.
+//! The budget is a token bucket modelled on Finagle's `RetryBudget`. Each first attempt earns a
+//! tenth of a retry, so retries never add more than a tenth to the load of struggling nodes. A
+//! small reserve lets a client with little traffic retry too.
 
 use annulet_protocol::ids::OpId;
 
@@ -24,7 +24,7 @@ pub const AWAY_MS_MAX: u64 = 1_000;
 /// given up, and the caller told, rather than held until the deadline.
 pub const TRIES_MAX: u32 = 11;
 
-/// How many retries a client may still make.
+/// The number of retries that a client may still make.
 #[derive(Clone, Debug)]
 pub struct RetryBudget {
     tenths: u32,

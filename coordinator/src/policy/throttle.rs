@@ -1,12 +1,14 @@
-//! How much of what is asked is sent to a server that says that it has too much to do.
+//! Adaptive throttling: the share of requests that is sent to a node that reports overload.
 //!
-//! Each server refuses by itself what it cannot do in time. An operation that needs two of three
-//! owners is then mostly refused by one of the two and done by another for nothing: where each
-//! takes a third, only a quarter of the work is of use. So clients hold back before they send, as
-//! in the adaptive throttling of "Site Reliability Engineering", chapter 21 (Beyer et al., 2016).
-//! What passes is cut by the part that was refused, and grows slowly while little is. Whether an
-//! operation is held back is drawn once for all its owners: those that are as busy as each other
-//! are all sent it, or none is.
+//! Each node independently rejects requests that it cannot serve in time. An operation that needs
+//! two of three replicas is then usually rejected by one node and served in vain by another: if
+//! each node accepts a third of its requests, only a quarter of the work is useful. Clients
+//! therefore shed load before sending, as in the adaptive throttling of "Site Reliability
+//! Engineering", chapter 21 (Beyer et al., 2016).
+//!
+//! The admitted share is cut by the share that was rejected, and grows slowly while rejections are
+//! rare. One random draw decides for all replicas of an operation, so equally loaded replicas
+//! either all receive it or none does.
 
 use annulet_protocol::message::{Answer, Refusal, RefusalKind};
 
@@ -31,7 +33,7 @@ const WELL_STEPS: u32 = 10;
 /// As many steps let everything pass.
 const GROWTH_STEPS_MAX: u64 = 64;
 
-/// What one server does with the messages of one class.
+/// The admitted share and recent rejections for one node and one message class.
 #[derive(Clone, Copy, Debug)]
 pub struct Throttle {
     /// Part of what is asked that passes.

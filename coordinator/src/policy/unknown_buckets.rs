@@ -1,5 +1,5 @@
-//! Buckets that no server knew a moment ago: who names one again and again does not ask for it each
-//! time.
+//! A negative cache of bucket lookups. A caller that keeps using an unknown bucket name does not
+//! trigger a lookup on every call.
 
 use crate::error::Result;
 use std::collections::HashMap;
@@ -12,13 +12,13 @@ const AGAIN_MS_MAX: u64 = 8_000;
 /// Most names that are remembered.
 const NAMES_MAX: usize = 1_024;
 
-/// See the module.
+/// Bucket names that a recent lookup did not find.
 #[derive(Clone, Debug, Default)]
 pub struct UnknownBuckets {
     names: HashMap<String, Look>,
 }
 
-/// The last look for a bucket.
+/// The latest lookup of one bucket name.
 #[derive(Clone, Debug)]
 struct Look {
     /// When the next one may begin.

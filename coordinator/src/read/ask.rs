@@ -1,9 +1,12 @@
-//! Whom a read asks, for what, and when that is enough.
+//! The first phase of a read: which nodes to ask, what to ask them for, and when enough have
+//! responded.
 //!
-//! One owner is asked for the whole record, the others only for what is short: of a long value they
-//! show the head. At level `available` a fallback is asked for each owner that does not answer: it
-//! may keep what was written for that owner. One that is only to own the key, and may have copied
-//! nothing yet, is asked where none of those answers that own it: what it lacks is no answer.
+//! One replica is asked for the whole record. The others return the value only if it is small, and
+//! otherwise just the record header. At level `available`, a fallback is asked for each replica
+//! that does not respond, because it may hold a hint for that replica.
+//!
+//! A node that is still becoming a replica is asked only if no current replica responds. It may not
+//! have received any data yet, so a key that is absent there does not count as an answer.
 
 use super::replies::Replies;
 use super::{Phase, Reading};

@@ -1,4 +1,4 @@
-//! What the owners of a key in a last-write-wins bucket have shown: the freshest head wins.
+//! Compares the replies to a read in a last-write-wins bucket. The newest record header wins.
 
 use super::ReadDone;
 use super::replies::{Asked, Replies};
@@ -13,7 +13,7 @@ use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
 use std::cmp::Ordering;
 
-/// See the module.
+/// The record header that each replica returned, and the newest whole record received.
 #[derive(Debug, Default)]
 pub struct LwwReplies {
     /// What each owner showed; `None`: nothing stored.
@@ -74,7 +74,7 @@ impl Replies for LwwReplies {
             Answer::Found(record) => {
                 let sound = record.verify(bucket, key);
                 if let (Err(damage), true) = (sound, core.checks_records()) {
-                    return Err(format!("server {node} sent a damaged record: {damage}"));
+                    return Err(format!("node {node} sent a corrupt record: {damage}"));
                 }
                 let head = record.head;
                 self.note_record(record);
@@ -82,11 +82,11 @@ impl Replies for LwwReplies {
             }
             Answer::FoundHead(head) => {
                 if let Err(damage) = head.verify_expiry(bucket, key) {
-                    return Err(format!("server {node} sent a damaged head: {damage}"));
+                    return Err(format!("node {node} sent a corrupt header: {damage}"));
                 }
                 if asked.fetched && lives(core, now, &head) {
                     return Err(format!(
-                        "server {node} has the value no more that it showed"
+                        "node {node} no longer has the value that it reported"
                     ));
                 }
                 if asked.fetched || asked.whole {
@@ -98,7 +98,11 @@ impl Replies for LwwReplies {
                 self.floor = self.floor.max(absent.floor);
                 None
             }
-            other => return Err(format!("server {node} answered a read with {other:?}")),
+            other => {
+                return Err(format!(
+                    "node {node} sent an unexpected response to a read: {other:?}"
+                ));
+            }
         };
         self.forget(node);
         self.heads.push((node, head));

@@ -1,4 +1,4 @@
-//! What owners show of a key: the part of a read that depends on the mode of the bucket.
+//! The part of a read that depends on the bucket's mode: how replies are collected and compared.
 
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::bucket::Mode;
@@ -8,7 +8,7 @@ use annulet_protocol::session::Known;
 use annulet_ring::placement::replicas::Nodes;
 use std::fmt::Debug;
 
-/// What an answer came to.
+/// The context of the request that a reply answers.
 #[derive(Clone, Copy)]
 pub struct Asked<'a> {
     /// What the client knows.
@@ -23,7 +23,7 @@ pub struct Asked<'a> {
     pub fetched: bool,
 }
 
-/// What the owners of a key have shown so far.
+/// The replies that a read has received so far. Implemented for `lww` and for `siblings`.
 pub trait Replies: Debug + Default {
     /// The mode of such buckets.
     const MODE: Mode;

@@ -1,4 +1,4 @@
-//! One read of a key with the owners 1, 2 and 3; see [`testing`](super::super::testing).
+//! Tests of a read of a key with replicas 1, 2 and 3; see [`testing`](crate::testing).
 
 use super::*;
 use crate::testing::*;

@@ -1,8 +1,9 @@
-//! What a scan has found in one part of a bucket and has not given out yet.
+//! Buffers the entries that a scan has read from one part of a bucket but has not yet returned.
 //!
-//! In a session it is no less than the session has seen when it is given out, which may be more
-//! than it had seen when the part was read: a key of which less was found, or nothing, is read by
-//! itself, as any key that the session reads.
+//! In a session, an entry must be at least as new as what the session has seen when the entry is
+//! returned. The session may have seen more since the part was read. A key that the scan found in
+//! an older version, or did not find, is then read individually, like any other read in the
+//! session.
 
 use super::{ScanDone, Scanned, position};
 use crate::session::Session;
@@ -13,7 +14,7 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A key that was found.
+/// What the scan found for one key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Found {
     /// All that is needed of it.
@@ -25,7 +26,7 @@ pub enum Found {
     Unread(Bytes),
 }
 
-/// See the module.
+/// The buffered entries of one part of a bucket, in storage key order.
 #[derive(Debug, Default)]
 pub struct Part {
     bucket: u32,

@@ -1,5 +1,5 @@
-//! One page of a bucket with the owners 1, 2 and 3 and a single partition; see
-//! [`testing`](super::super::testing).
+//! Tests of one page of a bucket with a single partition and replicas 1, 2 and 3; see
+//! [`testing`](crate::testing).
 
 use super::*;
 use crate::read::SLOW_MS;

@@ -1,4 +1,4 @@
-//! What a session remembers, forgets and hands on.
+//! Tests of what a session records, evicts and exports.
 
 use super::*;
 use crate::testing::{BUCKET, NOW, WALL_MS, core, view};

@@ -1,9 +1,11 @@
-//! Delete of what was seen: the context itself goes to every owner, which merges it. Nothing is
-//! minted and nothing is left behind, and it may come any number of times.
+//! Delete in a `siblings` bucket. The context is sent to every replica, which merges it and so
+//! removes the values that it covers. A delete assigns no dot, leaves nothing behind and is
+//! idempotent.
 //!
-//! Without a context a read finds out first what there is. A value that comes in between stays.
-//! What a session has seen goes as well, whether or not anybody shows it: so a session can delete
-//! a value that was lost with the only server that had it, and go on.
+//! Without a context, a read first finds the current values. A value written between the read and
+//! the delete survives. Values that the session has seen are deleted too, even if no replica
+//! returns them. A session can therefore delete a value that was lost with the only node that held
+//! it, and continue.
 
 use super::put::check_context;
 use super::read::{SiblingsDone, SiblingsRead};
@@ -37,7 +39,7 @@ pub fn under(start: OpContext, context: Bytes) -> Result<WriteOperation> {
 /// A delete of whatever a read finds.
 pub type SiblingsDelete = Sequence<Deleting>;
 
-/// What a delete that is done says.
+/// The result of a successful delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteDone {
     /// What was seen and deleted, sealed.
@@ -46,7 +48,7 @@ pub struct DeleteDone {
     pub found: bool,
 }
 
-/// What joins a delete's read and its write.
+/// The [`Link`] from the read of a delete to its write.
 #[derive(Debug)]
 pub struct Deleting {
     /// For the second part.

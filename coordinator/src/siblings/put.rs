@@ -1,10 +1,13 @@
-//! Put of a value beside, or in place of, concurrent ones.
+//! Put in a `siblings` bucket: adds a value beside concurrent values, or replaces them.
 //!
-//! One owner mints the value, while the partition has two lists one in both: it stores it under a
-//! new dot, and answers with its whole record. That goes to the other owners like any write, and
-//! the minter counts as one that has it. If the minter cannot be reached, or takes long, another
-//! one is asked to mint, with the same op id: the two mintings are one sibling. At level
-//! `available` a fallback mints where no owner can.
+//! One replica coordinates the write (wire `mint`): it stores the value under a new dot and returns
+//! its whole record. In a joint configuration, that replica is one that belongs to both replica
+//! sets. The record is then sent to the other replicas like any write, and the coordinating replica
+//! counts towards the quorum.
+//!
+//! If that replica is unreachable or slow, another is asked with the same op id, so the two
+//! attempts yield one sibling. At level `available`, a fallback node assigns the dot if no replica
+//! can.
 
 use crate::attempts::{OwnerState, Owners, travel_ms};
 use crate::client::{Core, Now, OpContext};
@@ -35,7 +38,7 @@ const FALLBACKS: usize = 8;
 /// A put.
 pub type SiblingsPut = Sequence<Putting>;
 
-/// What a put that is done says.
+/// The result of a successful put.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutDone {
     /// What to hand back with the next write, if the value stands alone; if there are others, a
@@ -49,7 +52,7 @@ pub struct PutDone {
     pub owners: usize,
 }
 
-/// What joins the minting of a value and the sending on of its record.
+/// The [`Link`] from assigning a value's dot to replicating its record.
 #[derive(Debug)]
 pub struct Putting {
     start: OpContext,
@@ -70,7 +73,7 @@ impl Sequence<Putting> {
         let (most, length) = (start.view.value_bytes_max as usize, write.value.len());
         if length > most {
             return Err(refuse(format!(
-                "the value has {length} bytes, at most {most} are taken"
+                "the value is {length} bytes long: the limit is {most} bytes"
             )));
         }
         check_context(&start, &context).map_err(refuse)?;
@@ -88,7 +91,8 @@ pub(super) fn check_context(start: &OpContext, context: &[u8]) -> std::result::R
     match check_seal(start.bucket().number, &start.key, context) {
         Ok(_) => Ok(()),
         Err(error) => Err(format!(
-            "the context is none of this key: hand back what a read of it gave ({error})"
+            "the context does not belong to this key: pass the context that a read of the key \
+             returned ({error})"
         )),
     }
 }
@@ -163,7 +167,8 @@ impl Link for Putting {
     fn end(&mut self, second: Result<WriteDone>) -> Result<PutDone> {
         let written = second?;
         let done = self.done.take();
-        let done = done.ok_or_else(|| Error::new(ErrorKind::Internal, "a put without minting"))?;
+        let done =
+            done.ok_or_else(|| Error::new(ErrorKind::Internal, "a put was assigned no dot"))?;
         Ok(PutDone {
             owners: written.owners,
             ..done
@@ -171,7 +176,7 @@ impl Link for Putting {
     }
 }
 
-/// What a minting that is done says.
+/// The node that assigned the dot, and its resulting record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MintDone {
     /// Who minted: an owner, or a fallback.
@@ -180,7 +185,7 @@ pub struct MintDone {
     pub record: Siblings,
 }
 
-/// The minting of one value.
+/// The first phase of a put, in which one node stores the value under a new dot.
 #[derive(Debug)]
 pub struct MintOperation {
     start: OpContext,
@@ -198,7 +203,7 @@ pub struct MintOperation {
     completed: bool,
 }
 
-const NOBODY: &str = "no owner took the write";
+const NOBODY: &str = "no replica acknowledged the write";
 
 impl MintOperation {
     fn new(start: OpContext, write: Write, context: Bytes) -> Result<Self> {
@@ -331,7 +336,7 @@ impl MintOperation {
             Ok(record) => record,
             Err(error) => {
                 self.doubtful.push(node);
-                let why = format!("server {node} answered a put with a damaged record: {error}");
+                let why = format!("node {node} responded to a put with a corrupt record: {error}");
                 return self
                     .minters
                     .lose(node, Error::new(ErrorKind::Internal, why));
@@ -420,7 +425,7 @@ impl Coordinator for MintOperation {
             }
             Ok(other) => {
                 self.doubtful.push(node);
-                let why = format!("server {node} answered a put with {other:?}");
+                let why = format!("node {node} sent an unexpected response to a put: {other:?}");
                 self.minters
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }

@@ -1,7 +1,7 @@
-//! Get and exists of concurrent values: the records of all that were asked are merged.
+//! Get and exists in a `siblings` bucket: merges the records of all replicas that were asked.
 //!
-//! Contexts and values are made from whole records only: a record without the vector that its dots
-//! came with would claim knowledge that its holder does not have.
+//! Contexts and values are built from whole records only. A record without the version vector that
+//! came with its dots would claim knowledge that its holder does not have.
 
 use crate::client::{Core, Now, OpContext};
 use crate::read::Reading;
@@ -18,7 +18,7 @@ use bytes::Bytes;
 /// One get or exists.
 pub type SiblingsRead = Reading<Records>;
 
-/// What a read that is done says.
+/// The result of a successful read in a `siblings` bucket.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SiblingsDone {
     /// The record, whole if values were asked for.
@@ -56,7 +56,7 @@ impl SiblingsDone {
     }
 }
 
-/// What the owners of a key have shown.
+/// The record that each replica returned.
 #[derive(Debug, Default)]
 pub struct Records {
     shown: Vec<One>,
@@ -99,7 +99,7 @@ impl Replies for Records {
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
-                let damaged = |why: String| format!("server {node} sent a damaged record: {why}");
+                let damaged = |why: String| format!("node {node} sent a corrupt record: {why}");
                 let record = Siblings::unseal(bucket, key, &record);
                 let record = record.map_err(|error| damaged(error.to_string()))?;
                 let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
@@ -108,12 +108,14 @@ impl Replies for Records {
                 }
                 (record, bare)
             }
-            other => return Err(format!("server {node} answered a read with {other:?}")),
+            other => {
+                return Err(format!(
+                    "node {node} sent an unexpected response to a read: {other:?}"
+                ));
+            }
         };
         if bare && asked.fetched {
-            return Err(format!(
-                "server {node} left out the values it was asked for"
-            ));
+            return Err(format!("node {node} omitted the requested values"));
         }
         self.forget(node);
         self.shown.push(One { node, record, bare });

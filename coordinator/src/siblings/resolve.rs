@@ -1,10 +1,9 @@
-//! Values that stand unmerged, and what the application makes of them: one step that any language
-//! can drive.
+//! Merging of siblings by the application, as a single step that any language binding can drive.
 
 use super::read::SiblingsDone;
 use bytes::Bytes;
 
-/// What a read has found, to be merged by the application if need be.
+/// The result of a read, whose siblings the application merges if there are several.
 ///
 /// ```
 /// # use annulet_coordinator::siblings::resolve::Resolution;

@@ -1,5 +1,5 @@
-//! Operations on a key of a siblings bucket with the owners 1, 2 and 3, whose servers are played by
-//! records; see [`testing`](super::super::testing).
+//! Tests of operations on a `siblings` key with replicas 1, 2 and 3, where a record stands in for
+//! each node; see [`testing`](crate::testing).
 
 use super::delete::SiblingsDelete;
 use super::put::{PutDone, SiblingsPut};

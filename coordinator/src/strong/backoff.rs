@@ -1,4 +1,5 @@
-//! Who goes first where several clients change one key, and how long the others wait.
+//! Contention backoff: which client goes first when several write one key, and how long the others
+//! wait.
 
 use super::{Phase, STOPPED_MS, StrongDone, StrongOperation};
 use crate::Effects;

@@ -1,5 +1,5 @@
-//! A value that is too long to be sent by everyone: it comes from one owner that accepted it, under
-//! the very ballot that the others showed.
+//! Fetches a value that is too large for every replica to send. It comes from one replica that
+//! accepted it under exactly the ballot that the others reported.
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
@@ -55,7 +55,7 @@ impl StrongOperation {
             None => {
                 // It has gone on to another round.
                 self.outbid = true;
-                let why = format!("server {node} has the value no more that it showed");
+                let why = format!("node {node} no longer has the value that it reported");
                 self.owners
                     .lose(node, Error::new(ErrorKind::Unavailable, why));
             }

@@ -1,4 +1,4 @@
-//! What an operation says when it is over.
+//! Builds the result or the error of a finished strong operation.
 
 use super::round::Proposal;
 use super::{StrongOperation, Task};
@@ -9,7 +9,7 @@ use annulet_protocol::record::Kind;
 use annulet_protocol::register::{Change, Head, Verdict};
 use bytes::Bytes;
 
-/// What an operation that is done says.
+/// The result of a successful operation in a strong bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrongDone {
     /// What is there, or was put there; `None`: nobody has written the key.
@@ -28,7 +28,7 @@ pub struct StrongDone {
     pub resolved: Option<Resolved<Ballot>>,
 }
 
-/// What became of a write whose outcome was not known: see [`annulet::Bucket::resolve`].
+/// The final outcome of a write whose outcome was unknown, as returned by `Bucket::resolve`.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -47,15 +47,15 @@ pub struct StrongDone {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolved<V = String> {
-    /// It was applied, and made this version.
+    /// The write was applied and created this version.
     Applied {
         /// The version, an opaque string.
         version: V,
     },
-    /// It was not applied and never will be.
+    /// The write was not applied and never will be.
     NotApplied,
-    /// So many other writes of the key came after it that nobody knows any more. It will not be
-    /// applied from now on.
+    /// The outcome can no longer be determined, because too many later writes of the key followed.
+    /// The write will not be applied from now on.
     Forgotten,
 }
 
@@ -120,14 +120,14 @@ impl StrongOperation {
                 Err(error.with_outcome(Outcome::NotApplied))
             }
             (Task::Write(_), Verdict::Refused) => {
-                let why = "somebody asked what had become of the write before it was applied, so \
-                           it never will be";
+                let why = "the write was aborted by a `resolve` call before it was applied, and \
+                           will never be applied";
                 let error = Error::new(ErrorKind::Conflict, why);
                 Err(error.with_outcome(Outcome::NotApplied))
             }
             (Task::Write(_), Verdict::Forgotten) => {
-                let why = "so many other writes of the key came after it that it is not known \
-                           whether it was applied; it was not tried again";
+                let why = "cannot tell whether the write was applied, because too many later \
+                           writes of the key followed; it was not retried";
                 let error = Error::new(ErrorKind::Unavailable, why);
                 Err(self.unknown(error))
             }

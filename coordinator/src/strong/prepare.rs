@@ -1,9 +1,10 @@
-//! Promises: a quorum is asked first, those whose disks are quick.
+//! The prepare phase. At first only a quorum is asked for promises: the replicas with the fastest
+//! disks.
 //!
-//! A promise is on disk before it is answered, so one that nobody needs costs as much as one that
-//! is needed. The other owners are asked once one of these refuses, fails or takes long; all are
-//! asked at once where others are at work on the key, since some will refuse then. Whoever was not
-//! asked accepts what is proposed all the same.
+//! A promise is synced to disk before the reply, so an unneeded promise costs as much as a needed
+//! one. The other replicas are asked when one of the first refuses, fails or is slow. If the key is
+//! contended, all replicas are asked at once, because some will refuse. A replica that was not
+//! asked for a promise still accepts the proposal.
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;

@@ -1,7 +1,9 @@
-//! What a client needs to propose: ballots of its own, and those that owners reserved for it.
+//! The client's state as a Paxos proposer: its own ballots, and those that replicas reserved for
+//! it.
 //!
-//! A ballot's number starts from the clock, so that a new client's first attempt is mostly above
-//! what others proposed before. Nothing depends on the clock: who is outbid goes above.
+//! Ballot numbers start from the clock, so that a new client's first ballot is usually higher than
+//! earlier ones. Correctness does not depend on the clock: a preempted proposer picks a higher
+//! ballot.
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
@@ -15,8 +17,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// What a key takes at least, with its places in a map and a queue.
 const KEY_BYTES: usize = 160;
 
-/// A ballot that a quorum promised when it accepted a register: the next change of that register
-/// needs one round trip.
+/// A ballot that a quorum promised when it accepted a register. With it, the next change of that
+/// register takes one round trip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
     /// The epoch that had set the owner lists under which it was reserved. Under later lists it
@@ -37,7 +39,7 @@ impl Reservation {
     }
 }
 
-/// What is remembered of a key.
+/// The proposer's cached state for one key.
 #[derive(Clone, Debug, Default)]
 struct Known {
     reservation: Option<Reservation>,
@@ -57,7 +59,7 @@ const AHEAD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// A key of a bucket.
 pub type Slot = (u32, Bytes);
 
-/// See the module.
+/// Issues one client's ballots and caches its reservations by key.
 #[derive(Clone, Debug)]
 pub struct Proposer {
     incarnation: Incarnation,

@@ -1,4 +1,4 @@
-//! Looks: what a quorum accepted, and whether that is agreed on.
+//! The read phase of a strong read: asks a quorum what it has accepted, and checks for agreement.
 
 use super::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, Task};

@@ -1,7 +1,8 @@
-//! One round of CASPaxos: what it goes on from, what it proposes, and who has accepted that.
+//! One round of CASPaxos: the state it starts from, its proposal, and the replicas that accepted
+//! it.
 //!
-//! Source: Rystsov, "CASPaxos", arXiv 1802.07000, with its one-round-trip optimisation. This is
-//! the part that decides; messages, times and attempts are its coordinator's.
+//! Source: Rystsov, "CASPaxos", arXiv 1802.07000, with its one-round-trip optimisation. This module
+//! makes the decisions. The coordinator handles messages, timers and retries.
 
 use super::proposer::Reservation;
 use super::votes::Votes;
@@ -18,7 +19,7 @@ use bytes::Bytes;
 /// Values longer than this are not sent to owners that hold them.
 pub const SHIPPED_BYTES_MAX: usize = 4_096;
 
-/// What a round goes on from.
+/// The accepted state that a round applies its change to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Basis {
     /// The ballot under which it was accepted; zero: nothing was.
@@ -62,7 +63,7 @@ impl Basis {
     }
 }
 
-/// The rounds of one write that may have been accepted.
+/// The first and last ballots under which one write may have been accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tried {
     /// The first.
@@ -82,7 +83,7 @@ impl Tried {
     }
 }
 
-/// What a round proposes.
+/// The new register state that a round asks the replicas to accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     /// The round.

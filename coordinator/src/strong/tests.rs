@@ -1,4 +1,4 @@
-//! Bucket `b` of the views in `testing`, made strong.
+//! Tests of strong operations, using bucket `b` of the views in `testing` in mode `strong`.
 
 mod backoff;
 mod hints;

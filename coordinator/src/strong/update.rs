@@ -1,10 +1,10 @@
-//! Read, change, write, until nobody came between: the decisions of an update loop.
+//! The decisions of a read-modify-write loop, which retries until no other write intervenes.
 
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::Condition;
 
-/// One update, over as many tries as it takes.
+/// The state of one update across all of its attempts.
 #[derive(Clone, Debug)]
 pub struct Update {
     deadline_ms: u64,
@@ -12,7 +12,7 @@ pub struct Update {
     seen: Option<Ballot>,
 }
 
-/// What to do after a try.
+/// Whether an update is finished or must be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<T> {
     /// It is over.
@@ -42,8 +42,8 @@ impl Update {
             0 => {
                 let why = match self.tries {
                     // Whoever makes the new value may take long.
-                    0 => String::from("the time was over before there was a new value"),
-                    tries => format!("others came between, {tries} times"),
+                    0 => String::from("the update timed out before it had a new value"),
+                    tries => format!("the update timed out after {tries} conflicting writes"),
                 };
                 let error = Error::new(ErrorKind::Timeout, why);
                 Err(error.with_outcome(Outcome::NotApplied))
@@ -97,10 +97,10 @@ mod tests {
         assert_eq!(update.after::<()>(Err(conflict)), Ok(Step::Again));
         let error = update.budget_ms(1_000).unwrap_err();
         assert_eq!(error.outcome(), Some(Outcome::NotApplied));
-        assert!(error.message().contains("others came"), "{error}");
+        assert!(error.message().contains("conflicting"), "{error}");
         let late = Update::new(1_000).budget_ms(1_000);
         let late = late.expect_err("it was never tried");
-        assert!(!late.message().contains("others came"), "{late}");
+        assert!(!late.message().contains("conflicting"), "{late}");
         assert_eq!(update.after(Ok(7)), Ok(Step::Done(7)));
         let lost = Error::new(ErrorKind::Timeout, "no answer").with_outcome(Outcome::Unknown);
         assert_eq!(update.after::<()>(Err(lost.clone())), Err(lost));

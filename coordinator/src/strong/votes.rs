@@ -1,4 +1,4 @@
-//! What the owners of a key promised and accepted, and what follows from it.
+//! The promises and accepted states that a key's replicas returned, and what they imply.
 
 use crate::client::Core;
 use annulet_protocol::ballot::Ballot;
@@ -8,7 +8,7 @@ use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::Quorum;
 use bytes::Bytes;
 
-/// See the module.
+/// The reply of each replica in the current phase.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Votes {
     list: Vec<(NodeId, Promise)>,

@@ -270,11 +270,11 @@ fn a_violation_says_how_far_it_went_and_what_is_in_the_way() {
     ];
     assert_eq!(
         bad(&history),
-        "key \"key\": no order of the operations explains their answers\n  \
-         2 operations can be put in order, at last:\n    \
+        "key \"key\": no order of the operations explains their results\n  \
+         2 operations can be ordered, ending with:\n    \
          process 1, 0..1 ns: put \"x\" -> written\n    \
          process 1, 2..3 ns: get -> \"x\"\n  \
-         and then not all of these:\n    \
+         but not all of these can follow:\n    \
          process 1, 4..5 ns: put \"y\" -> written at version \"2\""
     );
 }

@@ -112,7 +112,7 @@ fn a_bad_line_is_named_with_what_is_wrong() {
     check(
         "\"value\":\"x\"",
         "\"value\":\"x\",\"if_absent\":true",
-        "has no condition",
+        "takes no condition",
     );
     check("\"put\"", "\"get\"", "has no arg");
     check("\"put\"", "\"cas\"", "needs arg.if_version");

@@ -270,7 +270,7 @@ class ScanIterator:
 def _many(keys):
     """A list of keys, which a single key is not, although Python can go through it."""
     if isinstance(keys, (str, bytes, bytearray, memoryview)):
-        raise TypeError(f"keys are several, and not a {type(keys).__name__}: give a list of one")
+        raise TypeError(f"keys must be a list of keys, not {type(keys).__name__}: use [key]")
     return list(keys)
 
 
@@ -297,7 +297,7 @@ def _update(native, key, change, ttl, expires_at, timeout):
         entry = yield update.value()
         value = yield change(None if entry is None else entry.value)
         if value is None:
-            raise TypeError("the change gave None: give the new value, or annulet.DELETE for none")
+            raise TypeError("the update function returned None: return a value or annulet.DELETE")
         is_done, written = yield update.commit(None if value is DELETE else value)
         if is_done:
             return written

@@ -96,7 +96,7 @@ extension AnnuletError {
         switch error {
         case let error as AnnuletError: error
         case Failure.Failed(let problem): AnnuletError(problem)
-        default: AnnuletError(.internal, "a fault in an operation, report it: \(error)")
+        default: AnnuletError(.internal, "an operation panicked, report this bug: \(error)")
         }
     }
 }

@@ -38,7 +38,7 @@ func checkFits(_ counts: some Sequence<Int>, outcome: AnnuletError.Outcome? = ni
     let bytes = counts.reduce(0, +)
     if bytes > most {
         throw AnnuletError(
-            .invalidInput, "\(bytes) bytes in one call, which takes at most \(most)",
+            .invalidInput, "the call has \(bytes) bytes: the limit is \(most) bytes",
             outcome: outcome)
     }
 }

@@ -1,4 +1,4 @@
-//! How far it is with what moves, put together from what each server says of itself.
+//! Rebalance progress, computed from the status report of each node.
 
 use super::stored;
 use crate::client::MemberStatus;
@@ -11,7 +11,7 @@ use annulet_ring::rebalance::plan::RebalancePlan;
 use annulet_ring::rebalance::reconcile;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far it is with all that moves.
+/// The progress of a rebalance across the whole cluster.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -29,28 +29,29 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Each list that is becoming another, in order of partition.
+    /// The moves in progress, ordered by partition.
     pub moves: Vec<MoveProgress>,
-    /// Copies of partitions that are still to be fetched, those under way by what of them is
-    /// missing.
+    /// The number of partition replicas still to be streamed. A replica in progress counts as the
+    /// fraction that it still lacks.
     pub replicas_left: f64,
-    /// About how many bytes that is, if the servers say how much they hold.
+    /// The estimated bytes still to be streamed, if the nodes report their stored bytes.
     pub bytes_left: Option<u64>,
-    /// Lists in which only the order is still to change.
+    /// The number of preference lists that only need to be reordered.
     pub reordered_left: u64,
-    /// Copies that are still to go and that nobody gets: lists become shorter.
+    /// The number of replicas still to be dropped without replacement, because preference lists are
+    /// getting shorter.
     pub dropped_left: u64,
-    /// Bytes that all servers copy in a second, of late; `None`: none of them says it.
+    /// The recent streaming rate of all nodes together, or `None` if no node reports one.
     pub bytes_per_second: Option<u64>,
-    /// About how long it takes until all copies are where they are to be. `None`: nothing was
-    /// copied lately, so nobody knows.
+    /// The estimated time until the rebalance finishes. `None` if nothing was streamed recently, so
+    /// that there is no estimate.
     pub seconds_left: Option<u64>,
-    /// Servers that do not answer this client, and how many moves need each of them: unless the
-    /// other servers reach it, some cannot be over, and some do not begin.
+    /// The nodes that do not respond to this client, with the number of moves that need each. If
+    /// the other nodes cannot reach such a node either, some moves cannot finish or start.
     pub waits_for: BTreeMap<NodeId, usize>,
 }
 
-/// One list that is becoming another.
+/// The progress of one move: a change of one partition's preference list in one region.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -66,19 +67,20 @@ pub struct Progress {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MoveProgress {
-    /// The partition.
+    /// The partition number.
     pub partition: u32,
-    /// The region whose list it is.
+    /// The region whose preference list changes.
     pub region: String,
-    /// Owners as they are.
+    /// The current replicas.
     pub from: Vec<NodeId>,
-    /// Owners to be.
+    /// The replicas after the move.
     pub to: Vec<NodeId>,
-    /// How far each owner to be is, in every region: a new one copies, one that stays compares.
+    /// The progress of each target replica, in all regions. A new replica streams the data, and a
+    /// replica that stays compares its data.
     pub owners: Vec<ReplicaProgress>,
 }
 
-/// How far one owner to be is.
+/// The progress of one target replica of a move.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -95,18 +97,18 @@ pub struct MoveProgress {
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct ReplicaProgress {
-    /// The owner.
+    /// The replica's node.
     pub id: NodeId,
-    /// Whether it does not own the partition yet.
+    /// Whether the node is not yet a replica of the partition.
     pub is_new: bool,
-    /// The part that it has, 0 to 1; `None`: it does not say.
+    /// The fraction of the data that it has, 0 to 1, or `None` if it has not reported.
     pub copied: Option<f64>,
-    /// Whether it has all that it should; `None`: it does not say.
+    /// Whether it has all of its data, or `None` if it has not reported.
     pub over: Option<bool>,
 }
 
 impl MoveProgress {
-    /// The part that all owners to be have together, 0 to 1; `None`: not all of them say it.
+    /// Returns the mean progress of the target replicas, 0 to 1, or `None` if any has not reported.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -125,7 +127,7 @@ impl MoveProgress {
         Some(sum / self.owners.len().max(1) as f64)
     }
 
-    /// How many owners to be have all that they should.
+    /// Returns the number of target replicas that have all of their data.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -145,7 +147,7 @@ impl MoveProgress {
 }
 
 impl Progress {
-    /// Puts it together.
+    /// Computes the progress from a view and node statuses that the caller has already fetched.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -194,7 +196,7 @@ impl Progress {
         }
     }
 
-    /// Whether nothing moves, and nothing is to move.
+    /// Returns whether the rebalance is complete: no move is in progress or pending.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -1,4 +1,4 @@
-//! One touch of a key with the owners 1, 2 and 3; see [`testing`](crate::testing).
+//! Tests of a touch on a key with replicas 1, 2 and 3; see [`testing`](crate::testing).
 
 use super::*;
 use crate::error::ErrorKind;

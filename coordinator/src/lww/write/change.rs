@@ -1,4 +1,4 @@
-//! What a write brings to the owners: a record, or the expiry of one that they have.
+//! The payload of a write: a record, or a new expiry for a record that the replicas already have.
 
 use super::{WriteDone, WriteOperation};
 use crate::attempts::OwnerState;
@@ -13,7 +13,7 @@ use annulet_protocol::siblings::message::Merge;
 use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
 
-/// See the module.
+/// The payload that a write sends to each replica.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
@@ -28,7 +28,7 @@ pub(super) enum Change {
     Merge(Bytes),
 }
 
-/// How far a touch has come.
+/// The progress of a touch, including the fetch of the record for replicas that lack its version.
 #[derive(Debug)]
 pub(super) struct TouchState {
     /// The head that owners are to have.
@@ -215,7 +215,7 @@ impl WriteOperation {
             self.send(node, now, effects);
         } else if !self.owners.any_in_flight() && !self.owners.any_waiting() {
             for node in lacking {
-                let why = format!("server {node} lacks the version, and nobody sends it");
+                let why = format!("node {node} lacks the version, and no replica sent it");
                 self.owners
                     .lose(node, Error::new(ErrorKind::Unavailable, why));
             }

@@ -1,13 +1,14 @@
-//! Who keeps a record for owners that could not be reached.
+//! Hinted handoff: chooses the nodes that store hints for unreachable replicas.
 //!
-//! The fallbacks of the key are asked one after the other, each for one owner while there are
-//! others to ask, so that a record that no owner has lies on several machines. They are read off
-//! the view a few at a time: mostly the first will do.
+//! The key's fallback nodes are tried in order. Each takes the hint for one replica as long as
+//! other fallbacks remain, so a record that reached no replica is still stored on several machines.
+//! Fallbacks are read from the view a few at a time, because the first usually succeeds.
 //!
-//! Only a record that nobody has taken yet must find a holder, whoever that is. For another one not
-//! so many are asked, and none that had no room for a value a moment ago: servers fill up together,
-//! and each offer is the whole record. Then the owners that have it themselves are asked: whole
-//! regions go down together, too.
+//! Only a record that no node has stored yet must be placed at any cost. For any other record,
+//! fewer fallbacks are tried, and those that recently refused a value for lack of space are
+//! skipped: nodes tend to fill up together, and each attempt sends the whole record. After that,
+//! the replicas that stored the record are asked to keep the hint, because a whole region can be
+//! down at once.
 
 use crate::Attempt;
 use crate::attempts::Owners;
@@ -22,7 +23,7 @@ const FIRST: usize = 8;
 /// have some then.
 const KNOWN_MAX: usize = 4 * FIRST;
 
-/// What is to be kept for an owner.
+/// The kind of record that a hint carries, which determines the fallbacks to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offered {
     /// A record that nobody is known to have taken.
@@ -33,7 +34,7 @@ pub(super) enum Offered {
     Value,
 }
 
-/// See the module.
+/// The candidates for one write's hints, and the replicas that already have a hint stored.
 #[derive(Debug, Default)]
 pub(super) struct Fallbacks {
     candidates: Vec<Candidate>,

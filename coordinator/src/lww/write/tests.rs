@@ -1,4 +1,4 @@
-//! One write to a key with the owners 1, 2 and 3; see [`testing`](crate::testing).
+//! Tests of a write to a key with replicas 1, 2 and 3; see [`testing`](crate::testing).
 
 use super::*;
 use crate::policy::admission::Class;

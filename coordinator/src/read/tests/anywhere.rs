@@ -1,5 +1,5 @@
-//! Reads at level `available`, and those of what was written there. In the wide view the owners are
-//! 1, 2, 3 and the fallbacks 4, 5, 6.
+//! Tests of reads at level `available`, and of reading data written at that level. In the wide
+//! view, the replicas are 1, 2, 3 and the fallbacks 4, 5, 6.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Digests, hedges, trials, and what is given up.
+//! Tests of digest reads, hedged reads, probes and cancellation.
 
 use super::*;
 use crate::client::{Heard, Home};

@@ -1,4 +1,4 @@
-//! How long operations let others go first.
+//! Tests of backoff under contention.
 
 use super::*;
 use annulet_protocol::clock::Stamp;

@@ -1,4 +1,4 @@
-//! Rounds that leave a long value where it is, as those of failed conditions and touches do.
+//! Tests of rounds that do not resend a large value, such as failed conditions and touches.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is said of writes that failed.
+//! Tests of the outcomes reported for failed writes.
 
 use super::*;
 use crate::testing::too_busy;

@@ -1,4 +1,4 @@
-//! Whom a round asks for promises.
+//! Tests of which replicas a round asks for promises.
 
 use super::*;
 

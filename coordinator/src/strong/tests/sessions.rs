@@ -1,4 +1,4 @@
-//! Stale reads, in sessions and without, and reads while owners change.
+//! Tests of stale reads, with and without a session, and of reads during a rebalance.
 
 use super::*;
 use annulet_protocol::session::Known;

@@ -1,4 +1,4 @@
-//! Touches whose first answers were lost.
+//! Tests of touches whose first responses were lost.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Records left with fallbacks. In the wide view the owners are 1, 2, 3 and the fallbacks 4, 5, 6.
+//! Tests of hinted handoff. In the wide view, the replicas are 1, 2, 3 and the fallbacks 4, 5, 6.
 
 use super::*;
 use crate::Outgoing;
