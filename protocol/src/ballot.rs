@@ -37,7 +37,7 @@ impl FromStr for Ballot {
 
     /// Reads what [`fmt::Display`] writes.
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a version of a strong bucket");
+        let wrong = || format!("`{text}` is not a valid version for a strong bucket");
         let (number, proposer) = text.split_once('-').ok_or_else(wrong)?;
         let digits = number.len() == 16 && number.bytes().all(|byte| byte.is_ascii_hexdigit());
         let parsed = u64::from_str_radix(number, 16).ok().filter(|_| digits);

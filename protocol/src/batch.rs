@@ -1,22 +1,23 @@
-//! Reads, or writes, of many keys as one operation.
+//! Batch operations: reads or writes of many keys in one operation.
 //!
-//! It says nothing new: a server [unfolds](unfold) it into one operation for each key, answers
-//! these by its usual rules, and folds the answers. What it saves is the names and the memory of
-//! each, which for short values cost more than finding them. Writes are laid out in `writes`.
+//! A batch adds no semantics. The server [unfolds](unfold) it into one operation per key, answers
+//! each by the usual rules, and folds the answers. Batching saves the field names and allocations
+//! of each operation, which for short values cost more than the lookup. The `writes` module has the
+//! format of batched writes.
 //!
-//! Keys that are read follow one another, each behind its length (2 bytes). Answers do, too, each
-//! behind one byte that says what it is. All numbers are big-endian.
+//! Keys are concatenated, each prefixed with its length (2 bytes). Answers are concatenated too,
+//! each prefixed with a tag byte. Sizes are in bytes, and all numbers are big-endian.
 //!
-//! | the byte's lowest two bits | what follows |
+//! | lowest two bits of the tag | followed by |
 //! |---|---|
 //! | 0: nothing is stored | the floor (8) |
-//! | 1: a head | the head |
-//! | 2: a record | its head, the value's length (4), the value |
-//! | 3: refused | nothing: it is the next of the refusals |
+//! | 1: a record header | the header |
+//! | 2: a record | its header, the value's length (4), the value |
+//! | 3: refused | nothing: the answer is the next entry in the list of refusals |
 //!
-//! A head is stamp (8), writer (16) and checksum (8); the operation's client (16), sequence (8) and
-//! first-sent time (8); and, if bit 3 is set, the expiry's time (8), stamp (8) and checksum (4).
-//! Bit 2 makes it a tombstone's. All other bits are 0.
+//! A record header is the timestamp (8), writer (16) and checksum (8); the operation's client (16),
+//! sequence number (8) and first-sent time (8); and, if bit 3 is set, the expiry's time (8),
+//! timestamp (8) and checksum (4). Bit 2 marks a tombstone. All other bits are 0.
 
 mod writes;
 
@@ -39,8 +40,8 @@ const HAS_EXPIRY: u8 = 1 << 3;
 /// Most bytes of an answer besides its value.
 const ANSWER_BYTES_MAX: usize = 1 + 64 + 20 + 4;
 
-/// Asks what is stored under keys of a last-write-wins bucket. Each key counts as an operation
-/// towards [`OPERATIONS_MAX`].
+/// Reads several keys of an `lww` bucket. Each key counts as one operation towards
+/// [`OPERATIONS_MAX`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReadMany {
     /// Number of the bucket.
@@ -55,7 +56,7 @@ pub struct ReadMany {
     pub value_bytes_max: Option<u32>,
 }
 
-/// Keys as they travel: at least one.
+/// A non-empty list of keys in wire format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Keys {
@@ -100,7 +101,7 @@ impl TryFrom<Bytes> for Keys {
     fn try_from(bytes: Bytes) -> Result<Self, Self::Error> {
         let (mut rest, mut count) = (&bytes[..], 0);
         while count == 0 || !rest.is_empty() {
-            take_key(&mut rest).ok_or("keys that are cut off, or none")?;
+            take_key(&mut rest).ok_or("the key list is empty or truncated")?;
             count += 1;
         }
         Ok(Self { bytes, count })
@@ -118,10 +119,10 @@ fn take_key<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..usize::from(length))
 }
 
-/// The answers to a [`ReadMany`], one for each key.
+/// The answers to a [`ReadMany`], one per key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FoundMany {
-    /// See the module.
+    /// The encoded answers, in the format described in the module documentation.
     pub answers: Bytes,
     /// Why, for each that is refused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -186,7 +187,7 @@ fn refusal(answer: &Answer) -> Refusal {
     match answer {
         Answer::Refused(refusal) => refusal.clone(),
         _ => {
-            let why = "many keys go at once in buckets of mode lww only";
+            let why = "batch operations require an lww bucket";
             Refusal::new(RefusalKind::WrongMode, why)
         }
     }
@@ -266,7 +267,7 @@ fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
     Some(*taken)
 }
 
-/// How the operations of a request were before they were unfolded.
+/// The shape of a request's operations before unfolding, used to fold the answers.
 #[derive(Clone, Debug, Default)]
 pub struct Folds {
     /// Of each; empty where all stayed as they were.

@@ -111,24 +111,24 @@ impl Bucket {
         check_name(name)?;
         if !(1..=REPLICAS_MAX).contains(&usize::from(*replicas)) {
             return Err(format!(
-                "bucket `{name}` asks for {replicas} replicas; it must be 1 to {REPLICAS_MAX}"
+                "bucket `{name}` has replication factor {replicas}; it must be 1 to {REPLICAS_MAX}"
             ));
         }
         if self.mode == Mode::Strong && self.durability != Durability::Group {
             return Err(format!(
-                "bucket `{name}` is strong, which needs durability `group`"
+                "bucket `{name}` is strong, which requires durability `group`"
             ));
         }
         if self.merge.is_some() && self.mode != Mode::Siblings {
             return Err(format!(
-                "bucket `{name}` has mode {}, which leaves nothing to merge; leave `merge` out, or \
-                 make it a bucket of mode siblings",
+                "bucket `{name}` has mode {}, which has no siblings to merge; omit `merge`, or use \
+                 mode siblings",
                 self.mode
             ));
         }
         if self.ttl_ms == Some(0) {
             return Err(format!(
-                "bucket `{name}` has a time to live of zero; leave it out for none"
+                "bucket `{name}` has a TTL of zero; omit the TTL if values should not expire"
             ));
         }
         Ok(())

@@ -25,10 +25,10 @@ pub const TIME_HEADER: &str = "annulet-time-ms";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Not MessagePack, not such a message, or a field of the wrong kind.
-    #[error("not a well-formed message: {0}")]
+    #[error("malformed message: {0}")]
     Malformed(String),
     /// Well-formed, but over a limit.
-    #[error("message over a limit: {0}")]
+    #[error("message exceeds a limit: {0}")]
     Limit(String),
 }
 
@@ -280,7 +280,11 @@ pub(crate) fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, Decod
     // The decoder does not say how far it is, but at the end there is no further marker.
     match <()>::deserialize(&mut decoder) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => {}
-        _ => return Err(DecodeError::Malformed("bytes after its end".into())),
+        _ => {
+            return Err(DecodeError::Malformed(
+                "trailing bytes after the message".into(),
+            ));
+        }
     }
     Ok(message)
 }

@@ -8,33 +8,33 @@ use serde::{Deserialize, Serialize};
 /// Most hints set aside that a report lists one by one.
 pub const ASIDE_LISTED_MAX: usize = 1_000;
 
-/// The answer to `GET /v1/hints`.
+/// The hints stored on one node: the reply to `GET /v1/hints`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HintsReport {
-    /// The server that answers.
+    /// The reporting node.
     pub node: NodeId,
-    /// Bytes that all its hints take.
+    /// The total size of the node's hints, in bytes.
     pub bytes: u64,
-    /// Bytes that they may take.
+    /// The limit on that size, in bytes.
     pub bytes_max: u64,
-    /// How many wait for each owner, in order of id; an owner without any is left out.
+    /// The number of undelivered hints per target, sorted by id. Targets without hints are omitted.
     pub waiting: Vec<HintsWaiting>,
-    /// How many were set aside: kept for too long to be handed over as the others are.
+    /// The number of quarantined hints, which are too old to replay or were rejected as corrupt.
     pub aside: u64,
-    /// The first of them, at most [`ASIDE_LISTED_MAX`].
+    /// The first quarantined hints, at most [`ASIDE_LISTED_MAX`].
     pub aside_listed: Vec<HintAside>,
 }
 
-/// Hints for one owner.
+/// The undelivered hints for one target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HintsWaiting {
-    /// The owner.
+    /// The target replica.
     pub owner: NodeId,
-    /// Records that wait for it.
+    /// The number of hints.
     pub count: u64,
 }
 
-/// A hint that was set aside.
+/// A quarantined hint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HintAside {
     /// Number of the bucket.
@@ -43,8 +43,8 @@ pub struct HintAside {
     pub key: Bytes,
     /// The version of the record.
     pub version: Version,
-    /// Owners that have not got it.
+    /// The replicas that have not received it.
     pub owners: Vec<NodeId>,
-    /// When it was taken, by the server's clock, in milliseconds since the Unix epoch.
+    /// When the node accepted the hint, by its clock, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }

@@ -52,7 +52,8 @@ wide_id!(
     ClusterId
 );
 wide_id!(
-    /// One life of a client core: 128 random bits, drawn anew at every start and after a fork.
+    /// Identifies one client instance: 128 random bits, regenerated at every start and after a
+    /// fork.
     Incarnation
 );
 wide_id!(
@@ -70,7 +71,7 @@ fn are_digits(text: &str, count: usize) -> bool {
     text.len() == count && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// A server's store. Minted once with the store; a server that lost its disk gets a new one.
+/// A node's id. It is created with the node's store, so a node that lost its disk gets a new one.
 ///
 /// ```
 /// # use annulet_protocol::ids::NodeId;

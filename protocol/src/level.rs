@@ -66,8 +66,8 @@ impl FromStr for Level {
             "available" => Self::Available,
             _ => explicit(text).ok_or_else(|| {
                 format!(
-                    "unknown level `{text}`; it is one of: one, quorum, all, local_quorum, \
-                     each_quorum, available, or explicit as r=2,w=2"
+                    "unknown level `{text}`; expected one of: one, quorum, all, local_quorum, \
+                     each_quorum, available, or explicit counts such as r=2,w=2"
                 )
             })?,
         })

@@ -1,24 +1,26 @@
-//! The language that Annulet's servers and clients share: keys and their hashes, versions, records,
-//! buckets, the ring view, and the messages with their codecs and limits.
+//! The types that Annulet's servers and clients share: keys and their hashes, versions, records,
+//! buckets, the view, and the messages with their codecs and limits.
 //!
-//! Everything here is plain data and synchronous code: no clock, no socket, no randomness. Time
-//! comes in as an argument, in milliseconds since the Unix epoch.
+//! This crate is plain data and synchronous code, with no clock, sockets or randomness. Callers
+//! pass the time as an argument, in milliseconds since the Unix epoch.
 //!
 //! # Layout
-//! - [`limits`]: every bound on what may come over the wire
-//! - [`ids`]: clusters, nodes, clients, operations
-//! - [`hash`]: where a key lies on the ring
-//! - [`clock`]: hybrid logical time
-//! - [`record`]: what is stored under a key, its version, expiry and checksums
-//! - [`siblings`]: the same where concurrent writes are kept
-//! - [`register`]: the same where all writes have one order; [`ballot`]: attempts to agree
-//! - [`session`]: what a reader has seen, to hand on
-//! - [`bucket`]: namespaces and their policy; [`level`]: how many replicas must agree
-//! - [`view`]: the members, the partition table and the buckets of one epoch; [`epoch`]: what leads
-//!   from one view to the next, and how it is agreed on
-//! - [`message`]: requests and replies; [`many`]: those about many keys; [`scan`]: those about
-//!   whole arcs; [`hints`]: what is kept for others; [`status`]: how a server is; [`codec`]: their
-//!   bytes
+//! - [`limits`]: every limit on wire input
+//! - [`ids`]: ids of clusters, nodes, clients and operations
+//! - [`hash`]: a key's position on the ring
+//! - [`clock`]: hybrid logical timestamps
+//! - [`record`]: `lww` records, with their version, expiry and checksums
+//! - [`siblings`]: `siblings` records, which keep concurrent writes
+//! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
+//! - [`session`]: session tokens, which record what a client has seen
+//! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
+//! - [`view`]: the nodes, partition table and buckets of one epoch
+//! - [`placement`]: the partition table
+//! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
+//! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
+//! - [`rebalance`]: streaming of token ranges
+//! - [`hints`], [`status`]: a node's reports on its hints and its status
+//! - [`codec`]: encoding and decoding
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,9 +1,10 @@
-//! Epochs: the records that lead from one view to the next, what servers say to each other to
-//! decide them, and what those who may change buckets ask for.
+//! The metadata log on the wire: the epoch records that lead from one view to the next, the
+//! messages with which nodes decide them, and the commands that change buckets.
 //!
-//! A record is named by its hash, so its bytes must be the same everywhere: it travels as bytes,
-//! and bytes that this version would not write itself are refused. So a record with a field that
-//! only a newer version knows stops an older one, which would else go on under another view.
+//! A record is identified by its hash, so its bytes must be identical on every node. It therefore
+//! travels as bytes, and a node rejects bytes that it would not have encoded the same way. As a
+//! result, a record with a field that only a newer version knows stops an older node, which would
+//! otherwise continue with a different view.
 
 mod lists;
 pub mod recovery;
@@ -27,20 +28,20 @@ use xxhash_rust::xxh3::xxh3_128;
 
 pub use lists::{ListChange, NextList, Step};
 
-/// An epoch of a chain.
+/// Identifies an epoch: a position in the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EpochId {
-    /// How often the chain was begun anew up to it.
+    /// The number of forced reconfigurations up to this epoch.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
-    /// Its number: one above that of the epoch before.
+    /// The epoch's number, one more than that of the previous epoch.
     pub number: u64,
-    /// Its hash.
+    /// The hash that identifies the epoch's content and history.
     pub hash: EpochHash,
 }
 
 impl EpochId {
-    /// Where it stands in the order of all epochs.
+    /// A number that orders all epochs: by generation, then by epoch number.
     pub fn ordinal(self) -> u64 {
         ordinal(self.generation, self.number)
     }
@@ -67,7 +68,7 @@ pub fn number_of(ordinal: u64) -> u64 {
     ordinal & EPOCH_NUMBER_MAX
 }
 
-/// One decision: what is different from the epoch before.
+/// One entry of the metadata log: the changes since the previous epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EpochRecord {
     /// Counts how often the chain was begun anew after its keepers were lost.
@@ -208,7 +209,8 @@ impl EpochRecord {
         codec::no_more("members", record.members.len(), MEMBER_CHANGES_MAX)?;
         codec::no_more("lists", record.lists.len(), LIST_CHANGES_MAX)?;
         if record.encode() != bytes {
-            let why = "it is not what this version would write: a newer version wrote it";
+            let why =
+                "the epoch record is not in this version's encoding: a newer version wrote it";
             return Err(DecodeError::Malformed(why.into()));
         }
         Ok(record)
@@ -230,7 +232,7 @@ pub fn hash(bytes: &[u8]) -> EpochHash {
     EpochHash(xxh3_128(bytes).to_be_bytes())
 }
 
-/// What one server asks another about the chain.
+/// A request from one node to another about the metadata log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChainRequest {
     /// The cluster.
@@ -293,7 +295,7 @@ impl Offer {
     }
 }
 
-/// The first half of a round.
+/// Phase 1 of a Paxos round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     /// The epoch whose successor is to be decided.
@@ -302,7 +304,7 @@ pub struct Prepare {
     pub ballot: Ballot,
 }
 
-/// The second half of a round.
+/// Phase 2 of a Paxos round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accept {
     /// The epoch whose successor is to be decided.
@@ -313,7 +315,7 @@ pub struct Accept {
     pub record: Bytes,
 }
 
-/// The answer to a [`ChainRequest`].
+/// The reply to a [`ChainRequest`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ChainReply {
     /// The cluster.
@@ -408,7 +410,7 @@ pub struct Decided {
     pub record: Bytes,
 }
 
-/// What follows an epoch, for whoever has not got it.
+/// The records after an epoch, for a client or node that is behind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deltas {
     /// The cluster.
@@ -426,7 +428,7 @@ pub struct Deltas {
     pub records: Vec<Bytes>,
 }
 
-/// What somebody asks to be changed.
+/// A request to create, change or delete a bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BucketRequest {
     /// The cluster.
@@ -478,7 +480,7 @@ pub struct DeleteBucket {
     pub number: Option<u32>,
 }
 
-/// A change is done: every majority of the keepers knows of it.
+/// Confirms a change: every majority of the metadata voters includes one that has it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BucketReply {
     /// The cluster.

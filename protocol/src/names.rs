@@ -32,7 +32,7 @@ macro_rules! named {
                 $( if text == $text { return Ok(Self::$variant); } )+
                 $( return Ok(Self::$other); )?
                 #[allow(unreachable_code)]
-                Err(format!("unknown {} `{text}`; it is one of: {}",
+                Err(format!("unknown {} `{text}`; expected one of: {}",
                     stringify!($name).to_lowercase(), [$( $text ),+].join(", ")))
             }
         }
@@ -47,7 +47,7 @@ macro_rules! named {
                 impl serde::de::Visitor<'_> for Visitor {
                     type Value = $name;
                     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                        write!(f, "a name out of: {}", [$( $text ),+].join(", "))
+                        write!(f, "one of: {}", [$( $text ),+].join(", "))
                     }
                     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$name, E> {
                         text.parse().map_err(E::custom)

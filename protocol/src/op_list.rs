@@ -71,7 +71,7 @@ impl OpList {
 
 /// Bytes that nobody writes: cut off, with unknown flags, or longer than they need be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a list of operations is cut off, or written as none is")]
+#[error("the operation list is truncated or not canonically encoded")]
 pub(crate) struct Unsound;
 
 /// Writes a number in as few bytes as it takes.

@@ -1,11 +1,12 @@
-//! Which members own which partition of the ring.
+//! The partition table, which assigns the replicas of each partition of the ring.
 //!
-//! A partition is **stable**, with one list of owners in each region, or **joint**: then one of its
-//! lists has a next one, and every quorum is one of the lists as they are and of those to be.
+//! A partition is either **stable**, with one preference list per region, or **joint**. In a joint
+//! configuration one of its lists has a successor, and every quorum must be a quorum of both the
+//! current and the next lists.
 //!
-//! Each partition's lists were set by an epoch, and a request of an older one is refused where they
-//! changed since. The table knows that epoch of the partitions that changed last; of all others it
-//! is the table's own, which rises when there are too many.
+//! An epoch sets a partition's lists, and a request for an older epoch is refused if the lists have
+//! changed since. The table records that epoch for the most recently changed partitions. All other
+//! partitions use the table's own epoch, which advances when too many are recorded.
 
 mod region;
 
@@ -17,10 +18,10 @@ use smallvec::SmallVec;
 
 pub use region::{NOBODY, Places, RegionTable};
 
-/// One list, as indices of members.
+/// A preference list, as indices into the view's members.
 pub type List = SmallVec<[u32; REPLICAS_MAX]>;
 
-/// Which members own which partition.
+/// The partition table: the preference lists of every partition in every region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Table {
     /// Equal arcs that the ring is cut into, a power of two.
@@ -49,7 +50,7 @@ pub struct Table {
     pub joint: Vec<Joint>,
 }
 
-/// A partition whose lists were set lately.
+/// A partition whose preference lists changed recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
     /// The partition.
@@ -58,15 +59,16 @@ pub struct Changed {
     pub epoch: u64,
 }
 
-/// A partition of which one list is to become another.
+/// A partition in a joint configuration: one of its preference lists is being replaced, and a
+/// quorum needs both the old and the new replica set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joint {
-    /// The partition.
+    /// The partition's number.
     pub partition: u32,
-    /// Name of the region whose list it is.
+    /// The region whose preference list is changing.
     #[serde(default)]
     pub region: String,
-    /// The owners to be, as indices of members, the first is the first choice.
+    /// The next preference list, as indices into the view's members, most preferred first.
     #[serde(deserialize_with = "bounded::list::<REPLICAS_MAX, _, _>")]
     pub next: Vec<u32>,
 }
@@ -229,23 +231,27 @@ impl Table {
         } = self;
         if !partitions.is_power_of_two() || *partitions > PARTITIONS_MAX {
             return Err(format!(
-                "{partitions} partitions; a power of two up to {PARTITIONS_MAX} is needed"
+                "the table has {partitions} partitions; expected a power of two up to \
+                 {PARTITIONS_MAX}"
             ));
         }
         if self.epoch > epoch {
             return Err(format!(
-                "table of epoch {} in a view of epoch {epoch}",
+                "the table is at epoch {}, ahead of its view at epoch {epoch}",
                 self.epoch
             ));
         }
         if regions.is_empty() || regions.len() > REGIONS_MAX {
-            return Err(format!("{} regions; 1 to {REGIONS_MAX}", regions.len()));
+            return Err(format!(
+                "the table has {} regions; expected 1 to {REGIONS_MAX}",
+                regions.len()
+            ));
         }
         if !regions
             .windows(2)
             .all(|pair| pair[0].region < pair[1].region)
         {
-            return Err("regions are not in order of name".into());
+            return Err("regions are not sorted by name".into());
         }
         for table in regions {
             table.validate_size(*partitions, members.len())?;
@@ -257,7 +263,7 @@ impl Table {
         let mut tables = self.regions.iter();
         match tables.any(|table| table.list(partition).next().is_some()) {
             true => Ok(()),
-            false => Err(format!("nobody owns partition {partition}")),
+            false => Err(format!("partition {partition} has no replicas")),
         }
     }
 
@@ -271,7 +277,7 @@ impl Table {
             || last >= self.partitions
             || !changed.iter().all(known)
         {
-            return Err("bad epochs of lists that changed".into());
+            return Err("invalid epochs for recently changed partitions".into());
         }
         Ok(())
     }
@@ -285,7 +291,7 @@ impl Table {
             .windows(2)
             .all(|p| p[0].partition < p[1].partition)
         {
-            return Err("joint partitions are not in order, each once".into());
+            return Err("joint partitions are unsorted or duplicated".into());
         }
         for joint in &self.joint {
             let Joint {
@@ -303,7 +309,7 @@ impl Table {
             let sound = known && owned && set.is_ok() && is_list(next, here);
             if *partition >= self.partitions || next.len() > REPLICAS_MAX || !sound {
                 return Err(format!(
-                    "region `{region}`: bad next owners of partition {partition}"
+                    "region `{region}`: invalid next preference list for partition {partition}"
                 ));
             }
         }

@@ -1,7 +1,7 @@
-//! Copying an arc of the ring from those who own it to those who are to own it, in pages.
+//! Messages that stream a token range, page by page, from its current replicas to its next ones.
 //!
-//! What travels is what the store holds, byte for byte: records with their tombstones, expiries,
-//! dots, ballots and promises. Each has its own checksums, and is checked before it is merged.
+//! Entries travel byte for byte as the store holds them, including tombstones, expiries, dots,
+//! ballots and promises. Each entry has its own checksums, which are verified before it is merged.
 
 use crate::bounded;
 use crate::hash::KeyHash;
@@ -10,7 +10,7 @@ use crate::limits::PAGE_ENTRIES_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Asks an owner for all that it holds in an arc that lies within one joint partition.
+/// Asks a replica for all its data in a token range that lies within one joint partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopyArc {
     /// Who asks: it gets what it is to own, and what the other owns.
@@ -34,7 +34,7 @@ pub struct CopyArc {
     pub bytes_max: u32,
 }
 
-/// A part of an arc: all there is from where it was asked up to where it ends.
+/// One page of a token range: all entries from the requested position to the page's end.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Copied {
     /// In order of storage keys; none where both have the same.
@@ -45,7 +45,7 @@ pub struct Copied {
     pub reached: Option<Bytes>,
 }
 
-/// What is stored under one key.
+/// The stored data of one key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopiedEntry {
     /// The storage key.

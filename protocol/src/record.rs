@@ -118,7 +118,7 @@ pub enum Damage {
     #[error("the expiry's checksum does not match its content")]
     Expiry,
     /// A tombstone with a value.
-    #[error("a tombstone carries a value")]
+    #[error("a tombstone must not have a value")]
     Tombstone,
 }
 

@@ -61,7 +61,7 @@ pub struct Register {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// The seal does not match the content, or the key.
-    #[error("the register's seal does not match its content")]
+    #[error("the register's checksum does not match its content")]
     Seal,
     /// The log does not match its checksum.
     #[error("the register's log does not match its checksum")]
@@ -70,7 +70,7 @@ pub enum Damage {
     #[error("the register's value does not match its checksum")]
     Value,
     /// A tombstone with a value or a time to live.
-    #[error("a tombstone carries a value or an end")]
+    #[error("a tombstone must not have a value or an expiry")]
     Tombstone,
 }
 

@@ -117,12 +117,14 @@ impl Token {
     /// If they are malformed, over a limit, or of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let malformed = |why: String| DecodeError::Malformed(why);
-        codec::no_more("bytes of a session", bytes.len(), TOKEN_BYTES_MAX)?;
+        codec::no_more("bytes in a session token", bytes.len(), TOKEN_BYTES_MAX)?;
         let (format, body) = bytes
             .split_first()
-            .ok_or_else(|| malformed("an empty session".into()))?;
+            .ok_or_else(|| malformed("the session token is empty".into()))?;
         if *format != FORMAT {
-            let why = format!("a session of format {format}, {FORMAT} is known");
+            let why = format!(
+                "the session token has format {format}; this version supports format {FORMAT}"
+            );
             return Err(malformed(why));
         }
         let wire: WireToken = codec::decode(body)?;
@@ -133,7 +135,11 @@ impl Token {
                 (Some(version), None, None) => Known::Version(version),
                 (None, Some(ballot), None) => Known::Register(ballot),
                 (None, None, Some(bytes)) => Known::Siblings(Siblings::decode(&bytes)?.bare()),
-                _ => return Err(malformed("a key of a session without one version".into())),
+                _ => {
+                    return Err(malformed(
+                        "a key in the session token does not have exactly one version".into(),
+                    ));
+                }
             };
             entries.push(Seen {
                 hash: entry.hash,

@@ -123,24 +123,24 @@ pub enum Put {
 pub enum PutError {
     /// There would be too many siblings.
     #[error(
-        "the key has {SIBLINGS_MAX} concurrent values: read it and write it with the context that \
-         came with them"
+        "the key has {SIBLINGS_MAX} concurrent values (siblings), which is the limit: read it, \
+         then write with the returned context"
     )]
     TooMany,
     /// The values would be too long together.
     #[error(
-        "the key's concurrent values would be too long together: read it and write it with the \
-         context that came with them"
+        "the key's siblings would exceed the size limit: read it, then write with the returned \
+         context"
     )]
     TooLong,
     /// There would be too many actors.
     #[error(
-        "the key was written by {ACTORS_MAX} starts of servers, and not all owners are proved to \
-         know of them"
+        "the key's version vector is full: it has {ACTORS_MAX} node incarnations that not all \
+         replicas are known to have seen"
     )]
     TooManyActors,
     /// The operation was first sent so long ago that it may have been overwritten and forgotten.
-    #[error("the operation was first sent too long ago to be done now")]
+    #[error("the operation was first sent too long ago to be applied now")]
     TooOld,
 }
 

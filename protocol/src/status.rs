@@ -12,31 +12,31 @@ pub const DAMAGED_MAX: usize = 64;
 /// Most reasons in one answer.
 pub const STOP_REASONS_MAX: usize = 64;
 
-/// The answer to `GET /v1/status`.
+/// A node's storage and rebalance status: the reply to `GET /v1/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReport {
-    /// The server that answers.
+    /// The reporting node.
     pub node: NodeId,
-    /// The epoch that it acts under.
+    /// The epoch in effect on the node.
     pub epoch: u64,
-    /// Bytes of what it holds, as its disk has them and roughly.
+    /// The approximate size of the node's data on disk, in bytes.
     pub stored_bytes: u64,
-    /// Partitions that move and that it is to own, or goes on owning, when they have moved.
+    /// The node's progress on each moving partition that it will replicate after the move.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<JOINT_MAX, _, _>"
     )]
     pub copies: Vec<CopyState>,
-    /// Bytes that it copied in a second, of late.
+    /// The recent rate of streaming to the node, in bytes per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub copied_bytes_per_second: u64,
-    /// Copies of partitions that it got in a second, of late, in parts per million of one.
+    /// The recent rate of streaming to the node, in millionths of a partition per second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub copied_ppm_per_second: u64,
-    /// Owners that cannot read a part of what it is to copy from them, and of which the others are
-    /// too few to do without them; and it itself, if it cannot read what it has there already. At
-    /// most [`DAMAGED_MAX`].
+    /// Nodes whose unreadable data blocks streaming to this node: sources that cannot read part of
+    /// a range when too few other replicas have it, and this node if it cannot read its own part of
+    /// the range. At most [`DAMAGED_MAX`].
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -45,60 +45,61 @@ pub struct StatusReport {
     pub damaged: Vec<NodeId>,
 }
 
-/// How far a server is with one partition.
+/// A node's progress in streaming one moving partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyState {
-    /// The partition.
+    /// The partition's number.
     pub partition: u32,
-    /// The epoch that made it joint as it is.
+    /// The epoch that set the partition's current joint configuration.
     pub since: u64,
-    /// The part that it has copied or compared, in parts per million.
+    /// The fraction streamed or compared so far, in parts per million.
     pub copied_ppm: u32,
-    /// Whether it has all that it should.
+    /// Whether streaming is complete.
     pub over: bool,
 }
 
-/// The answer to `GET /v1/safe-to-stop`.
+/// Whether a node is safe to stop: the reply to `GET /v1/safe-to-stop`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopReply {
-    /// The server that answers.
+    /// The node that was checked.
     pub node: NodeId,
-    /// The epoch that it acts under.
+    /// The epoch in effect on the node.
     pub epoch: u64,
-    /// Why it should not be stopped now; none: it can be. At most [`STOP_REASONS_MAX`].
+    /// The reasons not to stop the node now, at most [`STOP_REASONS_MAX`]. Empty if it is safe to
+    /// stop.
     #[serde(deserialize_with = "bounded::list::<STOP_REASONS_MAX, _, _>")]
     pub reasons: Vec<StopReason>,
 }
 
-/// A reason to wait.
+/// A reason not to stop a node yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopReason {
-    /// Which one.
+    /// The kind of reason, for programs to match on.
     pub kind: StopReasonKind,
-    /// For people, with what to do.
+    /// A human-readable explanation, with what to do. The wording may change between releases.
     pub message: String,
 }
 
 named! {
-    /// Kinds of reasons to wait with stopping a server.
+    /// The kinds of [`StopReason`].
     pub enum StopReasonKind {
-        /// It does not serve yet.
+        /// The node is still starting.
         Starting = "starting",
-        /// It has not got the newest epoch.
+        /// The node does not have the newest epoch.
         Behind = "behind",
-        /// Partitions would have no quorum.
+        /// Some partitions would lose their quorum.
         Quorum = "quorum",
-        /// Too few keepers would be left.
+        /// Too few metadata voters would remain for a majority.
         Keepers = "keepers",
-        /// It keeps records for owners that were away.
+        /// The node has undelivered hints.
         Hints = "hints",
-        /// It was the first to take records that others may lack.
+        /// The node coordinated `siblings` writes that other replicas may still lack.
         Unspread = "unspread",
-        /// It has still to hand over what it owns no more.
+        /// The node is still draining token ranges that it no longer replicates.
         HandingOver = "handing_over",
-        /// It does not know what became of a change.
+        /// The node does not yet know the outcome of a metadata change.
         Undecided = "undecided",
-        /// A reason that this version does not know.
+        /// A reason that this version does not recognize.
         Other = "other",
     }
     else Other

@@ -19,22 +19,22 @@ use std::collections::BTreeSet;
 pub use members::Members;
 
 named! {
-    /// Where a member stands in its life.
+    /// The stage of a node's life cycle.
     pub enum MemberState {
-        /// Admitted, owns nothing yet.
+        /// Admitted to the cluster, but not assigned any partitions yet.
         Joining = "joining",
-        /// Owns its share.
+        /// Holds its share of the partitions.
         Active = "active",
-        /// Hands its share over.
+        /// Being decommissioned: its partitions are moving to other nodes.
         Leaving = "leaving",
-        /// It is gone for good, with its data: others take its share, and of what they do not
-        /// have nobody waits for it.
+        /// Permanently lost, with its data. Other nodes take over its partitions without waiting
+        /// for data that only it had.
         Lost = "lost",
     }
 }
 
 impl MemberState {
-    /// Whether it is to own nothing any more.
+    /// Whether the node is giving up all its partitions, because it is leaving or lost.
     #[must_use]
     pub fn is_to_go(self) -> bool {
         match self {
@@ -44,22 +44,22 @@ impl MemberState {
     }
 }
 
-/// One server.
+/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// The id of its store.
+    /// The node's id, which belongs to its store.
     pub id: NodeId,
-    /// Host and port that clients and peers connect to.
+    /// The host and port that clients and peers connect to.
     pub address: String,
-    /// Its share of the data, relative to the others', at least 1.
+    /// The node's share of the data relative to the other nodes, at least 1.
     pub capacity: u32,
-    /// What fails together with it: a rack, an availability zone.
+    /// The node's failure domain, such as a rack or an availability zone.
     #[serde(default)]
     pub zone: String,
-    /// Its datacentre. Every region holds a full set of replicas.
+    /// The node's region, such as a data centre. Every region holds a full set of replicas.
     #[serde(default)]
     pub region: String,
-    /// Where it stands.
+    /// The stage of the node's life cycle.
     pub state: MemberState,
 }
 
@@ -83,32 +83,32 @@ impl Tip {
     }
 }
 
-/// Everything that clients and servers must agree on, as of one epoch.
+/// The cluster's nodes, buckets and partition table as of one epoch.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// Its name for people.
+    /// The cluster's display name.
     pub name: String,
-    /// Seed of the key hash.
+    /// The seed of the key hash.
     pub seed: u64,
-    /// The number of this view; later ones are higher.
+    /// The epoch number. Later views have higher numbers.
     pub epoch: u64,
-    /// Longest value in bytes that the servers take.
+    /// The largest value that nodes accept, in bytes.
     pub value_bytes_max: u32,
-    /// The servers, in order of id.
+    /// The nodes, sorted by id.
     pub members: Members,
-    /// Who owns what.
+    /// The partition table.
     pub table: Table,
-    /// The buckets, in order of number.
+    /// The buckets, sorted by number.
     pub buckets: Vec<Bucket>,
-    /// Where it stands in the chain of epochs; without keepers it is of no chain.
+    /// The view's position in the metadata log. A view without voters belongs to no log.
     #[serde(default, skip_serializing_if = "Tip::is_none")]
     pub tip: Tip,
 }
 
 impl View {
-    /// The epoch that it is of.
+    /// The id of the view's epoch.
     pub fn point(&self) -> EpochId {
         EpochId {
             generation: self.tip.generation,
@@ -117,17 +117,18 @@ impl View {
         }
     }
 
-    /// Where its epoch stands in the order of all. Requests and replies name epochs by it.
+    /// The position of the view's epoch among all epochs. Requests and replies identify epochs by
+    /// it.
     pub fn ordinal(&self) -> u64 {
         self.point().ordinal()
     }
 
-    /// The bucket of this name.
+    /// The bucket with this name.
     pub fn bucket_named(&self, name: &str) -> Option<&Bucket> {
         self.buckets.iter().find(|bucket| bucket.name == name)
     }
 
-    /// The bucket of this number.
+    /// The bucket with this number.
     pub fn bucket(&self, number: u32) -> Option<&Bucket> {
         let at = self
             .buckets
@@ -136,48 +137,48 @@ impl View {
         self.buckets.get(at)
     }
 
-    /// Whether there was a bucket of this number once, and is none any more.
+    /// Whether this number belongs to a deleted bucket.
     pub fn had_bucket(&self, number: u32) -> bool {
         !self.is_bucket_to_come(number) && self.bucket(number).is_none()
     }
 
-    /// Whether no bucket has had this number yet: numbers rise, so it is of a view that is still to
-    /// come.
+    /// Whether this bucket number is still unassigned. Numbers only increase, so such a bucket can
+    /// exist only in a later view.
     pub fn is_bucket_to_come(&self, number: u32) -> bool {
         let last = self.buckets.last().map_or(0, |bucket| bucket.number);
         number > last && number >= self.tip.next_bucket
     }
 
-    /// The member of this id.
+    /// The node with this id.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members.get(self.place(id)?)
     }
 
-    /// The index of the member of this id.
+    /// The index in `members` of the node with this id.
     pub fn place(&self, id: NodeId) -> Option<usize> {
         self.members.ids().binary_search(&id).ok()
     }
 
-    /// Where a key of a bucket lies.
+    /// The position on the ring of a key in a bucket.
     pub fn hash(&self, bucket: u32, key: &[u8]) -> KeyHash {
         KeyHash::of(self.seed, bucket, key)
     }
 
-    /// Checks every rule that the rest of the code relies on. Decoders call it, so a view in hand
-    /// is a sound one.
+    /// Checks every invariant that other code relies on. Decoders call it, so a decoded view is
+    /// valid.
     ///
     /// # Errors
-    /// Says which rule is broken, and where.
+    /// Describes the violated invariant and its location.
     pub fn validate(&self) -> Result<(), String> {
         self.validate_but_table()?;
         self.table.validate(self.epoch, &self.members)
     }
 
-    /// Checks the same of a view made of a sound one, in which no list of a partition is another
-    /// but for these: all of the lists of a large table take long to check.
+    /// Like [`View::validate`], for a view derived from a valid one in which only these partitions'
+    /// preference lists changed. Checking every list of a large table is slow.
     ///
     /// # Errors
-    /// Says which rule is broken, and where.
+    /// Describes the violated invariant and its location.
     pub fn validate_changes(&self, partitions: impl Iterator<Item = u32>) -> Result<(), String> {
         self.validate_but_table()?;
         let Self { table, members, .. } = self;
@@ -187,21 +188,21 @@ impl View {
     fn validate_but_table(&self) -> Result<(), String> {
         if !(1..=crate::limits::VALUE_BYTES_MAX).contains(&(self.value_bytes_max as usize)) {
             return Err(format!(
-                "largest value of {} bytes is out of range",
+                "the maximum value size of {} bytes is out of range",
                 self.value_bytes_max
             ));
         }
         if self.epoch > EPOCH_NUMBER_MAX || self.tip.generation > GENERATION_MAX {
             let (generation, number) = (self.tip.generation, self.epoch);
             return Err(format!(
-                "epoch {number} of generation {generation}; at most {EPOCH_NUMBER_MAX} of \
-                 {GENERATION_MAX}"
+                "epoch {number} of generation {generation} is out of range; the limits are epoch \
+                 {EPOCH_NUMBER_MAX} and generation {GENERATION_MAX}"
             ));
         }
         self.validate_members()?;
         if self.buckets.len() > BUCKETS_MAX {
             return Err(format!(
-                "{} buckets; at most {BUCKETS_MAX}",
+                "{} buckets exceed the limit of {BUCKETS_MAX}",
                 self.buckets.len()
             ));
         }
@@ -211,11 +212,11 @@ impl View {
             .windows(2)
             .all(|pair| pair[0].number < pair[1].number)
         {
-            return Err("buckets are not in order of number".into());
+            return Err("buckets are not sorted by number".into());
         }
         let names: BTreeSet<_> = self.buckets.iter().map(|b| &b.name).collect();
         if names.len() != self.buckets.len() {
-            return Err("two buckets have one name".into());
+            return Err("two buckets have the same name".into());
         }
         self.validate_tip()
     }
@@ -227,12 +228,12 @@ impl View {
             ..
         } = &self.tip;
         if keepers.len() > KEEPERS_MAX {
-            return Err(format!("more than {KEEPERS_MAX} keepers"));
+            return Err(format!("more than {KEEPERS_MAX} metadata voters"));
         }
         let last = self.buckets.last().map_or(0, |bucket| bucket.number);
         if !self.tip.is_none() && *next_bucket <= last {
             return Err(format!(
-                "the next bucket would be number {next_bucket}, there is number {last} already"
+                "the next bucket number is {next_bucket}, but number {last} is already in use"
             ));
         }
         Ok(())
@@ -241,7 +242,7 @@ impl View {
     fn validate_members(&self) -> Result<(), String> {
         if self.members.is_empty() || self.members.len() > MEMBERS_MAX {
             return Err(format!(
-                "{} members; 1 to {MEMBERS_MAX}",
+                "the view has {} nodes; expected 1 to {MEMBERS_MAX}",
                 self.members.len()
             ));
         }
@@ -260,19 +261,19 @@ impl View {
                     .any(|s| s.len() > NAME_BYTES_MAX)
             {
                 return Err(format!(
-                    "member {id}: address must have 1 to {NAME_BYTES_MAX} bytes, zone and region \
-                     at most {NAME_BYTES_MAX}"
+                    "node {id}: address must have 1 to {NAME_BYTES_MAX} bytes, zone and region at \
+                     most {NAME_BYTES_MAX}"
                 ));
             }
             if *capacity == 0 {
-                return Err(format!("member {id}: capacity must be at least 1"));
+                return Err(format!("node {id}: capacity must be at least 1"));
             }
         }
         if !self.members.windows(2).all(|pair| pair[0].id < pair[1].id) {
-            return Err("members are not in order of id, each id once".into());
+            return Err("node ids are unsorted or duplicated".into());
         }
         if !self.members.are_ids_right() {
-            return Err("the id of a member was changed in place".into());
+            return Err("a node's id was changed in place".into());
         }
         Ok(())
     }

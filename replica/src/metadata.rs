@@ -1,22 +1,25 @@
-//! A server's part in the chain of epochs: what it holds of it, and how it answers those that
-//! propose the next one. All that it says rests on what is durable.
+//! A node's copy of the metadata log, and its replies to proposers of the next epoch. Every reply
+//! is based on durable state.
 //!
-//! A record that was decided is held at once, and acted under only when it is known that a majority
-//! of its own keepers holds it: then it is *settled*. So there is at most one record of each
-//! generation at the end of a chain that is held and not acted under. Who holds the successor of an
-//! epoch answers every proposal for that with the record, for ever.
+//! A decided record is stored immediately. It takes effect only when a majority of its own voters
+//! is known to hold it; it is then *settled*. The end of the log therefore has at most one stored
+//! but unsettled record per generation. A node that holds the successor of an epoch answers every
+//! later proposal for that position with the record, permanently.
 //!
-//! The votes of the [`Acceptor`] are kept by the hash of the epoch whose successor is voted on, and
-//! go when the successor is held.
+//! The [`Acceptor`]'s votes are keyed by the hash of the epoch whose successor is being decided,
+//! and are deleted once the successor is stored.
 //!
-//! Whoever begins the chain anew has *sealed* those that it reaches: below the new generation
-//! nothing is voted on, learned or settled here any more, except what leads to that generation.
-//! What is acted under goes on being served meanwhile.
+//! A forced reconfiguration *fences* the nodes that it reaches. A fenced node no longer votes on,
+//! learns or settles anything below the new generation, except the epochs that lead to that
+//! generation. It keeps serving requests under its current view.
 //!
 //! # Layout
-//! - this file: questions and answers; `seal`: a chain that is begun anew; `notes`: how it lies in
-//!   the store; [`open`]: reading it at the start, beside the cluster file; `checkpoint`: a view
-//!   that is stored whole, so that a start is quick
+//! - this file: requests and replies
+//! - `fence`: fencing for a forced reconfiguration
+//! - `layout`: the storage format
+//! - [`open`]: loading the log at startup, and checking it against the cluster file
+//! - `checkpoint`: a stored snapshot of a view, for fast startup
+//! - [`incarnation`]: detecting a lost or rolled-back store
 
 mod checkpoint;
 mod faults;
@@ -50,7 +53,7 @@ const SENT_BYTES_MAX: usize = 1 << 20;
 /// are up to twenty a second, and a client asks for one change for twelve seconds.
 pub const LOOKED_BACK: u64 = 256;
 
-/// See the module.
+/// A node's copy of the metadata log, with its votes on the next epoch.
 #[derive(Clone, Debug)]
 pub struct MetadataLog {
     node: NodeId,
@@ -74,7 +77,7 @@ pub struct MetadataLog {
     pub fault: Option<Fault>,
 }
 
-/// What to do about a question: make the batch durable, install the view, then answer.
+/// How to handle a request: make the batch durable, install the view, then reply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     /// The answer.
@@ -89,7 +92,7 @@ pub struct Step {
     pub fork: Option<String>,
 }
 
-/// What somebody has left unfinished.
+/// Work that a proposer left unfinished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unfinished {
     /// This record was accepted here, and it is not known whether it was decided.
@@ -183,11 +186,11 @@ impl MetadataLog {
             },
             ChainQuestion::Seal(seal) => self.seal(store, *seal),
             ChainQuestion::Copies(_) => {
-                let why = "the chain does not know what was copied".into();
+                let why = "the metadata log cannot report streaming progress".into();
                 Ok(Step::answer(ChainAnswer::Refused(why)))
             }
             ChainQuestion::Unknown => {
-                let why = "this version does not know the question".into();
+                let why = "this node's version does not support the request".into();
                 Ok(Step::answer(ChainAnswer::Refused(why)))
             }
         }
@@ -201,7 +204,8 @@ impl MetadataLog {
         }
         if of == newest {
             let keeper = self.end().tip.keepers.contains(&self.node);
-            let why = || ChainAnswer::Refused("it is no keeper of that epoch".into());
+            let why =
+                || ChainAnswer::Refused("the node is not a metadata voter for that epoch".into());
             return Ok((!keeper).then(why));
         }
         if of.number > newest.number {
@@ -215,7 +219,7 @@ impl MetadataLog {
         };
         Ok(Some(match next {
             Some(record) => ChainAnswer::Decided(Decided { record }),
-            None => ChainAnswer::Refused("it holds another epoch of that number".into()),
+            None => ChainAnswer::Refused("the node has a different epoch with that number".into()),
         }))
     }
 
@@ -240,7 +244,7 @@ impl MetadataLog {
             .map_err(|error| error.to_string())
             .and_then(|record| {
                 if record.generation != self.end().tip.generation {
-                    return Err("no vote begins a chain anew".into());
+                    return Err("a vote cannot start a new generation of the metadata log".into());
                 }
                 let applied = metadata::apply(self.end(), &record);
                 applied.map(drop).map_err(|error| error.to_string())
@@ -333,10 +337,10 @@ impl MetadataLog {
         let (number, newest) = (record.number, self.newest());
         let fork = || match record.generation < newest.generation {
             true => Taken::Unsound(format!(
-                "epoch {number} of generation {} was given up: the chain was begun anew since",
+                "epoch {number} of generation {} was abandoned by a forced reconfiguration",
                 record.generation
             )),
-            false => Taken::Fork(format!("epoch {number} was decided to be another one")),
+            false => Taken::Fork(format!("a different record was decided for epoch {number}")),
         };
         if number < self.first.number {
             // A server that joined does not know what was before, and somebody may be late.
@@ -514,7 +518,9 @@ fn rejected(rejection: Rejection) -> ChainAnswer {
     match rejection {
         Rejection::Promised(ballot) => ChainAnswer::Rejected(ballot),
         Rejection::Contradiction(ballot) => {
-            let why = format!("another record was accepted at ballot {ballot}: this is a bug");
+            let why = format!(
+                "a different record was already accepted at ballot {ballot}: this is a bug"
+            );
             ChainAnswer::Refused(why)
         }
     }

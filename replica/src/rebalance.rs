@@ -1,4 +1,13 @@
-//! HEADER
+//! A node's part in a rebalance: streaming the token ranges that it gains, and draining those that
+//! it loses.
+//!
+//! # Layout
+//! - [`ownership`]: the ranges gained and lost between views
+//! - [`stream`]: clears a gained range and fetches it from its current replicas
+//! - [`page`]: reads one page of a range; [`entry`]: decodes and verifies one entry
+//! - [`drain`]: hands a lost range over to its new replicas before it is dropped
+//! - [`throttle`]: limits the streaming rate to protect clients; [`rate`]: measures it
+//! - `faults`: deliberate faults for tests
 
 pub mod drain;
 pub mod entry;

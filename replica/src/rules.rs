@@ -6,11 +6,11 @@
 //! | a record is checked before it is merged or kept | `Replica::admit` |
 //! | the fresher record stays, whatever the order of arrival | `merge` |
 //! | what is damaged is refused, never taken for absent | `decode_stored` |
-//! | records for owners that could not be reached are kept within bounds | `keep` |
+//! | records for owners that could not be reached are kept within bounds | `hints` |
 //! | concurrent values are minted, merged and compared | `siblings` |
 //! | an arc is read in pages | `page` |
-//! | an arc is copied to those who are to own it | `copied` |
-//! | what is owned no more, or not yet, goes | `vacate` |
+//! | an arc is copied to those who are to own it | `rebalance` |
+//! | what is owned no more, or not yet, goes | `drop_range` |
 //! | promises and what is accepted of a strong bucket's keys | `strong` |
 //!
 //! What they change is named in `mutation`.
@@ -384,12 +384,12 @@ impl Replica {
     ) -> Result<Place<'a>, Refusal> {
         let place = self.locate(moment, asked, bucket, key)?;
         if !ReplicaSet::of(moment.view, place.bucket, place.hash).contains(self.node) {
-            let why = format!("server {} does not own this key", self.node);
+            let why = format!("node {} is not a replica of this key", self.node);
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
         let unready = |holding: &OwnershipChange| holding.covers(place.bucket, place.hash);
         if moment.unready.iter().any(unready) {
-            let why = "this server is to own the key, and is not ready yet";
+            let why = "this node is a new replica of the key and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
         Ok(place)
@@ -428,7 +428,7 @@ impl Replica {
         let view = moment.view;
         if epoch > view.ordinal() && !self.serves_behind() {
             let why = format!(
-                "this server is at epoch {}, the request at {}",
+                "this node is at epoch {}, behind the request's epoch {}",
                 view.epoch,
                 number_of(epoch)
             );
@@ -442,8 +442,8 @@ impl Replica {
         let given_up = generation_of(epoch) < view.tip.generation;
         if (given_up || number_of(epoch) < lists_epoch) && self.is_fenced() {
             let why = format!(
-                "the owners changed in epoch {lists_epoch} of generation {}, the request is of \
-                 epoch {} of generation {}: fetch the view",
+                "the replicas changed in epoch {lists_epoch} of generation {}, but the request is \
+                 for epoch {} of generation {}: refresh the view",
                 view.tip.generation,
                 number_of(epoch),
                 generation_of(epoch)
@@ -460,7 +460,7 @@ impl Replica {
         };
         if !modes.contains(&bucket.mode) {
             let why = format!(
-                "bucket `{}` has mode {}, which takes no such operation",
+                "bucket `{}` has mode {}, which does not support this operation",
                 bucket.name, bucket.mode
             );
             return Err(Refusal::new(RefusalKind::WrongMode, why));
@@ -596,7 +596,7 @@ impl Replica {
         if over && value.is_empty() && *source == Source::Repair {
             return Ok(());
         }
-        let why = "a record without its value that has not expired";
+        let why = "the record has no value but has not expired";
         Err(Refusal::new(RefusalKind::BadChecksum, why))
     }
 
@@ -610,7 +610,10 @@ impl Replica {
     ) -> Result<(), Refusal> {
         let most = moment.view.value_bytes_max as usize;
         if record.value.len() > most {
-            let why = format!("the value has {} bytes, at most {most}", record.value.len());
+            let why = format!(
+                "the value has {} bytes; the limit is {most}",
+                record.value.len()
+            );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
         let sound = record.verify(bucket, key);

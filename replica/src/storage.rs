@@ -1,4 +1,9 @@
-//! What a replica needs of its storage.
+//! The storage interface that a replica needs.
+//!
+//! # Layout
+//! - this file: the [`Store`] trait; [`memory`]: its in-memory implementation
+//! - [`layout`]: the storage format of records
+//! - [`durability`]: holds replies until the data behind them is durable
 
 pub mod durability;
 pub mod layout;
@@ -7,7 +12,7 @@ pub mod memory;
 use annulet_protocol::hash::KeyHash;
 use bytes::Bytes;
 
-/// Where in the store something lies. Families are written together and lost together.
+/// A column family of the store. All families are written together and lost together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// Records: heads, and the values that are small.
@@ -25,7 +30,7 @@ impl Family {
     pub const ALL: [Self; 4] = [Self::Records, Self::Values, Self::Hints, Self::Notes];
 }
 
-/// One change of a [`Batch`].
+/// One change in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Put this under the key, in place of what was there.
@@ -36,18 +41,18 @@ pub enum Change {
     DeleteRange(Family, Bytes, Option<Bytes>),
 }
 
-/// Changes that take effect together or not at all.
+/// Changes that are applied atomically.
 pub type Batch = Vec<Change>;
 
-/// Why a store did not do as asked.
+/// Why a store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// What is stored under this key is damaged; other keys may be well.
-    #[error("stored data is damaged: {0}")]
+    #[error("stored data is corrupt: {0}")]
     Damaged(String),
     /// What is stored under this key cannot be read now. It may be well: a disk may fail for a
     /// moment, and no file can be opened while there are too many.
-    #[error("stored data cannot be read: {0}")]
+    #[error("cannot read stored data: {0}")]
     Unreadable(String),
     /// What is stored is well, but cannot be had now, for want of memory for one: the sender may
     /// come back.
@@ -59,7 +64,7 @@ pub enum StoreError {
     Failed(String),
 }
 
-/// A part of a family to read, in order of keys.
+/// A key range of one family, to read in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// First key, if it is there.
@@ -114,7 +119,7 @@ pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
     Some(after.into())
 }
 
-/// What was read of a span.
+/// The entries read from a span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slice {
     /// Keys and what is under them, in order of keys.
@@ -123,7 +128,7 @@ pub struct Slice {
     pub cut: bool,
 }
 
-/// A key-value store with atomic batches, and durability only by [`Store::sync`].
+/// A key-value store with atomic batches. Writes are durable only after [`Store::sync`].
 pub trait Store {
     /// What is under each key, in order; what was written before is seen at once, durable or not.
     /// Each key is read as of a moment of its own.

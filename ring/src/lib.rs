@@ -1,17 +1,15 @@
-//! Who owns what, and how many of them must agree.
+//! Placement, quorums and cluster metadata: which nodes hold a key, how many of them must answer,
+//! and how that assignment changes.
 //!
-//! Everything here is plain data and synchronous code: no clock, no socket, no randomness but
-//! seeded.
+//! This crate is plain data and synchronous code, with no clock, sockets or unseeded randomness.
 //!
 //! # Layout
-//! - [`owners`]: the owner lists of a key, read off the view's table
-//! - [`quorum`]: from each of these owner lists, at least so many
-//! - [`planner`]: the table for given members
-//! - [`chain`]: the rules by which one view follows another, and how the next one is decided
-//! - [`cluster`]: a first view from a list of members and buckets
-//! - [`forecast`]: what would move if members were changed
-//! - [`loss`]: what is lost when members are gone for good
-//! - [`stopping`]: whether a server can be stopped
+//! - [`placement`]: the replicas of a key, the planner that builds the partition table, and the
+//!   data at risk when nodes are lost
+//! - [`quorum`]: how many replicas of each preference list a consistency level needs
+//! - [`metadata`]: the rules of the metadata log, and how the next epoch is decided
+//! - [`rebalance`]: moving partitions, dry-run plans, and whether a node is safe to stop
+//! - [`cluster`]: building a first view from a list of nodes and buckets
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

@@ -1,27 +1,29 @@
-//! The chain of epochs: how one view follows another.
+//! The metadata log: how one view follows another.
 //!
-//! The first view of a cluster begins the chain. Every later epoch is one record, decided among the
-//! keepers of the epoch before, that names the epoch before by its hash: whoever holds the same
-//! first view and the same records has the same view.
+//! The log starts with the cluster's first view. Every later epoch is one record, decided by the
+//! metadata voters of the previous epoch, which it identifies by hash. Nodes with the same first
+//! view and the same records therefore have the same view.
 //!
 //! | rule | where |
 //! |---|---|
-//! | who decides the next epoch: one, three or five servers, spread out | `keepers` |
-//! | a record follows one epoch only, and what never changes of a bucket stays | [`apply`] |
-//! | a number that a bucket had is never given to another | [`apply`], [`Tip::next_bucket`] |
-//! | nobody joins under the id of a member; who leaves owns nothing any more | `members` |
-//! | what follows by itself: lists move towards a balanced table, who leaves goes | [`course`] |
-//! | who proposes that, whom it asks before, and whom it waits for | [`controller`] |
-//! | a partition has one list, or one and the next, which differ by one owner | `lists` |
-//! | what somebody asks for becomes a record on top of a view, if it still can be | [`propose`] |
-//! | one record follows an epoch, and is held before it is acted under | [`proposer`] |
-//! | two servers whose chains fork do not both go on | [`relation`] |
-//! | who lost a majority of its keepers for good begins anew, loudly | [`recovery`] |
+//! | one, three or five voters, spread over failure domains, decide the next epoch | `voters` |
+//! | a record follows exactly one epoch, and keeps a bucket's immutable settings | [`apply`] |
+//! | a bucket number is never reused | [`apply`], [`Tip::next_bucket`] |
+//! | no node joins with a member's id; a node is removed only once it has no replicas | `members` |
+//! | lists converge on a balanced table, and leaving nodes are removed | [`reconcile`] |
+//! | which node proposes those steps, which nodes it asks first and waits for | [`controller`] |
+//! | a joint partition's current and next lists differ by one node | `preference_lists` |
+//! | a command becomes a record on top of a view, if it still applies | [`propose`] |
+//! | one record follows each epoch, and is stored before it takes effect | [`proposer`] |
+//! | two nodes whose logs have diverged do not both keep running | [`relation`] |
+//! | losing a majority of the voters requires an explicit forced reconfiguration | [`recovery`] |
 //!
-//! An id that has left is not remembered, so by the chain alone it could join again: whoever joins
-//! has to bring one that nobody had, drawn at random for its data folder.
+//! The log does not remember the ids of removed nodes, so it cannot stop one from joining again. A
+//! joining node must instead bring a fresh id, drawn at random for its data directory.
 //!
 //! [`Tip::next_bucket`]: annulet_protocol::view::Tip::next_bucket
+//! [`reconcile`]: crate::rebalance::reconcile
+//! [`controller`]: crate::rebalance::controller
 
 mod command;
 mod members;
@@ -58,11 +60,11 @@ pub fn begin(mut view: View) -> View {
     view
 }
 
-/// Why a record cannot follow a view.
+/// Why a record cannot be applied to a view.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// It follows another epoch than this one, of the same number.
-    #[error("epoch {0} follows another epoch than the one that is here")]
+    #[error("epoch {0} follows a different epoch than the one on this node")]
     Fork(u64),
     /// It follows an epoch that is not here yet, or is here itself.
     #[error("epoch {found} does not follow epoch {here}")]
@@ -73,7 +75,7 @@ pub enum ApplyError {
         here: u64,
     },
     /// It breaks a rule, or says what this version does not know.
-    #[error("epoch {number} cannot be: {why}")]
+    #[error("epoch {number} is invalid: {why}")]
     Unsound {
         /// The record's number.
         number: u64,
@@ -106,7 +108,7 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
         next.tip.keepers.clone_from(&record.keepers);
     }
     let changed = match record.generation > view.tip.generation && !only_begins_anew(record) {
-        true => Err("it begins the chain anew, and changes something besides".into()),
+        true => Err("a forced reconfiguration must not contain other changes".into()),
         false => change(&mut next, record, view).and_then(|()| check(&next, record)),
     };
     match changed {
@@ -169,14 +171,17 @@ fn check(next: &View, record: &EpochRecord) -> Result<(), String> {
 fn check_keepers(view: &View) -> Result<(), String> {
     let keepers = &view.tip.keepers;
     if !matches!(keepers.len(), 1 | 3 | 5) {
-        return Err(format!("{} keepers; one, three or five", keepers.len()));
+        return Err(format!(
+            "{} metadata voters; expected one, three or five",
+            keepers.len()
+        ));
     }
     for (at, keeper) in keepers.iter().enumerate() {
         let member = view.member(*keeper);
         let active = member.is_some_and(|member| member.state == MemberState::Active);
         if !active || keepers[..at].contains(keeper) {
             return Err(format!(
-                "keeper {keeper} is no active member, or named twice"
+                "metadata voter {keeper} is not an active node, or is listed twice"
             ));
         }
     }
@@ -190,7 +195,7 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             view.tip.next_bucket = bucket
                 .number
                 .checked_add(1)
-                .ok_or("every number was given to a bucket once")?;
+                .ok_or("all bucket numbers have been used")?;
             view.buckets.push(bucket.clone());
         }
         BucketChange::Set(settings) => {
@@ -203,7 +208,7 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             bucket_mut(view, *number)?;
             view.buckets.retain(|bucket| bucket.number != *number);
         }
-        BucketChange::Unknown => return Err("a change that only a newer version knows".into()),
+        BucketChange::Unknown => return Err("the bucket change requires a newer version".into()),
     }
     Ok(())
 }
@@ -213,7 +218,7 @@ fn check_new(view: &View, bucket: &Bucket) -> Result<(), String> {
     let next = view.tip.next_bucket;
     if bucket.number != next {
         return Err(format!(
-            "a new bucket of number {}; the next one is {next}",
+            "the new bucket has number {}; expected {next}",
             bucket.number
         ));
     }
@@ -221,8 +226,8 @@ fn check_new(view: &View, bucket: &Bucket) -> Result<(), String> {
     let replicas = bucket.replicas;
     if longest > 0 && replicas > longest {
         return Err(format!(
-            "bucket `{}` asks for {replicas} replicas; this cluster keeps at most {longest}, until \
-             `annulet cluster set --list-length {replicas}` lets it keep more",
+            "bucket `{}` asks for {replicas} replicas, but the cluster's maximum replication \
+             factor is {longest}; raise it with `annulet cluster set --list-length {replicas}`",
             bucket.name
         ));
     }
@@ -231,10 +236,10 @@ fn check_new(view: &View, bucket: &Bucket) -> Result<(), String> {
 
 fn bucket_mut(view: &mut View, number: u32) -> Result<&mut Bucket, String> {
     let found = view.buckets.iter_mut().find(|b| b.number == number);
-    found.ok_or_else(|| format!("there is no bucket of number {number}"))
+    found.ok_or_else(|| format!("bucket number {number} does not exist"))
 }
 
-/// How another server's chain stands to the one here.
+/// How another node's metadata log relates to the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// Both end with the same epoch.

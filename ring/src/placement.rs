@@ -1,4 +1,9 @@
-//! HEADER
+//! Placement: which nodes hold which partitions.
+//!
+//! # Layout
+//! - [`replicas`]: looks up the replicas of a key in the view's partition table
+//! - [`planner`]: builds a balanced partition table for a set of nodes
+//! - [`loss`]: finds the partitions that lose data when nodes are permanently lost
 
 pub mod loss;
 pub mod planner;

@@ -39,7 +39,7 @@ pub enum Side {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
     /// More owners are asked for than the key has.
-    #[error("level `{level}` needs {need} owners and the key has {have}; use a lower level")]
+    #[error("level `{level}` needs {need} replicas, but the key has {have}; use a lower level")]
     TooFewOwners {
         /// The level asked for.
         level: Level,
@@ -50,14 +50,14 @@ pub enum LevelError {
     },
     /// A level of the client's own region where that region is not known, or owns nothing at all.
     #[error(
-        "level `local_quorum` needs the client's region; set `region` in the profile to one that \
-         owns keys"
+        "level `local_quorum` needs the client's region; set `region` in the profile to a region \
+         that holds data"
     )]
     NoRegion,
     /// The same where that region owns other keys and is still being filled.
     #[error(
-        "level `local_quorum` needs owners in the client's region, which has none of this key \
-         yet; use `quorum`, or wait until what moves there has moved"
+        "level `local_quorum` needs replicas in the client's region, which has none for this key \
+         yet; use `quorum`, or wait for the rebalance to finish"
     )]
     NoLocalOwners,
 }

@@ -1,4 +1,10 @@
-//! HEADER
+//! Rebalancing: moving partitions after a change of membership, capacity or zone.
+//!
+//! # Layout
+//! - [`reconcile`]: computes the next automatic change to a view
+//! - [`controller`]: decides which node proposes that change, and which nodes it asks first
+//! - [`plan`]: a dry run of a rebalance
+//! - [`safe_to_stop`]: whether a node can be stopped without affecting availability
 
 pub mod controller;
 pub mod plan;

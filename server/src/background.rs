@@ -1,7 +1,12 @@
-//! What a server does by itself, while no client waits: it hands over what it keeps for others,
-//! copies what it comes to own, sends on what was minted here, looks at all that it stores, and
-//! brings back what is damaged. The decisions are the replica's; this gives them time, threads and
-//! connections.
+//! A node's background tasks: hint delivery, streaming and draining for a rebalance, background
+//! replication of siblings, the sweep, and repair of corrupt records. `annulet_replica` makes the
+//! decisions; this module supplies timers, threads and connections.
+//!
+//! # Layout
+//! - this file: starting the tasks, the sweep, and access to the store
+//! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: siblings and
+//!   corruption
+//! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
 
 pub(crate) mod hints;
 mod rebalance;
@@ -71,7 +76,7 @@ const PARTS: [(&str, Part); 9] = [
     ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
 
-/// What the parts of the upkeep share with the rest of the server.
+/// The state that the background tasks share with the rest of the server.
 #[derive(Debug)]
 pub(crate) struct Background {
     courier: Mutex<Replayer>,
@@ -158,8 +163,7 @@ async fn keep_on(state: &Arc<State>, name: &str, part: Part) {
         }
         tracing::error!(
             part = name,
-            "a fault has ended a part of what this server does by itself, which begins anew: \
-             report it"
+            "a background task panicked and is being restarted; this is a bug, please report it"
         );
         tokio::time::sleep(AFTER_FAULT).await;
     }
@@ -217,7 +221,7 @@ async fn sweep(state: &Arc<State>) {
                 state.metrics.damaged.inc();
                 tracing::error!(
                     %error,
-                    "a part of the store cannot be looked at. Look after this server's disk"
+                    "the sweep cannot read part of the store; check this node's disk"
                 );
             }
         }
@@ -253,7 +257,7 @@ async fn reclaim(state: &Arc<State>) {
                 // There may be room for it later.
                 Ok(false) => return last,
                 Err(error) => {
-                    tracing::error!(%error, "the room of what is deleted cannot be given back");
+                    tracing::error!(%error, "failed to reclaim the disk space of deleted data");
                 }
             }
             Some(changes)
@@ -306,7 +310,7 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReport, StoreErro
             damaged: damaged.take(DAMAGED_MAX).collect(),
         }
     });
-    let ends = || StoreError::Failed("the server stops".into());
+    let ends = || StoreError::Failed("the node is shutting down".into());
     report.await.ok_or_else(ends)
 }
 
@@ -337,7 +341,7 @@ pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError
             aside_listed,
         })
     });
-    let ends = || Err(StoreError::Failed("the server stops".into()));
+    let ends = || Err(StoreError::Failed("the node is shutting down".into()));
     report.await.unwrap_or_else(ends)
 }
 

@@ -187,13 +187,13 @@ impl ClusterFile {
     /// What only shows when entries are compared; the view's own rules are checked by the view.
     fn validate(&self) -> Result<(), String> {
         if self.members.is_empty() {
-            return Err("it lists no [[member]]; at least one is needed".into());
+            return Err("no [[member]] is listed; at least one is required".into());
         }
         if self.name.len() > NAME_BYTES_MAX {
             return Err(format!("the name has more than {NAME_BYTES_MAX} bytes"));
         }
         if self.seed > i64::MAX as u64 {
-            return Err("the seed is not below 2^63".into());
+            return Err("the seed must be below 2^63".into());
         }
         no_two("members have id", self.members.iter().map(|m| m.id))?;
         no_two(
@@ -205,7 +205,7 @@ impl ClusterFile {
         if let Some(member) = self.members.iter().find(|m| !is_address(&m.address)) {
             let MemberEntry { id, address, .. } = member;
             return Err(format!(
-                "member {id}: `{address}` is not an address `host:port`"
+                "member {id}: `{address}` is not a `host:port` address"
             ));
         }
         for bucket in &self.buckets {
@@ -217,7 +217,8 @@ impl ClusterFile {
             } = bucket;
             if *number == DEFAULT_BUCKET_NUMBER && name != DEFAULT_BUCKET {
                 return Err(format!(
-                    "bucket `{name}` has number {number}, which is bucket `{DEFAULT_BUCKET}`'s"
+                    "bucket `{name}` has number {number}, which is reserved for bucket \
+                     `{DEFAULT_BUCKET}`"
                 ));
             }
             if *replicas > self.list_length {
@@ -358,7 +359,10 @@ mod tests {
                 bucket("replicas = 4"),
                 "bucket `b` asks for 4 replicas; list_length is 3",
             ),
-            (bucket("replicas = 0"), "bucket `b` asks for 0 replicas"),
+            (
+                bucket("replicas = 0"),
+                "bucket `b` has replication factor 0",
+            ),
             (bucket("read_level = \"two\""), "unknown level `two`"),
             (
                 bucket("[[bucket]]\nnumber = 2\nname = \"c\""),
@@ -370,7 +374,7 @@ mod tests {
             ),
             (
                 "[[bucket]]\nnumber = 1\nname = \"b\"".into(),
-                "which is bucket `default`'s",
+                "which is reserved for bucket `default`",
             ),
             (member("1", "h:1"), "not a node id of 16 hexadecimal digits"),
             (
@@ -383,7 +387,7 @@ mod tests {
             ),
             (
                 member("0000000000000002", "host"),
-                "`host` is not an address `host:port`",
+                "`host` is not a `host:port` address",
             ),
         ] {
             let error = parse(&more).unwrap_err();

@@ -369,8 +369,8 @@ impl Config {
         ];
         if ways.into_iter().filter(|given| *given).count() != 1 {
             return Err(
-                "one of `cluster` (a file), `join` (addresses of servers) and `bootstrap` \
-                        is needed"
+                "set exactly one of `cluster` (a cluster file), `join` (addresses of nodes) and \
+                 `bootstrap`"
                     .into(),
             );
         }
@@ -381,7 +381,9 @@ impl Config {
             let given = self.capacity != default_capacity()
                 || !(self.zone.is_empty() && self.region.is_empty());
             return match given {
-                true => Err("`capacity`, `zone` and `region` are in the cluster file".into()),
+                true => Err(
+                    "with a cluster file, set `capacity`, `zone` and `region` in that file".into(),
+                ),
                 false if self.replace.is_some() => Err(NOT_JOINING.into()),
                 false => Ok(()),
             };
@@ -393,13 +395,13 @@ impl Config {
             return Err(format!("`join` has more than {SEEDS_MAX} addresses"));
         }
         if let Some(seed) = self.join.iter().find(|seed| !is_address(seed)) {
-            return Err(format!("`join`: `{seed}` is not an address `host:port`"));
+            return Err(format!("`join`: `{seed}` is not a `host:port` address"));
         }
         let address = self.advertised();
         if !is_address(address) || is_any(address) {
             return Err(format!(
-                "`{address}` is nothing that others could connect to: set `advertise` to the \
-                 host and port by which they know this server"
+                "other hosts cannot connect to `{address}`: set `advertise` to the host and port \
+                 at which they reach this node"
             ));
         }
         if self.capacity == 0 {
@@ -408,7 +410,7 @@ impl Config {
         let names = [address, &self.zone, &self.region];
         match names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             true => Err(format!(
-                "address, zone and region have at most {NAME_BYTES_MAX} bytes"
+                "address, zone and region must each have at most {NAME_BYTES_MAX} bytes"
             )),
             false => Ok(()),
         }
@@ -451,10 +453,10 @@ fn is_any(address: &str) -> bool {
     any || address.ends_with(":0")
 }
 
-const NOT_BEGINNING: &str = "`value_bytes_max` is for the server that begins a cluster by \
-    `bootstrap`: others take it from there, or from the cluster file";
+const NOT_BEGINNING: &str = "`value_bytes_max` requires `bootstrap`: other nodes take it from the \
+                             cluster or from the cluster file";
 
-const NOT_JOINING: &str = "`replace` is for a server that joins by `join`";
+const NOT_JOINING: &str = "`replace` requires `join`";
 
 /// Addresses that a server that joins may be given.
 const SEEDS_MAX: usize = 64;
@@ -532,15 +534,15 @@ mod tests {
         let alone = LEAST.replace("cluster = \"cluster.toml\"", "");
         for (text, expected) in [
             (format!("{LEAST}\nbootstrap = true"), "one of `cluster`"),
-            (format!("{LEAST}\ncapacity = 2"), "are in the cluster file"),
+            (format!("{LEAST}\ncapacity = 2"), "`region` in that file"),
             (
                 format!("{LEAST}\nreplace = \"0000000000000001\""),
-                "`replace` is for a server that joins",
+                "`replace` requires `join`",
             ),
             (alone.clone(), "one of `cluster`"),
             (
                 format!("{alone}\njoin = [\"host\"]"),
-                "`host` is not an address",
+                "`host` is not a `host:port` address",
             ),
             (
                 format!("{alone}\nbootstrap = true\ncapacity = 0"),
@@ -548,7 +550,7 @@ mod tests {
             ),
             (
                 format!("{LEAST}\nvalue_bytes_max = 1000"),
-                "begins a cluster by `bootstrap`",
+                "`value_bytes_max` requires `bootstrap`",
             ),
             (
                 format!("{alone}\nbootstrap = true\nvalue_bytes_max = 67108865"),

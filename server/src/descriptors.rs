@@ -28,7 +28,7 @@ pub fn raise_open_files() {
     if let Some(raised) = raised(getrlimit(Resource::Nofile))
         && let Err(error) = setrlimit(Resource::Nofile, raised)
     {
-        tracing::warn!(%error, to = raised.current, "the limit of open files cannot be raised");
+        tracing::warn!(%error, to = raised.current, "failed to raise the open file limit");
     }
 }
 
@@ -85,8 +85,8 @@ pub(crate) fn connections(limits: &Limits) -> usize {
         tracing::warn!(
             connections = room,
             open_files = most,
-            "this process may open too few files for the connections configured; raise its limit \
-             (ulimit -n), or lower limits.open_files"
+            "the open file limit is too low for the configured connections; raise it (ulimit -n), \
+             or lower limits.open_files"
         );
     }
     room.min(limits.connections)

@@ -72,7 +72,9 @@ impl Disk {
     pub(crate) fn make_room(&self) -> io::Result<()> {
         let ballast = self.folder.join(BALLAST);
         if self.room()?.free < self.bounds.ballast_bytes && ballast.exists() {
-            tracing::error!("the disk is full; the ballast is given up so that the store can open");
+            tracing::error!(
+                "the disk is full; deleting the ballast file so that the store can open"
+            );
             fs::remove_file(ballast)?;
         }
         Ok(())
@@ -97,7 +99,8 @@ impl Disk {
             Ok(())
         });
         if let Err(error) = laid {
-            tracing::warn!(%error, "no ballast: a full disk may keep the store shut");
+            tracing::warn!(%error, "failed to create the ballast file; the store may not open if \
+                                    the disk fills up");
             // It is of no use half.
             let _ = fs::remove_file(ballast);
         }

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 /// What to do where the data of a server is of no use any more. A new id in the cluster file would
 /// make an empty server an owner of all that the old one had acknowledged.
-const REPLACE: &str = "move the data folder away, and replace the member: start this server with \
-                       `--join ADDRESS --replace ID` and without a cluster file (`annulet cluster \
-                       status` shows its ID, and the ADDRESS of others)";
+const REPLACE: &str = "move the data directory away and replace the node: start it with `--join \
+                       ADDRESS --replace ID` and without a cluster file (`annulet cluster status` \
+                       shows its ID and the ADDRESS of other nodes)";
 
 /// Why a server does not start, or stopped by itself.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +23,8 @@ pub enum ServerError {
     ClusterFile(String),
     /// The cluster file does not list this server.
     #[error(
-        "the cluster file lists no member with this server's address `{address}`, only: {members}; \
-         set `advertise` to the address that it lists, or add this server to it"
+        "the cluster file does not list this node's address `{address}`, only: {members}; set \
+         `advertise` to a listed address, or add this node to the file"
     )]
     NotAMember {
         /// The address that this server advertises.
@@ -50,29 +50,29 @@ pub enum ServerError {
     #[error("cannot start: {0}")]
     System(#[from] std::io::Error),
     /// The chain of epochs in the data folder cannot be gone on with.
-    #[error("the chain of epochs cannot be gone on with: {0}")]
+    #[error("cannot load the metadata log: {0}")]
     Chain(#[from] OpenError),
     /// The others decided what this server's chain does not hold.
     #[error(
-        "this server's chain of epochs and that of the others part: {0}. It must not serve: most \
-         likely its cluster file differs from theirs; give it the same one. If it still does not \
-         start, {replace}",
+        "this node's metadata log has diverged from the cluster's: {0}. The node must not serve \
+         requests. Most likely its cluster file differs from the other nodes' file; give it the \
+         same one. If it still does not start, {replace}",
         replace = REPLACE
     )]
     Forked(String),
     /// No server of the cluster gives the view.
     #[error(
-        "none of the servers to join gives the cluster's view: {0}. Give the address of one that \
-         runs, and see that this server's certificate is of the same cluster"
+        "cannot get the cluster's view from any `join` address: {0}. Give the address of a running \
+         node, and check that this node's certificate belongs to the same cluster"
     )]
     NoSeed(String),
     /// It cannot join as it is set up.
-    #[error("this server cannot join: {0}")]
+    #[error("this node cannot join: {0}")]
     Refused(String),
     /// It was a member, and has left.
     #[error(
-        "member {node} has left the cluster, and others have its place: its data folder is done \
-         with. To join as a new member, give this server an empty folder"
+        "node {node} has left the cluster, so its data directory can no longer be used. To join as \
+         a new node, start with an empty data directory"
     )]
     Left {
         /// The member that it was.
@@ -80,11 +80,10 @@ pub enum ServerError {
     },
     /// The others have seen its member with data that is not here.
     #[error(
-        "this server must not answer as member {node}: {why}. What was acknowledged may be \
-         missing. If the data that {node} had is still somewhere, start it with that; if it is \
-         lost, replace the member: empty the data folder, and start this server with `--join {by} \
-         --replace {node}` and without a cluster file. (A cluster begins anew when the data \
-         folders of all its servers are emptied.)"
+        "refusing to serve as node {node}: {why}. Acknowledged writes may be missing. If the data \
+         of {node} still exists, start the node with that data. If it is lost, replace the node: \
+         empty the data directory, and start with `--join {by} --replace {node}` and without a \
+         cluster file. (To start a new cluster instead, empty the data directories of all nodes.)"
     )]
     Lost {
         /// The member that it would be.
@@ -96,9 +95,9 @@ pub enum ServerError {
     },
     /// A write or sync failed while serving. Nothing was acknowledged after it.
     #[error(
-        "the store failed: {0}; nothing was acknowledged since. Check the disk (room, errors in \
-         the kernel's log), then start the server again. If it fails again and again, its data is \
-         damaged: {replace}",
+        "the store failed: {0}; no write was acknowledged after the failure. Check the disk (free \
+         space, errors in the kernel log), then restart the node. If it keeps failing, its data is \
+         corrupt: {replace}",
         replace = REPLACE
     )]
     StoreFailed(String),
@@ -110,8 +109,8 @@ pub enum ServerError {
 pub enum FolderError {
     /// Another process uses it.
     #[error(
-        "data folder `{}` is in use by another process; stop that one, or give this server a \
-         folder of its own",
+        "data directory `{}` is in use by another process; stop that process, or give this node \
+         its own directory",
         folder.display()
     )]
     Locked {
@@ -120,8 +119,8 @@ pub enum FolderError {
     },
     /// It belongs to another cluster.
     #[error(
-        "data folder `{}` belongs to cluster {theirs}, the cluster file is of {ours}; give the \
-         folder of this cluster, or an empty one",
+        "data directory `{}` belongs to cluster {theirs}, but the cluster file is for {ours}; use \
+         this cluster's directory or an empty one",
         folder.display()
     )]
     ForeignCluster {
@@ -134,8 +133,8 @@ pub enum FolderError {
     },
     /// It belongs to another server of the cluster.
     #[error(
-        "data folder `{}` belongs to member {theirs}, but by its address this server is member \
-         {ours}; correct the address or the id in the cluster file, or give this member's folder",
+        "data directory `{}` belongs to node {theirs}, but this node's address belongs to node \
+         {ours}; correct the address or the id in the cluster file, or use this node's directory",
         folder.display()
     )]
     ForeignNode {
@@ -148,11 +147,11 @@ pub enum FolderError {
     },
     /// It was copied to where it is.
     #[error(
-        "data folder `{}` was copied here, so what member {node} has acknowledged since may be \
-         missing, and this server must not answer in its place: give it an empty folder, and \
-         replace the member (`--join ADDRESS --replace {node}`). Only if the folder was moved here \
-         while its server was stopped, and no server was started on the old one since, delete the \
-         line `born_ms` from `identity.toml` and start again",
+        "data directory `{}` is a copy, so it may lack writes that node {node} acknowledged later, \
+         and must not be served: start with an empty directory and replace the node (`--join \
+         ADDRESS --replace {node}`). Only if the directory was moved here while its node was \
+         stopped, and no node has run on the original since, delete the line `born_ms` from \
+         `identity.toml` and start again",
         folder.display()
     )]
     Copied {
@@ -163,8 +162,8 @@ pub enum FolderError {
     },
     /// A newer program wrote it.
     #[error(
-        "data folder `{}` has format {found}, this program knows up to {known}; start the newer \
-         program that wrote it",
+        "data directory `{}` has format {found}, but this version supports formats up to {known}; \
+         run the newer version that wrote it",
         folder.display()
     )]
     NewerFormat {
@@ -177,8 +176,8 @@ pub enum FolderError {
     },
     /// Its identity is missing or damaged, although it has data.
     #[error(
-        "data folder `{}` has data but no identity that can be read ({why}); restore \
-         `identity.toml` if you have it. If not, a part of the data may be lost too: {replace}",
+        "data directory `{}` has data but no readable identity ({why}); restore `identity.toml` if \
+         you have it. Otherwise some data may be lost too: {replace}",
         folder.display(),
         replace = REPLACE
     )]
@@ -190,9 +189,9 @@ pub enum FolderError {
     },
     /// The store in it cannot be opened.
     #[error(
-        "the store in data folder `{}` does not open: {why}. If permissions or a full disk are \
-         the reason, repair that and start again. If the data is damaged, acknowledged writes may \
-         be missing, and this server must not answer for them: {replace}",
+        "cannot open the store in data directory `{}`: {why}. If the cause is permissions or a \
+         full disk, fix that and start again. If the data is corrupt, acknowledged writes may be \
+         missing and the node must not serve it: {replace}",
         folder.display(),
         replace = REPLACE
     )]
@@ -203,7 +202,7 @@ pub enum FolderError {
         why: String,
     },
     /// The folder cannot be made, read or written.
-    #[error("data folder `{}`: {source}", folder.display())]
+    #[error("data directory `{}`: {source}", folder.display())]
     Io {
         /// The folder.
         folder: PathBuf,

@@ -20,7 +20,7 @@
 //! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `body`: bodies within bounds
-//! - `ops`: requests for data; `chain`: about the chain of epochs; `status`: how this server is
+//! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
 //! - `respond`: responses
 
 pub(crate) mod accept;
@@ -247,7 +247,7 @@ pub(crate) async fn handle(
         None => Err(refusal(
             StatusCode::NOT_FOUND,
             FailureKind::NotFound,
-            format!("there is no `{}` here", request.uri().path()),
+            format!("no such endpoint: `{}`", request.uri().path()),
         )),
         Some(endpoint) => answer(&state, &caller, endpoint, request).await,
     };
@@ -263,7 +263,7 @@ async fn answer(
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
     if request.method() != endpoint.method() {
-        let why = format!("only {} is answered here", endpoint.method());
+        let why = format!("this endpoint accepts only {}", endpoint.method());
         let refused = refusal(StatusCode::METHOD_NOT_ALLOWED, FailureKind::NotFound, why);
         return Err(refused.allowing(endpoint.method()));
     }
@@ -272,7 +272,7 @@ async fn answer(
     }
     // What is here of the chain may lack votes, and epochs, that its member had.
     if endpoint.is_of_chain() && !state.epochs.introduced(clock::now() + INTRODUCED).await {
-        let why = "this server has just started without data, and waits for the other servers";
+        let why = "this node has just started without data and is waiting for its peers";
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
         return Err(refusal(status, kind, why));
     }
@@ -341,13 +341,13 @@ fn admit(caller: &Caller, roles: &[Role]) -> Result<(), Refused> {
             )
         }
         Caller::Known { role, name, .. } => {
-            let why = format!("`{name}` has role {role:?}, which may not do this");
+            let why = format!("`{name}` has role {role:?}, which does not permit this request");
             (StatusCode::FORBIDDEN, why)
         }
         Caller::Unusable(why) => (StatusCode::FORBIDDEN, why.clone()),
         Caller::Unknown => (
             StatusCode::UNAUTHORIZED,
-            "a certificate of the cluster is needed".into(),
+            "this request requires a certificate issued by the cluster's CA".into(),
         ),
     };
     Err(refusal(status, FailureKind::Unauthorized, why))
@@ -407,12 +407,12 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     }
     incarnation::hear(state, &theirs).await.map_err(|Failed| {
         let (status, kind) = (StatusCode::INTERNAL_SERVER_ERROR, FailureKind::Internal);
-        refusal(status, kind, "this server stops")
+        refusal(status, kind, "this node is shutting down")
     })?;
     if state.pipeline.is_stuck() {
         // The others must not wait for what it would decide if it led them: another one does then.
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
-        return Err(refusal(status, kind, "this server's disk does not answer"));
+        return Err(refusal(status, kind, "this node's disk is not responding"));
     }
     if state.view().member(theirs.node).is_some() {
         state.peers.note_greeting(theirs.node);

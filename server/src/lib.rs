@@ -1,21 +1,23 @@
-//! One server of an Annulet cluster: the shell around the replica's rules. It keeps records in
-//! RocksDB, speaks HTTPS, and reads the clock.
+//! One node of an Annulet cluster: the I/O shell around the replica's rules. It stores records in
+//! RocksDB, serves HTTPS and reads the clock.
 //!
-//! Every queue and every message has a bound: what is over it is refused with a hint when to come
-//! back. After a failed write or sync nothing is acknowledged any more and [`Server::run`] ends.
+//! Every queue and message is bounded. A request over a limit is refused with a suggested retry
+//! delay. After a failed write or sync the node acknowledges nothing more, and [`Server::run`]
+//! returns.
 //!
 //! # Layout
-//! - [`server`]: from a [`config`] to a stop; [`error`]: what can be wrong
-//! - [`cluster_file`], `first_view`: where a server finds its cluster
-//! - [`store`]: data on disk, and whose it is; `disk`: the room for it
-//! - `pipeline`: from operations to answers; `budget`: bounds on what is under way
-//! - `http`: connections, endpoints; `served`: the view as it is sent
-//! - `epochs`: the chain of epochs, and how it goes on
-//! - `tls`: certificates and the roles in them
-//! - `peers`: greetings between servers; `upkeep`: what a server does by itself
-//! - `metrics`: what is counted
-//! - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: all that is asked of the
-//!   machine
+//! - [`server`]: the lifecycle, from a [`config`] to shutdown; [`error`]: startup and fatal errors
+//! - [`cluster_file`]: the file that describes a cluster's first view
+//! - [`storage`]: the data on disk and its identity; `disk`: free space
+//! - `pipeline`: executes operations; `budget`: limits on work in flight
+//! - `http`: connections and endpoints
+//! - `metadata`: the first view, the metadata log, and the view in effect
+//! - `tls`: certificates and their roles
+//! - `peers`: heartbeats and connections between nodes
+//! - `background`: hinted handoff, rebalancing, repair and the sweep
+//! - `metrics`: counters, gauges and histograms
+//! - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: access to the operating
+//!   system
 // One module may make a system call, which takes the word `unsafe`.
 #![deny(unsafe_code)]
 #![warn(missing_docs)]

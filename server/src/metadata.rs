@@ -1,15 +1,16 @@
-//! The chain of epochs: time, threads and connections for what `annulet_replica::metadata` and
-//! `annulet_ring::metadata` decide.
+//! Runs the metadata log. `annulet_replica::metadata` and `annulet_ring::metadata` make the
+//! decisions; this module supplies timers, threads and connections.
 //!
-//! What a question changes is durable, and a new view in effect, before the question is answered;
-//! one question at a time.
+//! Requests are handled one at a time. A request's changes are durable, and any new view is in
+//! effect, before the node replies.
 //!
 //! # Layout
-//! - this file: questions and their answers
-//! - `propose`: a change of a bucket becomes the next epoch, and what others began is finished
-//! - `recover`: the chain is begun anew when an operator says that its keepers are lost
-//! - [`follow`]: newer epochs are fetched from others; `course`: what follows a view by itself
-//! - [`membership`]: this server becomes a member
+//! - this file: handling requests about the log
+//! - `first_view`: where the first view comes from; `served`: the view in effect
+//! - `propose`: turns a change into the next epoch, and completes unfinished epochs
+//! - `recover`: forced reconfiguration, when an operator declares the voters lost
+//! - [`follow`]: fetches newer epochs from peers; `reconcile`: proposes automatic changes
+//! - [`membership`]: joins this node to the cluster
 
 pub(crate) mod first_view;
 pub(crate) mod follow;
@@ -39,7 +40,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
-/// Why a server that is well must not go on.
+/// Why a node with a healthy store must exit.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
     /// The others decided what its chain does not hold.
@@ -56,7 +57,7 @@ pub(crate) enum Ended {
     },
 }
 
-/// What is known of the chain.
+/// This node's metadata log and the state of the tasks that maintain it.
 pub(crate) struct Metadata {
     chain: Arc<Mutex<MetadataLog>>,
     /// Whether something of the chain could not be stored.
@@ -252,7 +253,7 @@ async fn answer_wholly(state: &Arc<State>, question: ChainQuestion) -> Result<Ch
         return Err(Failed);
     }
     if let Some(served) = &served {
-        tracing::info!(epoch = served.view.epoch, "a new epoch");
+        tracing::info!(epoch = served.view.epoch, "applied a new epoch");
     }
     if !batch.is_empty() || served.is_some() {
         let installing = state.pipeline.install(batch, served, changed.unready);
@@ -267,8 +268,8 @@ async fn answer_wholly(state: &Arc<State>, question: ChainQuestion) -> Result<Ch
 }
 
 fn unreadable(error: &StoreError) -> ChainAnswer {
-    tracing::error!(%error, "the chain of epochs cannot be read");
-    ChainAnswer::Refused(format!("its store: {error}"))
+    tracing::error!(%error, "failed to read the metadata log");
+    ChainAnswer::Refused(format!("the node's store returned an error: {error}"))
 }
 
 /// The records that follow an epoch.
@@ -311,7 +312,7 @@ async fn in_chain<T: Send + 'static>(
     state: &Arc<State>,
     read: impl FnOnce(&MetadataLog, &State) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let ended = || StoreError::Failed("the server stops".into());
+    let ended = || StoreError::Failed("the node is shutting down".into());
     let chain = state.epochs.chain().await.map_err(|Failed| ended())?;
     let state = Arc::clone(state);
     let reading = tokio::task::spawn_blocking(move || read(&chain, &state));
@@ -322,7 +323,7 @@ async fn in_chain<T: Send + 'static>(
 fn stop(state: &State, why: String) {
     tracing::error!(
         why,
-        "the chain of epochs FORKS: this server holds what the others did not decide, and stops"
+        "this node's metadata log has diverged from the cluster's; shutting down"
     );
     let _ = state.epochs.ended.set(Ended::Forked(why.clone()));
     state.pipeline.give_up(why);

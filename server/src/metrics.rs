@@ -156,33 +156,29 @@ impl Metrics {
         let Self {
             registry: r, hints, ..
         } = self;
-        let help = "Records kept for servers that are away, once for each of them";
+        let help = "Hints waiting for delivery, counted once per target node";
         r.register("hints_waiting", help, hints.waiting.clone());
-        let help = "Records that were kept for others for too long, and set aside";
+        let help = "Quarantined hints: too old to replay, or rejected by their target as corrupt";
         r.register("hints_aside", help, hints.aside.clone());
-        r.register(
-            "hint_bytes",
-            "Bytes of records kept for others",
-            hints.bytes.clone(),
-        );
-        let help = "Records handed over to the servers they were kept for";
+        r.register("hint_bytes", "Bytes of stored hints", hints.bytes.clone());
+        let help = "Hints delivered to their target nodes";
         r.register("hints_delivered", help, self.hints_delivered.clone());
-        let help = "Times that a record kept for others could not be read";
+        let help = "Failed reads of stored hints";
         r.register("hints_damaged", help, self.hints_damaged.clone());
-        let help = "Bytes of what this server copied since it is to own it";
+        let help = "Bytes streamed to this node during rebalancing";
         r.register("copied_bytes", help, self.copied_bytes.clone());
-        let help = "Records of concurrent values sent on to owners that lacked something";
+        let help = "Siblings records sent to stale replicas by background replication";
         r.register("spread", help, self.spread.clone());
-        let help = "Writes that left a key with more than 25 concurrent values";
+        let help = "Writes that left a key with more than 25 siblings";
         r.register("crowded", help, self.crowded.clone());
         r.register(
             "damaged",
-            "Stored records found damaged",
+            "Stored records found to be corrupt",
             self.damaged.clone(),
         );
-        let help = "Damaged records brought back from their other owners";
+        let help = "Corrupt records repaired from other replicas";
         r.register("restored", help, self.restored.clone());
-        let help = "Damaged records that wait to be brought back";
+        let help = "Corrupt records waiting for repair";
         r.register("damaged_waiting", help, self.damaged_waiting.clone());
     }
 
@@ -199,10 +195,10 @@ impl Metrics {
         let Self { registry: r, .. } = self;
         r.register(
             "requests",
-            "Requests by endpoint and HTTP status; 499: given up by the client",
+            "Requests by endpoint and HTTP status; 499 means cancelled by the client",
             self.requests.clone(),
         );
-        let help = "Time of requests for data, to the reply or until clients gave them up";
+        let help = "Latency of data requests, until the reply or until the client cancels";
         r.register("request_seconds", help, self.request_seconds.clone());
         r.register(
             "received_bytes",
@@ -214,56 +210,52 @@ impl Metrics {
             "Bytes of reply bodies",
             self.sent_bytes.clone(),
         );
-        r.register("reads", "Operations that read", self.reads.clone());
-        r.register("writes", "Operations that write", self.writes.clone());
-        r.register(
-            "refusals",
-            "Operations refused, by kind",
-            self.refusals.clone(),
-        );
-        let help = "Operations that read and found everything in memory";
+        r.register("reads", "Read operations", self.reads.clone());
+        r.register("writes", "Write operations", self.writes.clone());
+        r.register("refusals", "Refusals, by kind", self.refusals.clone());
+        let help = "Read operations served entirely from memory";
         r.register("reads_from_memory", help, self.reads_from_memory.clone());
         r.register(
             "write_batch",
-            "Writes decided together",
+            "Writes per group commit",
             self.write_batch.clone(),
         );
         r.register(
             "sync_seconds",
-            "Time of a sync of the log",
+            "Duration of write-ahead log syncs",
             self.sync_seconds.clone(),
         );
         r.register("connections", "Open connections", self.connections.clone());
-        let help = "Connections closed because they were idle, took no answers, or made room";
+        let help = "Connections closed for being idle, not reading replies, or to free a slot";
         r.register("connections_closed", help, self.closed.clone());
         r.register(
             "handshakes_failed",
-            "TLS handshakes failed",
+            "Failed TLS handshakes",
             self.handshakes_failed.clone(),
         );
-        let help = "Changes of certificate files taken over";
+        let help = "Successful certificate reloads";
         r.register(
             "certificate_reloads",
             help,
             self.certificate_reloads.clone(),
         );
-        let help = "Changes of certificate files that could not be used";
+        let help = "Failed certificate reloads";
         r.register("certificate_errors", help, self.certificate_errors.clone());
-        let help = "Median of the peers' clocks minus this one";
+        let help = "Median of the peers' clocks minus this node's clock";
         r.register("clock_offset_ms", help, self.clock_offset_ms.clone());
-        let help = "Whether first-hand writes are taken under this clock";
+        let help = "Whether this node's clock is accurate enough to accept client writes";
         r.register("clock_trusted", help, self.clock_trusted.clone());
         r.register(
             "peers_heard",
-            "Peers heard of lately",
+            "Peers with a recent heartbeat",
             self.peers_heard.clone(),
         );
-        let help = "Peers of the same epoch with another view: other cluster files";
+        let help = "Peers with a different view at the same epoch: their cluster files differ";
         r.register("peers_disagreeing", help, self.peers_disagreeing.clone());
-        r.register("epoch", "The epoch that is acted under", self.epoch.clone());
-        let help = "Times that others were asked for a newer epoch that a request needs";
+        r.register("epoch", "The epoch in effect", self.epoch.clone());
+        let help = "Lookups of a newer epoch triggered by a request";
         r.register("epoch_lookups", help, self.epoch_lookups.clone());
-        let help = "Whether it is not known here yet what became of a vote for the next epoch";
+        let help = "Whether the outcome of a vote on the next epoch is still unknown to this node";
         r.register("epoch_unfinished", help, self.epoch_unfinished.clone());
     }
 
@@ -273,13 +265,13 @@ impl Metrics {
             levels,
             ..
         } = self;
-        r.register("reads_queued", "Reads queued", levels.reads_queued.clone());
+        r.register("reads_queued", "Queued reads", levels.reads_queued.clone());
         r.register(
             "writes_queued",
-            "Writes queued",
+            "Queued writes",
             levels.writes_queued.clone(),
         );
-        let help = "Bytes of writes queued";
+        let help = "Bytes of queued writes";
         r.register(
             "write_bytes_queued",
             help,
@@ -287,33 +279,37 @@ impl Metrics {
         );
         let help = "Bytes of requests and replies in memory";
         r.register("message_bytes", help, levels.message_bytes.clone());
-        let help = "Bytes written and not yet in sorted files";
+        let help = "Bytes in memtables, not yet flushed to SST files";
         r.register("store_memtable_bytes", help, levels.memtables.clone());
         r.register(
             "store_table_bytes",
-            "Bytes of sorted files",
+            "Bytes in SST files",
             levels.tables.clone(),
         );
         r.register(
             "store_blob_bytes",
-            "Bytes of files of long values",
+            "Bytes in blob files, which hold large values",
             levels.blobs.clone(),
         );
         r.register(
             "store_cache_bytes",
-            "Bytes of blocks in memory",
+            "Bytes in the block cache and the record cache",
             levels.cache.clone(),
         );
-        let help = "Bytes that compaction has still to rewrite";
+        let help = "Bytes pending compaction";
         r.register(
             "store_pending_compaction_bytes",
             help,
             levels.pending_compaction.clone(),
         );
-        r.register("store_keys", "Keys stored, roughly", levels.keys.clone());
-        let help = "Bytes that may still be written to the disk under the data";
+        r.register(
+            "store_keys",
+            "Estimated number of stored keys",
+            levels.keys.clone(),
+        );
+        let help = "Bytes available on the data disk";
         r.register("disk_free_bytes", help, levels.disk_free.clone());
-        let help = "Bytes written to the disk under the data, or that may still be";
+        let help = "Bytes used plus bytes available on the data disk";
         r.register("disk_total_bytes", help, levels.disk_total.clone());
     }
 
@@ -363,7 +359,7 @@ impl Metrics {
         let mut text = String::new();
         // Only a metric that fails to write into memory could fail here.
         if let Err(error) = encode(&mut text, &self.registry) {
-            tracing::error!(%error, "the metrics cannot be encoded");
+            tracing::error!(%error, "failed to encode metrics");
         }
         text
     }

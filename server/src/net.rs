@@ -28,7 +28,10 @@ const PROBES: u32 = 3;
 /// # Errors
 /// If the address cannot be resolved or is taken.
 pub(crate) fn listen(address: &str) -> io::Result<TcpListener> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(
+        io::ErrorKind::NotFound,
+        "the host name resolves to no address",
+    );
     for resolved in address.to_socket_addrs()? {
         match listen_at(resolved) {
             Ok(listener) => return Ok(listener),

@@ -7,7 +7,8 @@
 //!
 //! # Layout
 //! - this file: greetings, and what follows for the clock; `offset`: how far that is off
-//! - [`introduce`]: the first greetings after the start; [`known`]: by which data members are known
+//! - [`introduce`]: the first greetings after the start
+//! - [`incarnation`]: the store incarnations that peers remember
 //! - [`link`]: connections to peers; [`moved`]: where members are that the view has elsewhere
 
 pub(crate) mod incarnation;
@@ -182,8 +183,8 @@ impl Peers {
             tracing::error!(
                 peer = %theirs.node,
                 epoch = theirs.epoch,
-                "a peer has ANOTHER CLUSTER FILE of the same epoch: give all servers the same, \
-                 else they disagree who owns which keys"
+                "a peer has a different cluster file for the same epoch; give all nodes the same \
+                 file, or they will disagree about the replicas of keys"
             );
         }
         disagrees
@@ -257,7 +258,7 @@ async fn round(state: &Arc<State>, tls: &Arc<Tls>) {
         greetings.spawn(async move {
             let greeted = match timeout(GREETING, greet(&state, &tls, &peer)).await {
                 Ok(greeted) => greeted,
-                Err(_) => Err("it did not answer in time".into()),
+                Err(_) => Err("timed out".into()),
             };
             match greeted {
                 Ok(heard) => {
@@ -265,7 +266,7 @@ async fn round(state: &Arc<State>, tls: &Arc<Tls>) {
                     state.peers.lock().insert(peer.node, heard);
                 }
                 Err(why) => {
-                    tracing::debug!(peer = %peer.address, %why, "a peer does not greet");
+                    tracing::debug!(peer = %peer.address, %why, "heartbeat to a peer failed");
                     // If it was found elsewhere, it may be where the view says after all: a name to
                     // join by can lead to one server now and to another one later.
                     state.links.moved.forget(peer.node);
@@ -325,9 +326,10 @@ fn judge(state: &State, before: bool) -> bool {
     match (before, trusted) {
         (true, false) => tracing::error!(
             offset_ms,
-            "this server's clock is off its peers': no new writes are taken until it is set"
+            "this node's clock is skewed from its peers' clocks; rejecting client writes until it \
+             is corrected"
         ),
-        (false, true) => tracing::info!("this server's clock agrees with its peers' again"),
+        (false, true) => tracing::info!("this node's clock agrees with its peers' clocks again"),
         (true, true) | (false, false) => {}
     }
     trusted
@@ -343,7 +345,7 @@ async fn greet(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Heard, Stri
     if theirs.node != peer.node {
         let Hello { node, cluster, .. } = theirs;
         return Err(format!(
-            "it is {node} of cluster {cluster}, not {}",
+            "the peer is node {node} of cluster {cluster}, not {}",
             peer.node
         ));
     }
@@ -393,10 +395,10 @@ async fn say_hello(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Greeted
     let round_trip = clock::since(sent);
     let theirs = codec::decode_hello(&body).map_err(|error| error.to_string())?;
     if theirs.cluster != ours.cluster {
-        return Err(format!("it is of cluster {}", theirs.cluster));
+        return Err(format!("the node belongs to cluster {}", theirs.cluster));
     }
     let heard = incarnation::hear(state, &theirs).await;
-    heard.map_err(|Failed| "this server stops")?;
+    heard.map_err(|Failed| "this node is shutting down")?;
     // Until the chain goes on, the cluster files say where all are.
     let view = state.view();
     if theirs.epoch > state.epochs.first() && seeks_elsewhere(&view, state.node, &theirs) {

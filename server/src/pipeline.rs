@@ -414,7 +414,7 @@ impl Pipeline {
         for thread in threads.drain(..) {
             let name = thread.thread().name().unwrap_or_default().to_owned();
             if thread.join().is_err() {
-                tracing::error!(name, "a thread of the pipeline panicked");
+                tracing::error!(name, "a pipeline thread panicked");
             }
         }
     }
@@ -607,7 +607,7 @@ impl Shared {
     fn fail(&self, why: String) {
         self.failed.store(true, Ordering::Release);
         self.lobby.close();
-        tracing::error!(why, "nothing is acknowledged any more");
+        tracing::error!(why, "this node has stopped acknowledging requests");
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
             failure.get_or_insert(why);
@@ -663,7 +663,7 @@ fn run_lane<J>(shared: &Shared, jobs: &Receiver<J>, work: impl FnOnce() -> Resul
     let why = match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "a thread of the pipeline panicked; this is a bug".into(),
+        Err(_) => "a pipeline thread panicked; this is a bug".into(),
     };
     shared.fail(why);
     while let Ok(job) = jobs.recv() {
@@ -690,7 +690,7 @@ fn overloaded(what: &str, delay: &Delay) -> Refusal {
 fn too_late() -> Refusal {
     Refusal::new(
         RefusalKind::TooLate,
-        "the time given was over before the work began",
+        "the deadline passed before the operation started",
     )
 }
 
@@ -699,5 +699,8 @@ fn is_too_late(answer: &Answer) -> bool {
 }
 
 fn stopping() -> Refusal {
-    Refusal::new(RefusalKind::Stopping, "this server stops: ask another")
+    Refusal::new(
+        RefusalKind::Stopping,
+        "this node is shutting down: use another node",
+    )
 }

@@ -283,7 +283,8 @@ fn finish(state: &State) -> Option<String> {
         return Some(why);
     }
     if let Err(error) = state.pipeline.engine().settle() {
-        tracing::warn!(%error, "the store was not written out; the next start reads its log");
+        tracing::warn!(%error, "failed to flush the store; the next start will replay the \
+                                write-ahead log");
     }
     tracing::info!("stopped");
     None
@@ -368,8 +369,8 @@ fn begin_chain(
     for what in ignored {
         tracing::warn!(
             what,
-            "a part of the cluster file is IGNORED: it describes the first epoch, and the cluster \
-             has gone on since; change buckets by `annulet bucket`"
+            "ignoring part of the cluster file: it describes the first epoch, and the cluster has \
+             changed since; change buckets with `annulet bucket`"
         );
     }
     Ok(chain)
@@ -436,20 +437,20 @@ async fn watch_certificates(state: Arc<State>, tls: Arc<Tls>) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(every) => {}
-            () = hangup.received() => tracing::info!("looking at the certificates, as told"),
+            () = hangup.received() => tracing::info!("SIGHUP: checking the certificates"),
         }
         let tls = tls.clone();
         match tokio::task::spawn_blocking(move || tls.reload()).await {
             Ok(Reload::Unchanged) => {}
             Ok(Reload::Done) => {
                 state.metrics.certificate_reloads.inc();
-                tracing::info!("new certificates are in use");
+                tracing::info!("reloaded the certificates");
             }
             Ok(Reload::Failed(why)) => {
                 state.metrics.certificate_errors.inc();
-                tracing::error!(why, "new certificates cannot be used; the old ones stay");
+                tracing::error!(why, "cannot use the new certificates; keeping the old ones");
             }
-            Err(error) => tracing::error!(%error, "looking at the certificates failed"),
+            Err(error) => tracing::error!(%error, "failed to check the certificate files"),
         }
     }
 }
@@ -469,7 +470,7 @@ impl Hangup {
             if let Err(error) = &signal {
                 tracing::warn!(
                     %error,
-                    "SIGHUP is not listened to; changed files are found anyway"
+                    "cannot listen for SIGHUP; changed certificate files are still detected"
                 );
             }
             Self {

@@ -1,4 +1,4 @@
-//! The server's storage: what the pipeline needs of it beyond the replica's [`Store`].
+//! The server's storage, and the operations that the pipeline needs beyond the replica's [`Store`].
 
 mod cache;
 pub mod identity;
@@ -10,14 +10,14 @@ use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Family, Store, StoreError};
 use bytes::Bytes;
 
-/// What is read of one key.
+/// The result of reading one key.
 pub type Entry = Result<Option<Bytes>, StoreError>;
 
 /// Longest record that readers are given without counting it. One of many concurrent values may be
 /// a thousand times as long, and is treated as long values are.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 * INLINE_VALUE_BYTES_MAX;
 
-/// A store that threads share.
+/// A store that is shared between threads.
 pub trait Engine: Store + Send + Sync {
     /// Reads what clients ask for, and so may ask for again.
     fn read_asked(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
@@ -60,7 +60,7 @@ pub trait Engine: Store + Send + Sync {
     }
 }
 
-/// How much a store holds, in bytes.
+/// A store's memory and disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Writes that are not yet in sorted files.

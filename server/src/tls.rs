@@ -42,7 +42,7 @@ pub(crate) fn cluster_of(files: &TlsFiles) -> Result<ClusterId, String> {
     // There is at least one.
     let leaf = chain
         .first()
-        .ok_or_else(|| named(&files.cert, "no certificate in it"))?;
+        .ok_or_else(|| named(&files.cert, "the file contains no certificate"))?;
     role::cluster_of(leaf).map_err(|why| named(&files.cert, why))
 }
 
@@ -204,7 +204,7 @@ impl Content {
             Caller::Unusable(why) => Err(named(&self.files.cert, why)),
             Caller::Known { .. } | Caller::Unknown => Err(named(
                 &self.files.cert,
-                "a server's certificate must have role `peer`",
+                "a node's certificate must have role `peer`",
             )),
         }
     }
@@ -235,8 +235,9 @@ impl Content {
         named_right.map_err(|_| {
             let host = self.name.to_str();
             let why = format!(
-                "it is not for `{host}`, by which others know this server: make one by `annulet \
-                 cert peer NAME --host {host}`, or set `advertise` to a host that it names"
+                "the certificate is not valid for `{host}`, this node's advertised host: issue one \
+                 with `annulet cert peer NAME --host {host}`, or set `advertise` to a host that it \
+                 covers"
             );
             named(&self.files.cert, why)
         })
@@ -283,7 +284,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
         .map_err(|error| named(path, error))?
         .len();
     if length > FILE_BYTES_MAX {
-        return Err(named(path, "too long for certificates"));
+        return Err(named(path, "the file is too large for a certificate file"));
     }
     std::fs::read(path).map_err(|error| named(path, error))
 }
@@ -292,7 +293,7 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
     let read = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
     let certificates = read.map_err(|error| named(path, format!("{error:?}")))?;
     if certificates.is_empty() {
-        return Err(named(path, "no certificate in it"));
+        return Err(named(path, "the file contains no certificate"));
     }
     Ok(certificates)
 }

@@ -1,13 +1,14 @@
-//! Writes of many keys as one operation: first-hand [`Write`]s, without the names of their fields.
+//! Batched writes: client [`Write`]s of many keys in one operation, without their field names.
 //!
-//! Records follow one another: the key behind its length (2 bytes), then the record as an answer
-//! to a read has it, from the byte that says what it is. Each answer is one byte, too.
+//! Records are concatenated. Each is the key, prefixed with its length (2 bytes), followed by the
+//! record as a batched read returns it, starting with the tag byte. Each answer starts with a tag
+//! byte too.
 //!
-//! | the byte | what follows |
+//! | tag | followed by |
 //! |---|---|
 //! | 0: written | nothing |
-//! | 1: a newer version was there | that version: stamp (8), writer (16), checksum (8) |
-//! | 3: refused | nothing: it is the next of the refusals |
+//! | 1: a newer version exists | that version: timestamp (8), writer (16), checksum (8) |
+//! | 3: refused | nothing: the answer is the next entry in the list of refusals |
 
 use super::{
     ANSWER_BYTES_MAX, HAS_EXPIRY, RECORD, REFUSED, TOMBSTONE, put_record, put_version, refusal,
@@ -23,8 +24,8 @@ use serde::{Deserialize, Serialize};
 const WRITTEN: u8 = 0;
 const SUPERSEDED: u8 = 1;
 
-/// Merges records into what is stored in a last-write-wins bucket. Each counts as an operation
-/// towards [`OPERATIONS_MAX`].
+/// Merges several records into an `lww` bucket. Each record counts as one operation towards
+/// [`OPERATIONS_MAX`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WriteMany {
     /// Number of the bucket.
@@ -52,7 +53,7 @@ impl WriteMany {
     }
 }
 
-/// Records with their keys as they travel: at least one.
+/// A non-empty list of keys and records in wire format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct Records {
@@ -93,7 +94,7 @@ impl TryFrom<Bytes> for Records {
     fn try_from(bytes: Bytes) -> Result<Self, Self::Error> {
         let (mut rest, mut count) = (&bytes[..], 0);
         while count == 0 || !rest.is_empty() {
-            take_record(&mut rest).ok_or("records that are cut off or malformed, or none")?;
+            take_record(&mut rest).ok_or("the record list is empty, truncated or malformed")?;
             count += 1;
         }
         Ok(Self { bytes, count })
@@ -113,7 +114,7 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Head, &'a [u8])> {
     Some((key, take_head(rest, flags)?, take_value(rest)?))
 }
 
-/// The answers to a [`WriteMany`], one for each record.
+/// The answers to a [`WriteMany`], one per record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WrittenMany {
     /// One byte for each, and behind some a version.

@@ -1,5 +1,5 @@
-//! What an epoch changes of who owns what, and its bytes in a record: a join changes many lists,
-//! so a change takes few.
+//! Preference list changes and their encoding in an epoch record. The encoding is compact because
+//! one join changes many lists.
 
 use super::ListPlace;
 use crate::limits::{LIST_CHANGES_MAX, NAME_BYTES_MAX, REPLICAS_MAX};
@@ -8,7 +8,7 @@ use serde::de::Error;
 use serde::{Deserializer, Serializer};
 use serde_bytes::ByteBuf;
 
-/// What becomes of the lists of one partition.
+/// A change to the preference lists of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListChange {
     /// One of its lists is to become another: the partition is joint, until that is over. What was
@@ -20,7 +20,7 @@ pub enum ListChange {
     Aborted(ListPlace),
 }
 
-/// A list that one of a partition's is to become.
+/// The list that will replace one of a partition's preference lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextList {
     /// The partition.
@@ -31,9 +31,9 @@ pub struct NextList {
     pub step: Step,
 }
 
-/// How a list changes at once. Every prefix of it changes by one owner at most, so that any one
-/// node may die meanwhile, in buckets of any number of replicas. Owners are named by their index
-/// among the members of the view before: a record follows one view only.
+/// One step in changing a preference list. It changes every prefix by at most one replica, so any
+/// one node may fail meanwhile, at any replication factor. Nodes are identified by their index in
+/// the previous view, which is unambiguous because a record follows exactly one view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Another owner comes in place of the one at a position.
@@ -179,7 +179,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     let mut lists = Vec::new();
     while !rest.is_empty() && lists.len() <= LIST_CHANGES_MAX {
         let change = read(&mut rest, &mut last);
-        lists.push(change.ok_or_else(|| D::Error::custom("no change of a list"))?);
+        lists.push(change.ok_or_else(|| D::Error::custom("invalid preference list change"))?);
     }
     Ok(lists)
 }

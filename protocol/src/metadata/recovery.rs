@@ -1,5 +1,5 @@
-//! Beginning the chain of epochs anew after a majority of its keepers was lost for good: what
-//! servers are asked, and what an operator is told.
+//! Forced reconfiguration, which restarts the metadata log after a majority of its voters is
+//! permanently lost: the messages between nodes, and the report for the operator.
 
 use crate::ballot::Ballot;
 use crate::bounded;
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 /// silent. Clients wait as long.
 pub const RECOVERY_SECONDS_MAX: u64 = 120;
 
-/// Asks a server where it stands in the chain, after it has made durable that it votes on, proposes
-/// and learns nothing any more in a generation below a new one.
+/// Fences a node and asks for its log head. Before replying, the node durably promises not to vote
+/// on, propose or learn any epoch below the new generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {
     /// The new generation; 0: only asks, and seals nothing.
@@ -24,7 +24,7 @@ pub struct Seal {
     pub after: EpochId,
 }
 
-/// Where a server stands in the chain. It rests on what is durable.
+/// A node's durable position in the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stands {
     /// The newest epoch that it holds, be it acted under or not.
@@ -43,7 +43,7 @@ pub struct Stands {
     pub accepted: Option<Bytes>,
 }
 
-/// Asks a server to begin the chain anew, or what would come of that.
+/// Asks a node to run a forced reconfiguration, or a dry run of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoverRequest {
     /// The cluster.
@@ -54,68 +54,69 @@ pub struct RecoverRequest {
     pub proceed: bool,
 }
 
-/// What was found, and what became of it.
+/// The report of a forced reconfiguration or its dry run: the state of each node, and the outcome.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RecoverReply {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// Who answers.
+    /// The node that ran the recovery.
     pub node: NodeId,
-    /// Every member, and what it said.
+    /// The state of every node, including those that did not reply.
     #[serde(deserialize_with = "bounded::list::<MEMBERS_MAX, _, _>")]
     pub members: Vec<MemberFound>,
-    /// The newest epoch that any of them holds.
+    /// The newest epoch that any reachable node has.
     pub newest: EpochId,
-    /// The keepers of that epoch.
+    /// The metadata voters of that epoch.
     #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
-    /// What became of it.
+    /// The result of the recovery or dry run.
     pub outcome: RecoverOutcome,
 }
 
-/// What one member said.
+/// The state that one node reported during a forced reconfiguration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberFound {
-    /// The member.
+    /// The node's id.
     pub id: NodeId,
-    /// The newest epoch that it holds; `None`: it did not answer.
+    /// The node's log head, or `None` if it did not reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest: Option<EpochId>,
-    /// The generation that it is sealed for; 0: none.
+    /// The generation for which the node is fenced, or 0 if it is not fenced.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub sealed: u64,
-    /// Its newest epoch is not of the chain of the newest epoch of all.
+    /// Whether the node's log has diverged from the log with the newest epoch.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forks: bool,
-    /// Why it did not answer.
+    /// Why the node did not reply. Empty if it replied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
 }
 
 tagged! {
-    /// What became of a recovery.
+    /// The result of a forced reconfiguration or its dry run.
     pub enum RecoverOutcome {
-        /// It can be done like this.
+        /// The dry run found that this reconfiguration is possible.
         Possible(ForcedReconfiguration) = "possible",
-        /// It is done.
+        /// The reconfiguration is complete.
         Done(ForcedReconfiguration) = "done",
-        /// The chain is begun anew, but too few of its keepers hold that yet: they are told until
-        /// they do.
+        /// The log was restarted, but too few of the new voters have the new epoch yet. It is
+        /// resent until they do.
         Unsettled(ForcedReconfiguration) = "unsettled",
-        /// It is not needed, or cannot be done, for this reason; nobody is sealed by it.
+        /// The reconfiguration is unnecessary or impossible, for the given reason. It fenced no
+        /// node.
         Refused(String) = "refused",
-        /// It was begun, some members are sealed, and it was not done for this reason: it has to
-        /// be asked for again.
+        /// The reconfiguration fenced some nodes and then stopped, for the given reason. Run it
+        /// again.
         Interrupted(String) = "interrupted",
     }
 }
 
-/// How the chain goes on.
+/// The epoch and metadata voters with which a forced reconfiguration restarts the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForcedReconfiguration {
-    /// The epoch that begins the new generation; while that is only possible, it may be another.
+    /// The first epoch of the new generation. After a dry run, the real one may differ.
     pub epoch: EpochId,
-    /// The servers among which epochs are decided from then on.
+    /// The new metadata voters.
     #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
 }

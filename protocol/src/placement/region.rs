@@ -1,4 +1,4 @@
-//! The owner lists of one region, as they are kept and sent: one array of places.
+//! The preference lists of one region, held and sent as one packed array.
 
 use super::is_list;
 use crate::limits::REPLICAS_MAX;
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 /// Stands in a list for nobody: behind its owners, where it is shorter than others.
 pub const NOBODY: u32 = u32::MAX;
 
-/// The owner lists of one region. Look-ups read it at random, so it is as small as it can be
-/// without work to unpack it.
+/// The preference lists of one region. Lookups access it at random, so it is as small as possible
+/// without needing to be unpacked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RegionTable {
     /// Name of the region, as its members give it.
@@ -175,19 +175,21 @@ impl RegionTable {
         let Self { region, length, .. } = self;
         if !(1..=REPLICAS_MAX).contains(&usize::from(*length)) {
             return Err(format!(
-                "region `{region}`: lists of {length} owners; 1 to {REPLICAS_MAX}"
+                "region `{region}`: preference lists have length {length}; expected 1 to \
+                 {REPLICAS_MAX}"
             ));
         }
         let wanted = place_bytes(members);
         if self.place_bytes != wanted {
             return Err(format!(
-                "region `{region}`: places of {} bytes; those of {members} members have {wanted}",
+                "region `{region}`: table entries have {} bytes; with {members} nodes they must \
+                 have {wanted}",
                 self.place_bytes,
             ));
         }
         if self.owners.len() != partitions as usize * self.list_bytes() {
             return Err(format!(
-                "region `{region}`: a table of {} bytes",
+                "region `{region}`: invalid table size of {} bytes",
                 self.owners.len()
             ));
         }
@@ -212,7 +214,7 @@ impl RegionTable {
         let (list, rest) = list.split_at(count.unwrap_or(list.len()));
         if !is_list(list, here) || rest.iter().any(|index| *index != NOBODY) {
             return Err(format!(
-                "region `{}`: bad owners of partition {partition}",
+                "region `{}`: invalid preference list for partition {partition}",
                 self.region
             ));
         }
@@ -220,7 +222,7 @@ impl RegionTable {
     }
 }
 
-/// Places of a table, one after the other: indices of members, or [`NOBODY`].
+/// Consecutive entries of a table: member indices, or [`NOBODY`].
 #[derive(Clone, Debug)]
 pub struct Places<'a> {
     bytes: &'a [u8],

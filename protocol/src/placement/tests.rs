@@ -1,3 +1,5 @@
+//! Tests of the partition table.
+
 use super::*;
 use crate::ids::NodeId;
 use crate::view::MemberState;
@@ -70,7 +72,7 @@ fn places_are_as_long_as_the_number_of_members_asks() {
     assert_eq!(small.places().collect::<Vec<_>>(), places);
     assert_eq!(small.validate_size(2, most as usize), Ok(()));
     let one_more = small.validate_size(2, most as usize + 1);
-    assert!(one_more.is_err_and(|why| why.contains("places of 2 bytes")));
+    assert!(one_more.is_err_and(|why| why.contains("entries have 2 bytes")));
     small.renumber(most as usize + 1, &|index| index + 1);
     let places = [1, most, NOBODY, 301];
     assert_eq!((small.size(), small.places().len()), (12, 4));
@@ -107,7 +109,7 @@ fn only_the_lists_that_changed_have_to_be_checked() {
     );
     assert!(check(&table, &[0, 1]).is_err_and(|why| why.contains("partition 1")));
     table.regions[0].set(1, &[]);
-    assert!(check(&table, &[1]).is_err_and(|why| why.contains("nobody owns")));
+    assert!(check(&table, &[1]).is_err_and(|why| why.contains("has no replicas")));
     table.regions[0].set(1, &[0]);
     table.epoch = 10;
     assert!(check(&table, &[]).is_err_and(|why| why.contains("epoch 10")));
@@ -154,29 +156,47 @@ fn a_table_that_breaks_a_rule_is_refused() {
         let refused = table.validate(9, &members(3)).unwrap_err();
         assert!(refused.contains(why), "{refused}");
     };
-    check(&|t| t.regions[0].set(1, &[]), "nobody owns partition 1");
+    check(&|t| t.regions[0].set(1, &[]), "partition 1 has no replicas");
     check(
         &|t| t.regions[0].set(1, &[0, 0]),
-        "bad owners of partition 1",
+        "invalid preference list for partition 1",
     );
-    check(&|t| t.regions[0].set(0, &[3]), "bad owners of partition 0");
-    check(&|t| t.regions[0].set(0, &[NOBODY, 1]), "bad owners");
-    check(&|t| t.open(joint(1, &[0, 0]), 5), "bad next owners");
-    check(&|t| t.open(joint(1, &[]), 5), "bad next owners");
-    check(&|t| t.open(joint(1, &[3]), 5), "bad next owners");
-    check(&|t| t.open(joint(1, &[0]), 10), "bad epochs");
-    check(&|t| t.open(joint(2, &[0]), 5), "bad epochs");
+    check(
+        &|t| t.regions[0].set(0, &[3]),
+        "invalid preference list for partition 0",
+    );
+    check(
+        &|t| t.regions[0].set(0, &[NOBODY, 1]),
+        "invalid preference list",
+    );
+    check(
+        &|t| t.open(joint(1, &[0, 0]), 5),
+        "invalid next preference list",
+    );
+    check(
+        &|t| t.open(joint(1, &[]), 5),
+        "invalid next preference list",
+    );
+    check(
+        &|t| t.open(joint(1, &[3]), 5),
+        "invalid next preference list",
+    );
+    check(&|t| t.open(joint(1, &[0]), 10), "invalid epochs");
+    check(&|t| t.open(joint(2, &[0]), 5), "invalid epochs");
     let foreign = Joint {
         region: "north".into(),
         ..joint(1, &[0])
     };
     check(&|t| t.open(foreign.clone(), 5), "region `north`");
-    check(&|t| t.joint.push(joint(1, &[0])), "bad next owners");
+    check(
+        &|t| t.joint.push(joint(1, &[0])),
+        "invalid next preference list",
+    );
     let twice = |t: &mut Table| {
         t.open(joint(1, &[0]), 5);
         t.joint.push(joint(1, &[2]));
     };
-    check(&twice, "not in order");
+    check(&twice, "unsorted or duplicated");
     check(&|t| t.partitions = 3, "power of two");
     check(&|t| t.epoch = 10, "epoch 10");
 }

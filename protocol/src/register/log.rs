@@ -124,17 +124,17 @@ impl Log {
         }
         let mut rest = &bytes[..];
         let mut last = take_ballot(&mut rest)
-            .map_err(|error| format!("a log of operations is cut off: {error}"))?;
+            .map_err(|error| format!("the operation log is truncated: {error}"))?;
         if rest.is_empty() && last == Ballot::default() {
-            return Err("a log of nothing has no bytes".into());
+            return Err("an empty operation log must be encoded as zero bytes".into());
         }
         let (mut operations, mut count) = (OpList::default(), 0);
         while rest.has_remaining() {
             let entry = take_entry(&mut rest, &mut operations, last.number);
-            let entry = entry.map_err(|Unsound| "a log of operations that nobody writes")?;
+            let entry = entry.map_err(|Unsound| "the operation log has an invalid entry")?;
             count += 1;
             if entry.at <= last || count > LOG_MAX {
-                return Err("a log of operations is out of order, or too long".into());
+                return Err("the operation log is out of order or too long".into());
             }
             last = entry.at;
         }

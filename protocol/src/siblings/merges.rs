@@ -54,7 +54,7 @@ pub const WRITERS_MERGED_MAX: usize = 4_096;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
     /// A value is not what the merge takes.
-    #[error("a value is no {kind}: {why}")]
+    #[error("the value is not a valid {kind}: {why}")]
     Malformed {
         /// The merge.
         kind: Merge,

@@ -448,7 +448,7 @@ fn bytes_that_no_record_has_are_refused() {
     let refused = |record: &Siblings| Siblings::decode(&record.encode()).unwrap_err().to_string();
     let mut unknown = record.clone();
     unknown.vector.clear();
-    assert!(refused(&unknown).contains("does not know"));
+    assert!(refused(&unknown).contains("outside the record's version vector"));
     let mut twice = record.clone();
     twice.past = record.context().past;
     assert!(refused(&twice).contains("twice"));

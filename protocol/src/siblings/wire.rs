@@ -113,7 +113,7 @@ fn put_sibling(bytes: &mut Vec<u8>, sibling: &Sibling, value: &[u8]) {
 }
 
 fn cut(error: TryGetError) -> DecodeError {
-    DecodeError::Malformed(format!("a record of concurrent values is cut off: {error}"))
+    DecodeError::Malformed(format!("the siblings record is truncated: {error}"))
 }
 
 fn take_incarnation(bytes: &mut &[u8]) -> Result<Incarnation, DecodeError> {
@@ -138,7 +138,7 @@ fn take_flags(bytes: &mut &[u8], known: u8) -> Result<u8, DecodeError> {
     match flags & !known {
         0 => Ok(flags),
         _ => Err(DecodeError::Malformed(format!(
-            "a part of a record of concurrent values with flags {flags:#010b}"
+            "the siblings record has a part with unknown flags {flags:#010b}"
         ))),
     }
 }
@@ -221,14 +221,17 @@ enum Values<'a> {
 pub fn check_seal<'a>(bucket: u32, key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let malformed = |why: String| Err(DecodeError::Malformed(why));
     let Some((seal, body)) = bytes.split_at_checked(SEAL_BYTES) else {
-        return malformed("a record of concurrent values is cut off".into());
+        return malformed("the siblings record is truncated".into());
     };
     if seal[0] != FORMAT {
-        let why = format!("concurrent values of format {}, {FORMAT} is known", seal[0]);
+        let why = format!(
+            "the siblings record has format {}; this version supports format {FORMAT}",
+            seal[0]
+        );
         return malformed(why);
     }
     if seal[1..] != checksum(bucket, key, body).to_be_bytes() {
-        let why = "concurrent values that are damaged, or of another key";
+        let why = "the siblings record or context is corrupt, or belongs to another key";
         return malformed(why.into());
     }
     Ok(body)
@@ -416,7 +419,7 @@ impl Siblings {
     fn check(&self, sibling: &Sibling) -> Result<(), DecodeError> {
         let minted = &sibling.minted;
         if minted.is_empty() || minted.iter().any(|m| !self.knows(&m.dot)) {
-            let why = "a sibling under no dot, or under one that the record does not know";
+            let why = "a sibling has no dot, or a dot outside the record's version vector";
             return Err(DecodeError::Malformed(why.into()));
         }
         match self.past.contains_key(&sibling.write.op) {
@@ -427,5 +430,5 @@ impl Siblings {
 }
 
 fn twice() -> DecodeError {
-    DecodeError::Malformed("an operation that is there twice".into())
+    DecodeError::Malformed("the siblings record lists an operation twice".into())
 }

@@ -1,10 +1,12 @@
-//! What was set aside after it was kept for others for too long.
+//! Resolves quarantined hints, which stayed undelivered for too long.
 //!
-//! So late it could bring back what was deleted, if all owners have forgotten the delete by then.
-//! None of them can have where one still holds the very record: then those who lack it get it, as
-//! from a reader at level `all`. Concurrent values bring nothing back: who has overwritten one
-//! knows its dot. What all owners have, or something newer, is kept for nobody any more, and gives
-//! back its room. The rest stays until somebody writes the key.
+//! Replaying such a hint could resurrect deleted data if every replica has forgotten the delete by
+//! then. That cannot have happened while some replica still holds the very same record, so in that
+//! case the replicas that lack it receive it, as in a read repair at level `all`. A siblings record
+//! cannot resurrect anything, because a replica that overwrote a sibling knows its dot.
+//!
+//! A hint is dropped, and its space freed, once all replicas have its record or a newer one. Any
+//! other hint stays until the key is written again.
 
 use crate::hints::store::{self, StoredHint};
 use crate::rebalance::drain::digest::RecordDigest;
@@ -20,7 +22,7 @@ use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 
-/// Where the look at all that was set aside stands.
+/// The progress of a pass over the quarantined hints.
 #[derive(Clone, Debug, Default)]
 pub struct QuarantineReview {
     /// The last note that was looked at.

@@ -1,9 +1,9 @@
-//! Hands kept records over to the owners that they were kept for.
+//! Delivers hints to their target replicas.
 //!
-//! For each owner there is one parcel on the way at a time, in order of storage keys, as repair
-//! under the view of the moment. What an owner holds durably is forgotten here; an owner that
-//! cannot be reached is tried again, less and less often, with smaller and smaller parcels: it may
-//! be one record that it cannot take, which must not keep the others back.
+//! Each target has at most one batch in flight. Hints are sent in storage key order, as repair
+//! writes under the current view, and are deleted once the target has them durably. An unreachable
+//! target is retried with growing delays and shrinking batches, because the cause may be a single
+//! record that it cannot accept, which must not block the others.
 
 use crate::hints::store::{self, StoredHint, Tally, Waiting};
 use crate::rebalance::entry::StreamedEntry;
@@ -28,7 +28,7 @@ const PAUSE_MS_MIN: u64 = 500;
 /// Longest wait after an owner did not take a parcel, again and again.
 const PAUSE_MS_MAX: u64 = 30_000;
 
-/// Where the delivery to each owner stands.
+/// The state of hint delivery to each target.
 #[derive(Clone, Debug, Default)]
 pub struct Replayer {
     routes: BTreeMap<NodeId, Route>,
@@ -63,7 +63,7 @@ impl Default for Route {
     }
 }
 
-/// Records on their way to one owner.
+/// Hints in flight to one target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HintBatch {
     /// Where they go.
@@ -82,7 +82,7 @@ pub struct HintBatch {
     pub damaged: usize,
 }
 
-/// One record of a parcel.
+/// One hint of a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
     /// Storage key.
@@ -112,8 +112,8 @@ impl Replayer {
         due
     }
 
-    /// A courier for one owner alone, to pack its parcel while others go on; [`Replayer::join`] must
-    /// follow. `None`: a parcel is on the way.
+    /// Splits off a replayer for one target, to build its batch while the others continue.
+    /// [`Replayer::join`] must follow. Returns `None` if a batch is in flight.
     pub fn part(&mut self, owner: NodeId) -> Option<Self> {
         let route = self.routes.entry(owner).or_default();
         if route.busy {

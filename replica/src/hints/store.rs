@@ -1,14 +1,14 @@
-//! Records kept for owners that could not be reached, as the store holds them.
+//! The storage format of hints. Sizes are in bytes, and all numbers are big-endian.
 //!
-//! There is one record for a key, whoever it is for: under the storage key in [`Hints`] lies one
-//! byte of format, one of flags, when it was taken (8), the epoch it was taken at (8), the number
-//! of owners (2) and their ids (8 each), then the record as [`layout`] writes it, whole; last a
-//! checksum over all before (4). All numbers are big-endian.
+//! A key has one hint, however many targets it has. It is stored in [`Hints`] under the storage
+//! key: a format byte, a flags byte, the time it was accepted (8), the epoch at that time (8), the
+//! number of targets (2) and their ids (8 each), the whole record in the format of [`layout`], and
+//! a checksum of all preceding bytes (4).
 //!
-//! In [`Notes`] lies, for each owner of each kept record, an entry whose key is one byte of tag,
-//! the owner's id and the storage key, and whose value is when the record was taken (8): what waits
-//! for one owner is one range. And one entry with the [`Tally`] of all, written in the same batch
-//! as what it counts.
+//! [`Notes`] has an index entry for each target of each hint. Its key is a tag byte, the target's
+//! id and the storage key, so the hints for one target form one range. Its value is the time the
+//! hint was accepted (8). One more entry holds the [`Tally`] of all hints, and is written in the
+//! same batch as the hints that it counts.
 //!
 //! [`Hints`]: crate::storage::Family::Hints
 //! [`Notes`]: crate::storage::Family::Notes
@@ -38,7 +38,7 @@ const SET_ASIDE: u8 = 2;
 /// The key of the tally.
 const TALLY: &[u8] = &[0];
 
-/// A record kept for others.
+/// A hint: a record stored for replicas that were unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredHint {
     /// When it was taken, by this server's clock.
@@ -53,7 +53,7 @@ pub struct StoredHint {
     pub record: HintRecord,
 }
 
-/// What is kept.
+/// The record inside a hint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HintRecord {
     /// Of a last-write-wins bucket.
@@ -124,12 +124,12 @@ impl HintRecord {
                     record: stored.record,
                     tenure,
                 }),
-                _ => Err("a kept record has lost its values".into()),
+                _ => Err("a stored hint is missing its values".into()),
             };
         }
         let Stored { head, value } = layout::decode(bytes)?;
         let StoredValue::Inline(value) = value else {
-            return Err("a kept record has lost its value".into());
+            return Err("a stored hint is missing its value".into());
         };
         Ok(Self::Lww(Record { head, value }))
     }
@@ -181,20 +181,22 @@ impl StoredHint {
     /// # Errors
     /// If it is damaged, or of a newer version of this program.
     pub fn decode(mut bytes: Bytes) -> Result<Self, String> {
-        let read = |e: bytes::TryGetError| format!("a kept record is cut off: {e}");
+        let read = |e: bytes::TryGetError| format!("a stored hint is truncated: {e}");
         layout::unseal(&mut bytes)?;
         let format = bytes.try_get_u8().map_err(read)?;
         let flags = bytes.try_get_u8().map_err(read)?;
         if format != FORMAT || flags & !ASIDE != 0 {
             return Err(format!(
-                "a kept record has format {format}, flags {flags:#b}"
+                "a stored hint has unknown format {format} or flags {flags:#b}"
             ));
         }
         let since_ms = bytes.try_get_u64().map_err(read)?;
         let epoch = bytes.try_get_u64().map_err(read)?;
         let count = usize::from(bytes.try_get_u16().map_err(read)?);
         if count > OWNERS_MAX {
-            return Err(format!("a kept record is for {count} owners"));
+            return Err(format!(
+                "a stored hint has an invalid number of targets: {count}"
+            ));
         }
         let owners = (0..count).map(|_| bytes.try_get_u64().map(NodeId));
         let owners = owners.collect::<Result<_, _>>().map_err(read)?;
@@ -221,7 +223,7 @@ impl StoredHint {
     }
 }
 
-/// What a note says.
+/// An index entry: one hint that waits for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
     /// Storage key of the kept record.
@@ -238,7 +240,7 @@ fn note(tag: u8, owner: NodeId, storage_key: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// How many records are kept, and for whom.
+/// Hint counts, in total and per target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Bytes of all kept records, those set aside among them.
@@ -285,11 +287,13 @@ impl Tally {
     /// # Errors
     /// If it is damaged, or of a newer version of this program.
     pub fn decode(mut bytes: Bytes) -> Result<Self, String> {
-        let read = |e: bytes::TryGetError| format!("the tally of hints is cut off: {e}");
+        let read = |e: bytes::TryGetError| format!("the stored hint counts are truncated: {e}");
         layout::unseal(&mut bytes)?;
         let format = bytes.try_get_u8().map_err(read)?;
         if format != FORMAT {
-            return Err(format!("the tally of hints has format {format}"));
+            return Err(format!(
+                "the stored hint counts have unknown format {format}"
+            ));
         }
         let mut tally = Self {
             bytes: bytes.try_get_u64().map_err(read)?,

@@ -1,12 +1,15 @@
-//! A view that is stored whole now and then, so that a server that starts need not apply every
-//! record since its chain began. There is one: the next takes its place in the batch that makes a
-//! later view durable, so a crash leaves the one or the other.
+//! A periodic snapshot of the view, so that a starting node need not replay the whole metadata log.
 //!
-//! The records before it stay, since others ask for them. So it may be damaged, or missing as in a
-//! folder of the version before: then all of them are applied, and it is stored anew.
+//! There is one checkpoint. The next one replaces it in the batch that makes a later view durable,
+//! so a crash leaves one or the other.
 //!
-//! Of a large cluster it is megabytes, and clients wait while they are written. So each server has
-//! epochs of its own for it: seldom do all owners of a key store theirs at once.
+//! Earlier records are kept, because peers request them. The checkpoint may therefore be corrupt,
+//! or missing as in a data directory of an earlier version. The node then replays all records and
+//! writes a new one.
+//!
+//! A large cluster's checkpoint is megabytes in size, and clients wait while it is written. Each
+//! node therefore checkpoints at different epochs, so that the replicas of a key rarely all do so
+//! at once.
 
 use super::layout;
 use crate::storage::{Batch, Change, Family, StoreError};
@@ -16,10 +19,10 @@ use annulet_protocol::metadata;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
-/// See [`Chain::checkpoint_epochs`](super::MetadataLog::checkpoint_epochs).
+/// See [`MetadataLog::checkpoint_epochs`](super::MetadataLog::checkpoint_epochs).
 pub(super) const EVERY: u64 = 256;
 
-/// Which view is stored whole.
+/// Identifies the view in the stored checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checkpoint {
     /// The number of its epoch, or of that which the chain begins with.

@@ -1,9 +1,9 @@
-//! Rules to break, so that tests can show that they would notice. Without the feature each is
-//! a constant that the compiler removes.
+//! Deliberate faults in the metadata log, with which tests prove that they detect a broken rule.
+//! Without the `faults` feature, each check is a constant that the compiler removes.
 
 use super::MetadataLog;
 
-/// A rule to break. Only test builds have these.
+/// A rule to break deliberately. Available only in test builds.
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {

@@ -1,5 +1,4 @@
-//! A chain that is begun anew after its keepers were lost: what a server promises to whoever does
-//! that, and how it keeps the promise.
+//! Fencing: the promise that a node makes during a forced reconfiguration, and its enforcement.
 
 use super::{MetadataLog, Step, layout};
 use crate::storage::{Change, Family, Store, StoreError};
@@ -22,8 +21,8 @@ impl MetadataLog {
 
     pub(super) fn refused_as_sealed(&self) -> ChainAnswer {
         ChainAnswer::Refused(format!(
-            "it is sealed for generation {}: a recovery was begun and is not over, ask for it \
-             again",
+            "the node is fenced for generation {}: a forced reconfiguration is unfinished; run \
+             `annulet cluster recover` again",
             self.sealed
         ))
     }
@@ -43,7 +42,7 @@ impl MetadataLog {
         let newest = self.newest();
         let here = self.sealed.max(newest.generation);
         if generation > GENERATION_MAX {
-            let why = format!("there is no generation above {GENERATION_MAX}");
+            let why = format!("the metadata log has reached its last generation, {GENERATION_MAX}");
             return Ok(Step::answer(ChainAnswer::Refused(why)));
         }
         if generation > 0 && generation <= here {

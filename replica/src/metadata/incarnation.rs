@@ -1,16 +1,17 @@
-//! By which data each member is known: an empty disk, or a copy of earlier, must not answer in the
-//! place of the data that acknowledged.
+//! Store incarnations, which stop an empty disk or an old copy from answering in place of the store
+//! that acknowledged writes.
 //!
-//! A store has random bits of its own, and an age that grows while it is in use. Who meets a member
-//! notes both and tells it what is noted, so a member learns that others have seen it with another
-//! store than the one it has, or with the same one when that was older than it is now. Who looks
-//! like that lacks what it has acknowledged, and must be replaced.
+//! Each store has a random id, and an age that grows while it is in use. A node records both for
+//! every peer that it meets, and tells the peer what it has on record. A node thus learns whether
+//! its peers have seen it with a different store, or with the same store at a greater age than it
+//! has now. Such a node lacks writes that it acknowledged, and must be replaced.
 //!
-//! Data ages only when nobody objects to it. What is refused stays as old as it is, however often
-//! it is started again: else it would in time look as new as what the others know.
+//! A store ages only while no peer objects to it. A rejected store keeps its age however often it
+//! is restarted. Otherwise it would eventually catch up with the age that its peers recorded.
 //!
-//! In [`Notes`] lies one entry for each member, this server too: under one byte of tag and the id
-//! (8) the store's bits (16), its age (8) and a checksum over both (4). All numbers are big-endian.
+//! [`Notes`] has one entry per node, including this one. The key is a tag byte and the node id (8
+//! bytes). The value is the store's id (16), its age (8) and a checksum of both (4). All numbers
+//! are big-endian.
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
@@ -31,7 +32,7 @@ const AGE_MS: u64 = 4_000;
 /// Longest time that a server with data waits for the others when it starts, in milliseconds.
 const PATIENCE_MS: u64 = 1_000;
 
-/// What is noted. It has an entry for each member that was met, and keeps it when that has left.
+/// The recorded store incarnation of each node met so far. Entries are kept after a node leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreIncarnations(BTreeMap<NodeId, StoreMark>);
 
@@ -43,7 +44,7 @@ impl StoreIncarnations {
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         let span = Span::prefix(&[TAG], usize::MAX, usize::MAX);
         let notes = store.range(Family::Notes, &span)?.entries;
-        let damaged = || StoreError::Damaged("a note about the data of a member".into());
+        let damaged = || StoreError::Damaged("invalid store incarnation entry".into());
         let marks = notes.into_iter().map(|note| read(note).ok_or_else(damaged));
         marks.collect::<Result<_, _>>().map(Self)
     }
@@ -116,7 +117,7 @@ pub fn ages(own: StoreMark, heard: usize, since_ms: u64) -> bool {
     own.age > 0 && heard > 0 && since_ms >= AGE_MS
 }
 
-/// Why a server must not answer as the member that it is.
+/// Why a node must not serve under its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Objection {
     /// The member has had another store.
@@ -128,10 +129,8 @@ pub enum Objection {
 impl fmt::Display for Objection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::OtherStore => "the others have seen it with other data than is here",
-            Self::OldCopy => {
-                "its data is an old copy: the others have seen it with what came later"
-            }
+            Self::OtherStore => "its peers know it by a different store",
+            Self::OldCopy => "its data is an old copy: its peers have seen a newer state",
         })
     }
 }
@@ -147,7 +146,7 @@ pub fn objection(own: StoreMark, known: StoreMark) -> Option<Objection> {
     }
 }
 
-/// How far the first greetings of a server are that has started.
+/// The progress of a node's first heartbeats after startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greetings {
     /// How many others it greets.

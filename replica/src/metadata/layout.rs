@@ -1,17 +1,17 @@
-//! The chain as it lies in the store, among the server's [`Notes`]: each key begins with a byte of
-//! tag and one that says what it is, each value ends with a checksum over all before it (4).
+//! The storage format of the metadata log, in the node's [`Notes`]. Each key starts with a tag byte
+//! and a type byte. Each value ends with a checksum of all preceding bytes (4).
 //!
-//! | second byte | then | value |
+//! | type byte | rest of the key | value |
 //! |---|---|---|
-//! | `g` | | the view that the chain begins with, as it is sent |
-//! | `r` | the epoch's number (8) | the record |
-//! | `s` | | the number of the newest epoch that is acted under (8) |
-//! | `c` | | the generation below which the chain is closed here (8) |
-//! | `v` | the hash of an epoch (16) | the votes for its successor |
-//! | `w` | | a later view, as it is sent, behind the hash of the addresses in the first one (16) |
+//! | `g` | | the log's first view, in wire format |
+//! | `r` | the epoch number (8) | the record |
+//! | `s` | | the number of the newest epoch in effect (8) |
+//! | `c` | | the generation below which this node is fenced (8) |
+//! | `v` | an epoch's hash (16) | the votes on its successor |
+//! | `w` | | a hash of the first view's addresses (16), then a later view in wire format |
 //!
-//! Votes are the ballot promised (number 8, proposer 16), then, if something was accepted, its
-//! ballot (24) and the record. All numbers are big-endian.
+//! Votes consist of the promised ballot (number 8, proposer 16) and, if a record was accepted, its
+//! ballot (24) and the record. Sizes are in bytes, and all numbers are big-endian.
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
@@ -72,7 +72,7 @@ pub(super) fn unseal(mut bytes: Bytes) -> Result<Bytes, StoreError> {
 }
 
 fn damaged(what: &str) -> StoreError {
-    StoreError::Damaged(format!("a note about the chain of epochs {what}"))
+    StoreError::Damaged(format!("a metadata log entry {what}"))
 }
 
 pub(super) fn encode_number(number: u64) -> Bytes {
@@ -81,7 +81,7 @@ pub(super) fn encode_number(number: u64) -> Bytes {
 
 pub(super) fn decode_number(value: Bytes) -> Result<u64, StoreError> {
     let number = <[u8; 8]>::try_from(&*unseal(value)?);
-    let number = number.map_err(|_| damaged("has another length"))?;
+    let number = number.map_err(|_| damaged("has the wrong length"))?;
     Ok(u64::from_be_bytes(number))
 }
 
@@ -122,7 +122,7 @@ fn put_ballot(bytes: &mut BytesMut, ballot: Ballot) {
 
 fn take_ballot(bytes: &mut Bytes) -> Result<Ballot, StoreError> {
     if bytes.len() < BALLOT_BYTES {
-        return Err(damaged("is cut off"));
+        return Err(damaged("is truncated"));
     }
     let number = bytes.get_u64();
     let mut proposer = Incarnation::default();

@@ -1,9 +1,8 @@
-//! Reading the chain at the start, beside the view of the cluster file.
+//! Loads the metadata log at startup, and checks it against the cluster file's view.
 //!
-//! The file's view is where a chain begins. Once this server has voted on what follows it, or holds
-//! what does, the chain goes its own way, and of the file only the addresses still count. So it is
-//! once something is stored that by another file would be looked for elsewhere, or taken for
-//! something else.
+//! The file's view is the start of the log. Once this node has voted on or stored a later epoch,
+//! the log is authoritative and only the file's addresses still apply. The same holds once the node
+//! has stored data that a different file would place elsewhere or interpret differently.
 
 use super::checkpoint::{self, Checkpoint};
 use super::{MetadataLog, layout};
@@ -21,7 +20,7 @@ use std::sync::Arc;
 const PAGE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// A chain that was read.
+/// A loaded metadata log.
 #[derive(Debug)]
 pub struct Opened {
     /// It.
@@ -35,7 +34,7 @@ pub struct Opened {
     pub left: bool,
 }
 
-/// Why a chain cannot be gone on with.
+/// Why the metadata log cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The store cannot be read, or what is in it is damaged.
@@ -43,12 +42,12 @@ pub enum OpenError {
     Store(#[from] StoreError),
     /// The cluster file has other members or buckets, or cuts the ring in another way.
     #[error(
-        "the cluster file has {0} than the cluster had when it first stored data or changed its \
-         buckets; they cannot be changed in that file since then: restore it"
+        "the cluster file has {0} than when the cluster first stored data or changed its buckets; \
+         this can no longer be changed in the file: restore the original file"
     )]
     Changed(&'static str),
     /// There is neither.
-    #[error("the data folder holds no chain of epochs, and no view was given to begin one with")]
+    #[error("the data directory has no metadata log, and no initial view was given")]
     Nothing,
 }
 
@@ -107,7 +106,7 @@ pub fn open(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Open
             check(&stored, &file)?;
             if is_first {
                 // Servers that have stored nothing yet would take it, and be alone with it.
-                return Err(OpenError::Changed("other buckets"));
+                return Err(OpenError::Changed("different buckets"));
             }
             ignored = differences(&stored, &file);
         }
@@ -176,7 +175,8 @@ fn read_first(store: &impl Store) -> Result<Option<View>, StoreError> {
         return Ok(None);
     };
     let view = codec::decode_view(&layout::unseal(value)?);
-    let damaged = |error| StoreError::Damaged(format!("the first view of the chain: {error}"));
+    let damaged =
+        |error| StoreError::Damaged(format!("the first view of the metadata log: {error}"));
     view.map(Some).map_err(damaged)
 }
 
@@ -193,7 +193,7 @@ fn read_records(
     settled: Option<u64>,
 ) -> Result<bool, StoreError> {
     let mut was_member = chain.view.member(chain.node).is_some();
-    let damaged = |why: String| StoreError::Damaged(format!("the chain of epochs: {why}"));
+    let damaged = |why: String| StoreError::Damaged(format!("the metadata log: {why}"));
     let mut span = Span {
         from: layout::record_key(chain.view.epoch.saturating_add(1)),
         until: after_prefix(&layout::record_key(u64::MAX)),
@@ -274,14 +274,16 @@ fn check(stored: &View, file: &View) -> Result<(), OpenError> {
     };
     let members = |view: &View| view.members.iter().map(without_address).collect::<Vec<_>>();
     if stored.cluster != file.cluster {
-        return Err(OpenError::Changed("another cluster id"));
+        return Err(OpenError::Changed("a different cluster id"));
     }
     if members(stored) != members(file) {
-        return Err(OpenError::Changed("other members"));
+        return Err(OpenError::Changed("different members"));
     }
     let ring = |view: &View| (view.seed, view.table.partitions);
     if ring(stored) != ring(file) {
-        return Err(OpenError::Changed("another seed or number of partitions"));
+        return Err(OpenError::Changed(
+            "a different seed or number of partitions",
+        ));
     }
     Ok(())
 }

@@ -1,3 +1,5 @@
+//! Tests of a node's metadata log.
+
 mod checkpoint;
 mod file;
 mod recovery;

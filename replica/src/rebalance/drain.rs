@@ -1,18 +1,20 @@
-//! What was lost goes only when those who own it now miss nothing of it.
+//! Drains a lost token range. The range is dropped only when its new replicas lack none of its
+//! data.
 //!
-//! A write that fewer than a majority took may be here alone. So each record is compared once more
-//! with what a majority of its owners has, under the lists as they are, and brought to those who
-//! lack it, as any repair is. Who answers under these lists has them durably. Values are read only
-//! for those: see [`standing`].
+//! A write that reached only a minority may exist on this node alone. Each record is therefore
+//! compared once more with a majority of its replicas under the current preference lists, and sent
+//! as a repair write to those that lack it. A replica that answers under these lists has stored
+//! them durably. Values are read only for replicas that lack them: see [`digest`].
 //!
-//! What is damaged holds nothing up: it stays where it is, and those who own it have what a
-//! majority had taken. A long value is found damaged only where somebody lacks it. What cannot be
-//! read for another reason may be well: it is tried until it can be.
+//! Corrupt data does not block a drain. It stays in place, and the new replicas have whatever a
+//! majority accepted. A large value is found to be corrupt only if a replica lacks it. Data that is
+//! unreadable for any other reason may be intact, so it is retried until it can be read.
 //!
-//! Nor does what is away: an arc that nobody takes now lets the others have their turns, and an
-//! owner that does not answer is not asked for a while where the others do without it.
+//! Unreachable nodes do not block other work either. A range that no replica accepts at the moment
+//! yields to the other ranges. An unresponsive replica is skipped for a while if the others
+//! suffice.
 //!
-//! So goes, too, what was kept for others for too long: see [`aside`].
+//! Quarantined hints are resolved by the same mechanism: see [`crate::hints::quarantine`].
 
 pub(crate) mod digest;
 
@@ -51,7 +53,7 @@ const PAUSE_MS: u64 = 2_000;
 /// round would wait until it cannot be reached in time.
 const SILENT_MS: u64 = 10_000;
 
-/// Where the look at what was lost stands.
+/// The progress of draining the lost token ranges.
 #[derive(Clone, Debug, Default)]
 pub struct Drain {
     /// How far each arc was looked at that was begun and is not at its end.
@@ -81,7 +83,7 @@ struct Look {
     stuck: bool,
 }
 
-/// Records that are compared, and brought to those that lack them.
+/// A batch of records to compare with their replicas and send to those that lack them.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     /// What was lost, if that is what it is about, and the epoch that set its lists.
@@ -332,7 +334,7 @@ impl Drain {
     }
 }
 
-/// What a round came to.
+/// The result of a round.
 #[derive(Clone, Debug, Default)]
 pub struct Ended {
     /// What is to be done, of what was lost only as [`Drain::handle_end`] says.

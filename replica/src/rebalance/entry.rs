@@ -1,5 +1,4 @@
-//! An entry as it is stored, read and checked: what is copied, and what is handed over at the end,
-//! or was kept for others.
+//! Decodes and verifies a stored entry that is streamed, drained or delivered from a hint.
 
 use crate::hints::store::HintRecord;
 use crate::rebalance::drain::digest::RecordDigest;
@@ -18,7 +17,7 @@ use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::Merge;
 use bytes::Bytes;
 
-/// What an entry holds.
+/// The decoded content of a stored entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamedEntry {
     /// A head, with its value unless that has expired long ago.
@@ -36,7 +35,7 @@ impl StreamedEntry {
     /// Why it is none.
     pub fn read(mode: Mode, copied: &CopiedEntry) -> Result<Self, String> {
         let CopiedEntry { key, entry, value } = copied;
-        let (_, bucket, name) = parse_storage_key(key).ok_or("a storage key that is none")?;
+        let (_, bucket, name) = parse_storage_key(key).ok_or("invalid storage key")?;
         let entry = entry.clone();
         let apart = || value.clone().ok_or_else(|| "a value is missing".to_owned());
         match mode {

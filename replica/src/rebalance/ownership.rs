@@ -1,18 +1,19 @@
-//! What a server comes to own, and owns no more, as views follow each other.
+//! Tracks the token ranges that a node gains and loses from one view to the next.
 //!
-//! What it gains it begins with empty: it may hold of an earlier time what was deleted and
-//! forgotten since. What it loses it keeps until those who own it now have shown that they miss
-//! nothing of it; if it gains that again before they have, it goes on with what is there.
+//! A gained range starts empty, because leftovers from an earlier assignment may include data that
+//! has since been deleted and forgotten. A lost range is kept until its new replicas have shown
+//! that they lack none of it. If the node regains the range before then, it continues with the data
+//! it has.
 //!
-//! What was handed over is gone, but for what could not be read. An arc that is gained as a whole
-//! is emptied all the same: that takes one deletion. In one that is gained in buckets of few
-//! replicas only, what is to go lies among all else, and to find it the whole arc has to be read.
-//! That takes minutes of a large disk, in which those buckets may have nobody else to answer. So it
-//! is done only where something was left that could not be read.
+//! A drained range is gone except for unreadable data. A range that is gained as a whole is cleared
+//! anyway, which takes one range deletion. If it is gained only for buckets with few replicas, the
+//! leftovers are interleaved with live data, and finding them means reading the whole range. That
+//! takes minutes on a large disk, during which those buckets may have no other replica to answer.
+//! It is therefore done only where unreadable data was left behind.
 //!
-//! Gains and losses are noted in the batch that makes the new view durable, so they are never
-//! forgotten: a note is a key of two bytes of tag, the first (8) and the last position (8) of the
-//! arc, and the least and the most replicas of the buckets that it is about; its value is empty.
+//! Gains and losses are recorded in the batch that makes the new view durable, so they survive a
+//! crash. An entry's key is two tag bytes, the range's first and last position (8 bytes each), and
+//! the lowest and highest replication factor of the affected buckets. Its value is empty.
 
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::bucket::Bucket;
@@ -30,8 +31,8 @@ const DAMAGED: [u8; 2] = *b"Ad";
 /// Of a server that is no owner in any bucket.
 const NEVER: u16 = u8::MAX as u16 + 1;
 
-/// An arc of the ring, and the buckets of it that a server owns: a place further back in a list
-/// counts only in buckets of more replicas.
+/// A token range, and the buckets for which a node gains or loses it. A position further back in a
+/// preference list counts only for buckets with more replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OwnershipChange {
     /// First position.
@@ -134,7 +135,7 @@ impl OwnershipChange {
     }
 }
 
-/// What is noted.
+/// The recorded gains and losses of token ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeOwnership {
     /// What was gained and is still to be emptied: nothing is answered about it before.
@@ -243,7 +244,7 @@ pub fn damaged(store: &impl Store) -> Result<Vec<OwnershipChange>, StoreError> {
 fn read(store: &impl Store, tag: [u8; 2]) -> Result<Vec<OwnershipChange>, StoreError> {
     let span = Span::prefix(&tag, usize::MAX, usize::MAX);
     let notes = store.range(Family::Notes, &span)?.entries;
-    let damaged = || StoreError::Damaged("a note about an arc is none".into());
+    let damaged = || StoreError::Damaged("invalid range ownership entry".into());
     let holdings = notes.iter().map(|(key, _)| OwnershipChange::read(key));
     holdings
         .map(|holding| holding.ok_or_else(damaged))

@@ -1,4 +1,4 @@
-//! Pages of what is copied: the same reading for whoever is asked and for whoever compares.
+//! Reads pages of a streamed token range. The source and the comparing target use the same code.
 
 use super::entry::StreamedEntry;
 use crate::storage::layout;
@@ -26,7 +26,7 @@ const FIRST: usize = 16;
 /// What the store has under a key.
 type Found = Result<Option<Bytes>, StoreError>;
 
-/// What is copied from whom to whom.
+/// The source and target of a stream, and the view that applies.
 #[derive(Clone, Copy, Debug)]
 pub struct Between<'a> {
     /// The view of both.
@@ -37,7 +37,7 @@ pub struct Between<'a> {
     pub target: NodeId,
 }
 
-/// A part of an arc, as far as the store was looked at.
+/// The part of a token range that was read for one page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gathered {
     /// Storage keys and entries, without what lies apart.
@@ -90,7 +90,7 @@ impl Between<'_> {
                 examined += 1;
                 after = key.clone();
                 let Some((hash, number, _)) = parse_storage_key(&key) else {
-                    return Err(StoreError::Damaged("a storage key that is none".into()));
+                    return Err(StoreError::Damaged("invalid storage key".into()));
                 };
                 let bucket = self.view.bucket(number);
                 if bucket.is_some_and(|bucket| self.takes(bucket, hash)) {

@@ -1,4 +1,5 @@
-//! How fast a server gets what it is to own: told to people, who want to know how long it takes.
+//! Measures how fast a node receives its new partitions, so that operators can estimate the time
+//! remaining.
 
 use super::stream::{current_owners, is_next_owner};
 use annulet_protocol::ids::NodeId;
@@ -15,7 +16,7 @@ const IDLE_MS: u64 = 20_000;
 /// A whole copy of a partition.
 const WHOLE_PPM: u64 = 1_000_000;
 
-/// Samples of the progress of the last minute.
+/// Progress samples from the last minute.
 #[derive(Clone, Debug, Default)]
 pub struct RateMeter {
     samples: VecDeque<Sample>,
@@ -36,7 +37,7 @@ struct Sample {
     bytes: u64,
 }
 
-/// What is got in a second.
+/// Streaming progress per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
     /// Copies of partitions, in parts per million of one.

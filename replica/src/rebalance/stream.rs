@@ -1,21 +1,22 @@
-//! Copies what a server is to own from those who own it.
+//! Streams the token ranges of joint partitions from their current replicas.
 //!
-//! While a partition is joint, every owner of its next list asks every owner of the lists as they
-//! are for all that it holds of the arc, be it new there or not: a new one takes all of it, one
-//! that stays compares, page by page, and takes what is different. A copy is over when a majority
-//! of the owners in every prefix of the lists that buckets use has been asked to the end, and the
-//! others, too, as far as they answer. All of it is under the epoch that set these lists: what came
-//! under another one counts for nothing. Where an operator has accepted the loss of members, and
-//! those that are left are no majority, all that are left will do.
+//! While a partition is joint, every replica in its next list requests the whole range from every
+//! replica in the current lists. A new replica takes all the data. A replica that stays compares
+//! page by page and takes only the differences.
 //!
-//! How far each owner was asked is noted in the batch that holds what it told, so a copy goes on
-//! after a restart where it was.
+//! A stream is complete when, in every list prefix that a bucket uses, a majority of the replicas
+//! has been read to the end, as have the remaining replicas if they respond. If an operator has
+//! accepted the loss of nodes and the survivors are not a majority, all survivors suffice. The
+//! whole stream runs under the epoch that set the lists, and progress made under any other epoch
+//! does not count.
+//!
+//! The position reached with each source is recorded in the same batch as the data received, so a
+//! stream resumes after a restart.
 //!
 //! # Layout
-//! - this file: what is to be asked, and what is done
-//! - [`page`]: what is told; [`brought`]: an entry of it, read; `notes`: how far it is
-//! - [`empty`]: what goes before it begins; [`handover`]: and after it is over
-//! - [`throttle`]: how fast it may be beside clients; [`pace`]: how fast it is
+//! - this file: what to request next, and what is complete
+//! - [`clear`]: removes stale data before streaming starts
+//! - `progress`: the storage format of stream positions
 
 pub mod clear;
 mod progress;
@@ -57,7 +58,7 @@ const FAILURES_MAX: u32 = 3;
 /// After so long what could not be read is asked for first of all.
 const DAMAGED_AGAIN_MS: u64 = 60_000;
 
-/// See the module.
+/// The state of the streams that this node receives, per token range and source.
 #[derive(Clone, Debug)]
 pub struct Streamer {
     /// Pages that are on the way at a time.
@@ -99,8 +100,8 @@ struct Progress {
     due_ms: u64,
 }
 
-/// A page that is on the way; [`Streamer::handle_answer`], [`Streamer::handle_failure`],
-/// [`Streamer::handle_damage`] or [`Streamer::put_off`] must follow.
+/// A page request in flight. It must be followed by [`Streamer::handle_answer`],
+/// [`Streamer::handle_failure`], [`Streamer::handle_damage`] or [`Streamer::put_off`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PageRequest {
     /// Whom to ask.

@@ -1,15 +1,15 @@
-//! How fast pages may move: as fast as they can while clients hardly notice.
+//! Limits streaming to the highest rate that barely affects clients.
 //!
-//! What requests of clients take while pages move is compared with what they take while none do:
-//! for that, pages pause for a moment before they begin, and every few seconds. So it does not
-//! matter how fast a machine is, nor how busy clients keep it. The rate of pages rises while both
-//! are alike and falls by a part once requests take much longer, as congestion control does (Chiu
-//! and Jain 1989); to yield to what others send is as in LEDBAT (RFC 6817).
+//! The throttle compares the latency of client requests with and without streaming. To measure the
+//! baseline, streaming pauses briefly before it starts and every few seconds after that. The result
+//! is independent of the machine's speed and load. The rate rises while both latencies are similar,
+//! and falls by a fraction when requests take much longer, as in congestion control (Chiu and Jain
+//! 1989). Yielding to other traffic follows LEDBAT (RFC 6817).
 //!
-//! Whatever requests take, pages move at a least rate, pauses included: a ring that is always busy
-//! must come to be whole, and how soon is for those who run it to say.
+//! Streaming always gets a minimum rate, averaged over the pauses, because a cluster that is always
+//! busy must still finish rebalancing. The operator sets that rate.
 //!
-//! One of these governs all pages of a server, those that it takes and those that it gives.
+//! One throttle governs all the pages that a node sends and receives.
 
 #[cfg(test)]
 mod tests;
@@ -72,7 +72,7 @@ const GAIN: f64 = 0.25;
 /// while no page moves: it may be something else that makes them slow.
 const SLOW_MAX: u32 = 4;
 
-/// A kind of request: they differ in how long they take.
+/// A class of client requests. Each class has its own typical latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// It changes something, so it waits for the disk.
@@ -84,7 +84,8 @@ pub enum Kind {
 /// What requests took, in microseconds, by their kinds.
 type Took = [Vec<u32>; 2];
 
-/// See the module. All times are in microseconds, by a clock that only rises.
+/// An adaptive limit on a node's streaming rate. All times are in microseconds on a monotonic
+/// clock.
 #[derive(Clone, Debug)]
 pub struct Throttle {
     rate: f64,
@@ -130,7 +131,7 @@ enum Seen {
     Some([Option<f64>; 2]),
 }
 
-/// What is to be done with a page.
+/// The throttle's decision for one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
     /// It may move: [`Throttle::moved`] must follow.

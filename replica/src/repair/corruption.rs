@@ -1,11 +1,12 @@
-//! Records that are damaged here, and their way back from the other owners.
+//! Tracks corrupt records, and restores them from the other replicas.
 //!
-//! A damaged record may be the only trace of a write whose other copies are still under way, so it
-//! is left as it is until every operation of that time has ended. Then a majority of the owners,
-//! this one not counted, say what they hold, and the freshest of it takes its place.
+//! A corrupt record may be the only trace of a write whose other copies are still in flight. It is
+//! therefore left alone until every operation from that time has finished. Then a majority of the
+//! replicas, not counting this one, report their records, and the newest replaces it.
 //!
-//! Not so in a strong bucket: the promises that were lost with the record are nobody else's to
-//! tell. There it stays as it is and is refused, until the whole server is replaced by a new one.
+//! Records of a `strong` bucket are not restored, because no other replica knows the Paxos promises
+//! that were lost with the record. Such a record stays in place, and operations on it are refused
+//! until the whole node is replaced.
 
 use crate::rules::{Task, can_read_register};
 use crate::storage::Store;
@@ -33,7 +34,7 @@ const AGAIN_MS: u64 = 10_000;
 /// How long a damaged record is left alone, in milliseconds: as long as any operation may take.
 pub const DAMAGE_WAIT_MS: u64 = BUDGET_MS_MAX as u64;
 
-/// The damaged records that are known.
+/// The known corrupt records and the state of their repair.
 #[derive(Clone, Debug)]
 pub struct CorruptionRepair {
     /// How long a damaged record is left alone, in milliseconds.
@@ -52,7 +53,7 @@ impl Default for CorruptionRepair {
     }
 }
 
-/// What is to be asked, and of whom.
+/// A read to send to the other replicas of a corrupt record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Inquiry {
     /// Storage key of the damaged record.
@@ -198,7 +199,7 @@ fn sound(bucket: u32, key: &[u8], bytes: &[u8]) -> Option<Siblings> {
     sound.then_some(record)
 }
 
-/// What another owner holds.
+/// Another replica's copy of a corrupt record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Copy {
     /// The head.

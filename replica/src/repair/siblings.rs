@@ -1,15 +1,16 @@
-//! Sees to it that what was minted here reaches the other owners, without any client.
+//! Background replication: ensures that the `siblings` writes that this node coordinated reach the
+//! other replicas without a client's help.
 //!
-//! The client that puts a value sends the minted record on to the other owners; it may die in
-//! between. So with each batch that mints something goes a note in [`Notes`], of all the keys that
-//! it minted at: its key is one byte of tag, the stamp of the batch (8) and the start of the
-//! server's incarnation (8), so that the oldest come first and no two are the same; its value the
-//! storage keys, each behind the stamp of what was minted last (8) and its length (2).
+//! The writing client normally forwards the record to the other replicas, but it may crash first.
+//! Each batch that assigns dots therefore also writes an entry to [`Notes`] that lists the affected
+//! keys. The entry's key is a tag byte, the batch's timestamp (8 bytes) and the start time of the
+//! node's incarnation (8), so entries are unique and sort oldest first. Its value is the storage
+//! keys, each prefixed with the timestamp of its latest dot (8) and its length (2).
 //!
-//! A client that was told by every owner that it has the record says so, and the key goes from the
-//! note ([`confirmed`]). After a while every other owner is asked about the rest, whether its
-//! record agrees; one that does not gets the record, to merge it; and a key of which all have the
-//! record goes.
+//! When every replica has acknowledged the record, the client reports that, and the key is removed
+//! from the entry ([`confirmed`]). After a delay, the node compares the remaining keys with every
+//! other replica, and sends the record to any replica that differs, which merges it. A key is
+//! removed once all replicas have its record.
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
@@ -79,11 +80,11 @@ fn first_of(ms: u64) -> Bytes {
     note(Stamp::at(ms), Incarnation([0; 16]))
 }
 
-/// Where the look at the notes stands.
+/// The progress of background replication.
 ///
-/// New notes go first, and owners that do not answer are passed over for a while. So what a client
-/// that died left with this owner alone is soon sent on, although another owner is away and lacks
-/// all that was written since. What is left after the first look is looked at again and again.
+/// New entries go first, and unresponsive replicas are skipped for a while. A write that a crashed
+/// client left on this replica alone is therefore forwarded soon, even if another replica is down
+/// and lacks every later write. Entries that remain after the first pass are retried repeatedly.
 #[derive(Clone, Debug)]
 pub struct SiblingRepair {
     /// How long a client has to send a record on itself, in milliseconds.

@@ -1,10 +1,11 @@
-//! What a replica finds out by looking at all that it holds, a step at a time: values that expired
-//! long ago, records of buckets that are no more, hints that are too old.
+//! The sweep: an incremental pass over a replica's data that finds long-expired values, records of
+//! deleted buckets, and hints that are too old.
 //!
-//! A tombstone, and the head of an expired record, stay until it is proved that every owner has
-//! them: without such a proof an owner that missed them would bring back what they deleted. So what
-//! goes is the value of an expired record. Its head stays, and a later renewal that came to other
-//! owners brings the value again.
+//! Tombstones and the headers of expired records are not removed. That would need proof that every
+//! replica has them, because a replica that missed one would resurrect the deleted data. The sweep
+//! removes only the value of an expired `lww` or `siblings` record. If a later TTL renewal reached
+//! other replicas, repair restores the value. Records of `strong` buckets are only checked for
+//! corruption.
 
 use crate::hints::store;
 use crate::rebalance::ownership::OwnershipChange;
@@ -36,7 +37,7 @@ const RING: OwnershipChange = OwnershipChange {
     most: u8::MAX,
 };
 
-/// Where the look at everything stands.
+/// The position and settings of the sweep.
 #[derive(Clone, Debug)]
 pub struct Sweep {
     /// How long an expired value is kept, in milliseconds.
@@ -56,7 +57,7 @@ enum Place {
     Hints(NodeId, Bytes),
 }
 
-/// What a step found.
+/// The findings of one step of the sweep.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Found {
     /// What is to be noted.

@@ -1,4 +1,4 @@
-//! Records of an arc that lie before and behind what cannot be read.
+//! Reads the records of a token range on both sides of an unreadable part of the store.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::storage::{Family, Slice, Span, Store, StoreError};
@@ -6,7 +6,7 @@ use annulet_protocol::hash::KeyHash;
 use bytes::Bytes;
 use std::mem::discriminant;
 
-/// What comes next in an arc.
+/// The next part of a token range.
 pub(crate) struct Part {
     /// Keys and what is under them, in order of keys.
     pub(crate) entries: Vec<(Bytes, Bytes)>,
@@ -16,7 +16,7 @@ pub(crate) struct Part {
     pub(crate) gap: Option<Gap>,
 }
 
-/// Where nothing can be read.
+/// An unreadable part of the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Gap {
     /// From which position up to which one.

@@ -92,7 +92,7 @@ impl Draft {
     /// As those of [`Self::take_found`].
     pub(super) fn has_room(&self) -> Result<(), StoreError> {
         if self.found_bytes > FOUND_BYTES_MAX {
-            let why = "what is stored of the keys written together does not fit into memory";
+            let why = "the stored records for this write batch exceed the memory limit";
             return Err(StoreError::Busy(why.into()));
         }
         Ok(())

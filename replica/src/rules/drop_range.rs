@@ -1,4 +1,4 @@
-//! What goes since it is not owned any more, or since it is owned anew and begins with empty.
+//! Deletes the data of a token range that this node has lost, or has gained and must start empty.
 
 use super::draft::Draft;
 use super::{Moment, Replica, Task};

@@ -1,4 +1,4 @@
-//! Records kept for owners that could not be reached.
+//! The rules for storing hints for unreachable replicas.
 
 use super::draft::Draft;
 use super::{Admitted, Moment, Mutation, Place, Replica, Sent, Task, refusal};
@@ -22,7 +22,7 @@ impl Replica {
         wanted: &[NodeId],
     ) -> Result<(), Refusal> {
         if self.is_about_to_go(moment.view) {
-            let why = "this server owns nothing any more and goes, so it keeps nothing for others";
+            let why = "this node is being decommissioned and accepts no more hints";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
         let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
@@ -30,13 +30,19 @@ impl Replica {
         for owner in wanted {
             let once = !seen.contains(owner);
             if *owner == self.node || !owners.contains(*owner) || !once {
-                let why = format!("a hint for {owner}, which is no other owner of this key");
+                let why = format!(
+                    "invalid hint target {owner}: it must be another replica of this key, listed \
+                     once"
+                );
                 return Err(Refusal::new(RefusalKind::NotOwner, why));
             }
             seen.push(*owner);
         }
         match seen.is_empty() {
-            true => Err(Refusal::new(RefusalKind::NotOwner, "a hint for no owner")),
+            true => Err(Refusal::new(
+                RefusalKind::NotOwner,
+                "the hint has no target",
+            )),
             false => Ok(()),
         }
     }
@@ -117,7 +123,7 @@ impl Replica {
         }
         let others = draft.tally(store)?.bytes.saturating_sub(freed);
         if others + kept.bytes(key) > self.hint_bytes_max {
-            let why = "the room for records of other servers is used up: leave it with another";
+            let why = "this node's hint storage is full: use another fallback node";
             return Ok(Answer::Refused(Refusal::new(RefusalKind::Full, why)));
         }
         draft.needs_sync |= durable;

@@ -42,7 +42,7 @@ impl Replica {
         let current = match (draft.record(key), parse_storage_key(key)) {
             (Some(stored), _) => Ok(Some(stored.clone())),
             (None, Some((_, bucket, key))) => decode_stored(found, bucket, key),
-            (None, None) => Err(StoreError::Damaged("a storage key that is none".into())),
+            (None, None) => Err(StoreError::Damaged("invalid storage key".into())),
         };
         if let Err(failed @ StoreError::Failed(_)) = current {
             return Err(failed);
@@ -169,7 +169,7 @@ impl Replica {
     pub(super) fn refuse_room(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
         let full = moment.disk_full && adds && !self.fills_the_disk();
         full.then(|| {
-            let why = "this server's disk is full: it takes deletes only, until there is room";
+            let why = "this node's disk is full: it accepts only deletes until space is freed";
             Refusal::new(RefusalKind::Full, why)
         })
     }
@@ -185,8 +185,8 @@ impl Replica {
             return None;
         }
         if !moment.clock_trusted {
-            let why =
-                "this server's clock is off its peers'; it takes no new writes until it is set";
+            let why = "this node's clock is skewed from its peers' clocks: it rejects client \
+                       writes until the clock is corrected";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
         let limit_ms = moment.now_ms.saturating_add(self.skew_ms_max);
@@ -195,8 +195,8 @@ impl Replica {
             return None;
         }
         let why = format!(
-            "the write is stamped {} ms ahead of this server's clock, at most {} are taken: set \
-             the client's clock",
+            "the write's timestamp is {} ms ahead of this node's clock, and the limit is {} ms: \
+             correct the client's clock",
             stamp.millis().saturating_sub(moment.now_ms),
             self.skew_ms_max
         );

@@ -36,16 +36,16 @@ impl Replica {
         let asked = (epoch, &[Mode::Lww, Mode::Siblings, Mode::Strong][..]);
         let bucket = self.bucket(moment, asked, scan.bucket, scan.from)?;
         if !is_arc(moment.view, scan) {
-            let why = "the arc is not within one partition";
+            let why = "the token range is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
         if !ReplicaSet::of(moment.view, bucket, scan.from).contains(self.node) {
-            let why = format!("server {} does not own this arc", self.node);
+            let why = format!("node {} is not a replica of this token range", self.node);
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
         let unready = |holding: &OwnershipChange| holding.covers(bucket, scan.from);
         if moment.unready.iter().any(unready) {
-            let why = "this server is to own the arc, and is not ready yet";
+            let why = "this node is a new replica of the token range and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
         let page = Reading::new(scan, bucket.mode).read(store, &mut read.damaged);
@@ -128,7 +128,7 @@ impl<'a> Reading<'a> {
 
     fn take(&mut self, store: &impl Store, key: Bytes, entry: Bytes) -> Result<(), StoreError> {
         let Some((_, bucket, name)) = parse_storage_key(&key) else {
-            return Err(StoreError::Damaged("a storage key that is none".into()));
+            return Err(StoreError::Damaged("invalid storage key".into()));
         };
         if bucket != self.scan.bucket {
             return Ok(());

@@ -1,7 +1,8 @@
-//! What comes with a copy of an arc, merged into what is here: by whoever is to own it, from those
-//! who own it, all under the epoch that set these lists.
+//! The rules for streaming a token range: current replicas serve it, and next replicas merge it
+//! into their data, all under the epoch that set the preference lists.
 //!
-//! Stamps are not measured by this server's clock: they were taken once, and must not get lost now.
+//! Timestamps are not checked against this node's clock. These writes were accepted once, and must
+//! not be lost now.
 
 use super::draft::{Draft, Held};
 use super::siblings::load;
@@ -47,15 +48,18 @@ impl Replica {
         let partition = asked.from.partition(partitions);
         let within = asked.from <= asked.until && partition == asked.until.partition(partitions);
         if !within {
-            let why = "the arc is not within one partition";
+            let why = "the token range is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
         if generation_of(epoch) < view.tip.generation && !self.copies_unfenced() {
-            let why = format!("the chain was begun anew since, up to epoch {}", view.epoch);
+            let why = format!(
+                "the request predates a forced reconfiguration; this node is at epoch {}",
+                view.epoch
+            );
             return Err(Refusal::new(RefusalKind::StaleEpoch, why));
         }
         if epoch > view.ordinal() && !self.copies_unfenced() {
-            let why = format!("this server is at epoch {}", view.epoch);
+            let why = format!("this node is still at epoch {}", view.epoch);
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
         self.refuse_since(moment, asked.from, asked.since)?;
@@ -78,10 +82,13 @@ impl Replica {
         }
         let (kind, why) = match set.cmp(&since) {
             Ordering::Less => (RefusalKind::Behind, "older"),
-            Ordering::Equal => (RefusalKind::StaleEpoch, "not joint any more"),
+            Ordering::Equal => (RefusalKind::StaleEpoch, "no longer joint"),
             Ordering::Greater => (RefusalKind::StaleEpoch, "newer"),
         };
-        let why = format!("the lists here are of epoch {set}, {why} than {since}");
+        let why = format!(
+            "the request is for preference lists of epoch {since}, but this node's are {why} \
+             (epoch {set})"
+        );
         Err(Refusal::new(kind, why))
     }
 
@@ -94,11 +101,14 @@ impl Replica {
         entry: &CopiedEntry,
     ) -> Result<Option<Place<'a>>, Refusal> {
         let Some((hash, number, name)) = parse_storage_key(&entry.key) else {
-            return Err(Refusal::new(RefusalKind::BadChecksum, "no storage key"));
+            return Err(Refusal::new(
+                RefusalKind::BadChecksum,
+                "invalid storage key",
+            ));
         };
         let belongs = moment.view.hash(number, name) == hash;
         if !belongs || name.is_empty() || name.len() > KEY_BYTES_MAX {
-            let why = "a key that does not lie there";
+            let why = "the key is invalid or does not match its hash";
             return Err(Refusal::new(RefusalKind::BadChecksum, why));
         }
         self.refuse_since(moment, hash, since)?;
@@ -117,7 +127,7 @@ impl Replica {
             .iter()
             .any(|holding| holding.covers(bucket, hash))
         {
-            let why = "what was here of an earlier time has to go first";
+            let why = "this node must first clear stale data from the token range";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
         // Unlike a repair, the copy of a new owner may be longer than the reserve: it waits for
@@ -269,7 +279,7 @@ fn copy_siblings(
         return Ok(false);
     }
     if !after.record.fits() {
-        let why = "the owners have too many concurrent values of a key together";
+        let why = "merging the replicas' siblings of a key would exceed the limits";
         return Err(StoreError::Busy(why.into()));
     }
     draft.put_siblings(key, after, &held);

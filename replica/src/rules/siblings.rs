@@ -41,7 +41,10 @@ impl Replica {
         } = mint;
         let most = moment.view.value_bytes_max as usize;
         if write.value.len() > most {
-            let why = format!("the value has {} bytes, at most {most}", write.value.len());
+            let why = format!(
+                "the value has {} bytes; the limit is {most}",
+                write.value.len()
+            );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
         let sound = match write.is_sound(*bucket, key) {
@@ -55,7 +58,8 @@ impl Replica {
         let context = unseal(*bucket, key, &mint.context)?;
         // Its siblings would be stored without their values.
         if context.iter().len() > 0 {
-            let why = "a context with values: hand back what came with the read";
+            let why =
+                "invalid context: it contains values; pass the context that the read returned";
             return Err(Refusal::new(RefusalKind::BadChecksum, why));
         }
         Ok(context)
@@ -72,7 +76,10 @@ impl Replica {
         for sibling in record.iter() {
             let write = &sibling.write;
             if write.value.len() > most {
-                let why = format!("a value has {} bytes, at most {most}", write.value.len());
+                let why = format!(
+                    "a value has {} bytes; the limit is {most}",
+                    write.value.len()
+                );
                 return Err(Refusal::new(RefusalKind::TooLarge, why));
             }
             let sound = match write.is_sound(merge.bucket, &merge.key) {
@@ -206,7 +213,7 @@ impl Replica {
         };
         restored.record.forget_past(moment.now_ms);
         if !restored.record.fits() {
-            let why = "the other owners have too many concurrent values of the key together";
+            let why = "merging the other replicas' siblings of the key would exceed the limits";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
         // Whatever lies apart belongs to what was damaged.
@@ -294,13 +301,13 @@ impl Replica {
         } = brought;
         let latest_ms = moment.now_ms.saturating_sub(GRACE_MS) + self.skew_ms_max;
         if record.base().millis() > latest_ms && !self.accepts_skew() {
-            let why = "a base of concurrent values that cannot be proved yet";
+            let why = "the siblings record's base timestamp is too recent for this node's clock";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
         if source != Source::FirstHand {
             // No server has minted it, and nothing could be minted above it.
             let minted = record.newest().millis() <= moment.now_ms.saturating_add(AHEAD_MS_MAX);
-            let why = "concurrent values from over a year ahead";
+            let why = "the siblings record has a timestamp more than a year in the future";
             return (!minted).then(|| Refusal::new(RefusalKind::BadChecksum, why));
         }
         let refused = self.refuse_stamp(moment, record.newest(), Some(held.newest()));
@@ -318,7 +325,10 @@ impl Replica {
         let (mut record, tenure) = match current.map(|kept| &kept.record) {
             Some(HintRecord::Siblings { record, tenure }) => (record.clone(), *tenure),
             Some(HintRecord::Lww(_)) => {
-                let why = format!("`{}` keeps another kind of record", place.bucket.name);
+                let why = format!(
+                    "the existing hint in bucket `{}` has a different record type",
+                    place.bucket.name
+                );
                 return Err(Refusal::new(RefusalKind::Damaged, why));
             }
             None => (Siblings::default(), moment.stamp),
@@ -345,7 +355,12 @@ impl Replica {
                 }
                 (&merge.owners, Answer::Written(Written::default()))
             }
-            _ => return Err(Refusal::new(RefusalKind::Other, "nothing to keep")),
+            _ => {
+                return Err(Refusal::new(
+                    RefusalKind::Other,
+                    "the operation cannot be stored as a hint",
+                ));
+            }
         };
         let record = HintRecord::Siblings { record, tenure };
         let mut kept = StoredHint::join(current, record, owners, moment);
@@ -364,8 +379,7 @@ fn refuse_size(moment: Moment<'_>, brought: Brought<'_>, merged: &Siblings) -> O
     let most = merged_bytes_max(moment.view.value_bytes_max as usize);
     let too_long = brought.adds && merged.value_bytes() > most;
     (too_long || !merged.fits()).then(|| {
-        let why = "the key has too many concurrent values: read it and write it with the context \
-                   that came with them";
+        let why = "the key has too many siblings: read it, then write with the returned context";
         Refusal::new(RefusalKind::Full, why)
     })
 }

@@ -89,7 +89,9 @@ impl Replica {
         let later = next.is_none_or(|next| next > *ballot);
         let agrees = is_made_by(*ballot, &register);
         if !agrees || !later || accept.held.is_some() && !accept.value.is_empty() {
-            return Err(unsound("an accept that no round makes"));
+            return Err(unsound(
+                "invalid Paxos accept: no round could have produced it",
+            ));
         }
         Ok(place)
     }
@@ -110,7 +112,9 @@ impl Replica {
         admit_register(moment, at, &register, Some(&learn.value))?;
         match is_made_by(learn.ballot, &register) {
             true => Ok(place),
-            false => Err(unsound("a register that no round makes")),
+            false => Err(unsound(
+                "invalid register: no Paxos round could have produced it",
+            )),
         }
     }
 
@@ -203,7 +207,7 @@ impl Replica {
         // A round that settles what is there is a repair, and is taken as one.
         let is_new = accept.head.kind == Kind::Value && accept.head.version == accept.ballot;
         if moment.disk_full && is_new && !self.fills_the_disk() {
-            let why = "this server's disk is full: it takes deletes only, until there is room";
+            let why = "this node's disk is full: it accepts only deletes until space is freed";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
         if self.accepts_unpromised() {
@@ -245,7 +249,7 @@ fn rejected(rejection: Rejection) -> Answer {
     match rejection {
         Rejection::Promised(promised) => Answer::Outbid(Outbid { promised }),
         Rejection::Contradiction(ballot) => {
-            let why = format!("another register was accepted under ballot {ballot}");
+            let why = format!("a different register was already accepted at ballot {ballot}");
             Answer::Refused(Refusal::new(RefusalKind::Contradiction, why))
         }
     }
@@ -259,7 +263,8 @@ fn refuse_ballot(moment: Moment<'_>, ballot: Ballot, acceptor: &Stored) -> Optio
     let limit_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
     let known_ms = Stamp(acceptor.promised().number).millis();
     (ahead_ms > limit_ms.max(known_ms)).then(|| {
-        let why = "the ballot is over a year ahead of this server's clock: set the client's clock";
+        let why =
+            "the ballot is more than a year ahead of this node's clock: correct the client's clock";
         Refusal::new(RefusalKind::SkewedClock, why)
     })
 }
@@ -273,7 +278,7 @@ fn admit_register(
 ) -> Result<(), Refusal> {
     let (most, length) = (moment.view.value_bytes_max, register.head.length);
     if u64::from(length) > u64::from(most) {
-        let why = format!("the value has {length} bytes, at most {most}");
+        let why = format!("the value has {length} bytes; the limit is {most}");
         return Err(Refusal::new(RefusalKind::TooLarge, why));
     }
     let bad = |damage: Damage| unsound(&damage.to_string());
@@ -297,8 +302,8 @@ pub(super) fn decode_register(
         return Ok(Acceptor::default());
     };
     let damaged = |why: String| StoreError::Damaged(why);
-    let (_, bucket, key) = parse_storage_key(storage_key)
-        .ok_or_else(|| damaged("a storage key that is none".into()))?;
+    let (_, bucket, key) =
+        parse_storage_key(storage_key).ok_or_else(|| damaged("invalid storage key".into()))?;
     let stored = register::decode(bytes).map_err(damaged)?;
     if let Some(accepted) = stored.accepted() {
         // Its log was summed as it was read.

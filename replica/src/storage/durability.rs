@@ -1,14 +1,14 @@
-//! An answer waits until what it rests on is durable.
+//! Holds a reply until the data behind it is durable.
 //!
-//! Between the write of a batch and its sync, readers can see what a crash would still take away.
-//! An answer that showed it would have shown a value that never was. So writes of durability
-//! `group` are noted here before they become visible, and an answer that touched one of their keys
-//! waits for the same sync as the writer's acknowledgement does.
+//! Between a batch's write and its sync, readers can see data that a crash would undo. A reply
+//! could then expose a value that never survives. Writes with durability `group` are therefore
+//! registered here before they become visible. A reply that touched one of their keys waits for the
+//! same sync as the writer's acknowledgement.
 
 use annulet_protocol::hash::KeyHash;
 use std::collections::BTreeMap;
 
-/// A point in the order of batches; reached once that batch is synced.
+/// A position in the sequence of batches, reached when that batch is synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct SyncPoint(u64);
 
@@ -17,7 +17,7 @@ impl SyncPoint {
     pub const NONE: Self = Self(0);
 }
 
-/// Which keys were written and not yet synced.
+/// Tracks the keys that are written but not yet synced.
 #[derive(Debug, Default)]
 pub struct DurabilityBarrier {
     begun: u64,

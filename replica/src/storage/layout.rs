@@ -1,16 +1,22 @@
-//! Records as the store holds them, each under its storage key.
+//! The storage format of records, each stored under its storage key. Sizes are in bytes, and all
+//! numbers are big-endian.
 //!
-//! A record is one byte of format, then for last-write-wins records: one byte of flags, the stamp
-//! (8), the writer (16), the checksum (8), the operation's sequence (8) and first-sent time (8);
-//! if flagged the operation's client (16, else the writer) and the expiry's time (8), stamp (8)
-//! and checksum (4); then the value, or, if flagged, its length (8) and the value itself lies in
-//! [`Values`] under the same key, behind the first 32 bytes of its version; or, if flagged, there
-//! is no value any more, since it has expired long ago; last, a checksum over all before (4, the
-//! low half of xxh3), since a damaged head would decide which record stays. A value that lies apart
-//! has the client's checksum only, which its readers check. All numbers are big-endian.
-//! [`siblings`] has the layout of records of concurrent values.
+//! A record starts with a format byte. An `lww` record continues with:
 //!
-//! What owners of strong buckets keep of a key is in [`register`](mod@register).
+//! 1. A flags byte, the timestamp (8), the writer (16), the checksum (8), and the operation's
+//!    sequence number (8) and first-sent time (8).
+//! 2. If flagged, the operation's client (16), which otherwise equals the writer.
+//! 3. If flagged, the expiry's time (8), timestamp (8) and checksum (4).
+//! 4. The value. If flagged as separate, its length (8) instead: the value is then in [`Values`]
+//!    under the same key, prefixed with the first 32 bytes of its version. If flagged as removed,
+//!    nothing: the value expired long ago.
+//! 5. A checksum of all preceding bytes (4, the low half of xxh3), because a corrupt header would
+//!    otherwise decide which record wins.
+//!
+//! A separate value has only the client's checksum, which its readers verify.
+//!
+//! [`siblings`] has the format of `siblings` records, and [`register`](mod@register) that of
+//! `strong` records.
 //!
 //! [`Values`]: crate::storage::Family::Values
 
@@ -108,7 +114,7 @@ fn checksum(bytes: &[u8]) -> u32 {
     xxh3_64(bytes) as u32
 }
 
-/// A stored entry, read.
+/// A decoded `lww` entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     /// The head.
@@ -117,7 +123,7 @@ pub struct Stored {
     pub value: StoredValue,
 }
 
-/// Where the value of a stored entry is.
+/// The location of a stored entry's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredValue {
     /// Here.
@@ -170,12 +176,12 @@ pub(crate) fn unseal(bytes: &mut Bytes) -> Result<(), String> {
 /// # Errors
 /// If it is not one: damaged, or of a newer version of this program.
 pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
-    let read = |e: bytes::TryGetError| format!("a stored record is cut off: {e}");
+    let read = |e: bytes::TryGetError| format!("a stored record is truncated: {e}");
     unseal(&mut bytes)?;
     let format = bytes.try_get_u8().map_err(read)?;
     if format != FORMAT_LWW {
         return Err(format!(
-            "a stored record has format {format}, this program knows 1"
+            "a stored record has format {format}; this version supports format 1"
         ));
     }
     let flags = bytes.try_get_u8().map_err(read)?;
@@ -221,10 +227,10 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
         }
         VALUE_APART => StoredValue::Apart(bytes.try_get_u64().map_err(read)?),
         VALUE_GONE => StoredValue::Gone,
-        _ => return Err("a stored record has its value apart and not at all".into()),
+        _ => return Err("a stored record marks its value as both separate and removed".into()),
     };
     if bytes.has_remaining() {
-        return Err("a stored record has bytes after its end".into());
+        return Err("a stored record has trailing bytes".into());
     }
     Ok(Stored { head, value })
 }
@@ -234,15 +240,16 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
 /// # Errors
 /// If it is cut off, or belongs to another version.
 pub fn decode_value(mut bytes: Bytes, version: &Version, length: u64) -> Result<Bytes, String> {
-    let found = take_version(&mut bytes).map_err(|e| format!("a stored value is cut off: {e}"))?;
+    let found =
+        take_version(&mut bytes).map_err(|e| format!("a stored value is truncated: {e}"))?;
     if found != *version {
         return Err(format!(
-            "a stored value has version {found:?}, its head {version:?}"
+            "a stored value has version {found:?}, but its record header has {version:?}"
         ));
     }
     if bytes.len() as u64 != length {
         return Err(format!(
-            "a stored value has {} bytes, its head says {length}",
+            "a stored value has {} bytes, but its record header specifies {length}",
             bytes.len()
         ));
     }

@@ -1,11 +1,11 @@
-//! The in-memory twin of the server's store: the same promises, and crashes on demand.
+//! An in-memory store with the same guarantees as the server's, which can simulate crashes.
 
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A store in memory that knows what a crash would lose.
+/// An in-memory store that tracks which writes a crash would lose.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     inner: Mutex<Inner>,
@@ -23,7 +23,7 @@ struct Inner {
 /// A place, and what was there before.
 type Replaced = ((Family, Bytes), Option<Bytes>);
 
-/// A point in the order of batches, between two of them.
+/// A position between two batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark(u64);
 

@@ -1,4 +1,4 @@
-//! What somebody asks for becomes a record on top of a view, if it still can be.
+//! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
 use super::{ApplyError, apply, voters};
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -12,7 +12,7 @@ use annulet_protocol::metadata::{
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
 
-/// Why what somebody asks for cannot be.
+/// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// It is so already, or is not as the asker thinks.
@@ -93,7 +93,9 @@ pub fn propose_join(
     replaces: Option<NodeId>,
 ) -> Result<EpochRecord, Rejection> {
     if let Some(id) = replaces.filter(|id| view.member(*id).is_none()) {
-        return Err(Rejection::Conflict(format!("there is no member {id}")));
+        return Err(Rejection::Conflict(format!(
+            "node {id} is not a member of the cluster"
+        )));
     }
     check(
         view,
@@ -176,7 +178,8 @@ fn member_record(
 ) -> Result<EpochRecord, Rejection> {
     let known = |id: NodeId| {
         let member = view.member(id);
-        member.ok_or_else(|| Rejection::Conflict(format!("there is no member {id}")))
+        member
+            .ok_or_else(|| Rejection::Conflict(format!("node {id} is not a member of the cluster")))
     };
     let change = match command {
         MemberCommand::Join(member) => joined(view, member, None)?,
@@ -198,7 +201,9 @@ fn member_record(
         MemberCommand::Leave(LeaveMember { id }) => {
             let member = known(*id)?;
             if member.state.is_to_go() {
-                return Err(Rejection::Conflict(format!("member {id} leaves already")));
+                return Err(Rejection::Conflict(format!(
+                    "node {id} is already being decommissioned"
+                )));
             }
             check_left(view, *id)?;
             MemberChange::Set(settings(member, MemberState::Leaving))
@@ -207,7 +212,7 @@ fn member_record(
             let member = known(*id)?;
             if member.state == MemberState::Lost {
                 return Err(Rejection::Conflict(format!(
-                    "member {id} is given up already"
+                    "node {id} is already marked as lost"
                 )));
             }
             check_left(view, *id)?;
@@ -233,7 +238,7 @@ fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
     match view.members.iter().any(stays) {
         true => Ok(()),
         false => {
-            let why = format!("nobody would be left to own anything without member {id}");
+            let why = format!("cannot remove node {id}: no node would be left to hold data");
             Err(Rejection::Invalid(why))
         }
     }
@@ -246,10 +251,13 @@ fn joined(
 ) -> Result<MemberChange, Rejection> {
     let conflict = |why: String| Err(Rejection::Conflict(why));
     if view.member(member.id).is_some() {
-        return conflict(format!("there is a member {} already", member.id));
+        return conflict(format!(
+            "node {} is already a member of the cluster",
+            member.id
+        ));
     }
     if let Some(Member { id, address, .. }) = taken_by(view, member, replaces) {
-        return conflict(format!("member {id} has the address {address}"));
+        return conflict(format!("node {id} already has the address {address}"));
     }
     let regions = view.members.iter().map(|other| other.region.as_str());
     let regions: BTreeSet<_> = regions.collect();
@@ -257,8 +265,8 @@ fn joined(
     if member.region.is_empty() && !regions.contains("") {
         let regions = Vec::from_iter(regions).join(", ");
         return Err(Rejection::Invalid(format!(
-            "it has no region, and all others have one: set `region` to where it is (so far there \
-             are: {regions})"
+            "the node has no region, but all other nodes have one: set `region` (existing regions: \
+             {regions})"
         )));
     }
     Ok(MemberChange::Joined(Member {
@@ -268,18 +276,18 @@ fn joined(
 }
 
 fn unknown() -> Rejection {
-    Rejection::Invalid("this version does not know such a change".into())
+    Rejection::Invalid("this node's version does not support the change".into())
 }
 
 fn bucket_change(view: &View, command: &BucketCommand) -> Result<BucketChange, Rejection> {
     let named = |name: &str, number: Option<u32>| {
         let found = view.bucket_named(name);
         let found = found.filter(|bucket| number.is_none_or(|number| bucket.number == number));
-        found.ok_or_else(|| Rejection::Conflict(format!("there is no bucket `{name}` any more")))
+        found.ok_or_else(|| Rejection::Conflict(format!("bucket `{name}` no longer exists")))
     };
     Ok(match command {
         BucketCommand::Create(bucket) if view.bucket_named(&bucket.name).is_some() => {
-            let why = format!("there is a bucket `{}` already", bucket.name);
+            let why = format!("bucket `{}` already exists", bucket.name);
             return Err(Rejection::Conflict(why));
         }
         BucketCommand::Create(bucket) => {
@@ -321,8 +329,8 @@ fn check_levels(mode: Mode, levels: impl IntoIterator<Item = Level>) -> Result<(
         None => Ok(()),
         Some(level) => {
             let why = format!(
-                "a strong bucket takes no level, and this one is to have `{level}`: all that is \
-                 done there needs a majority of the owners"
+                "a strong bucket takes no level, but `{level}` was given: its operations always \
+                 use a majority of the replicas"
             );
             Err(Rejection::Invalid(why))
         }

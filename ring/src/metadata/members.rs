@@ -1,4 +1,4 @@
-//! What an epoch changes of the members.
+//! Applies an epoch's membership changes.
 
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::{MemberChange, MemberGone, MemberSettings};
@@ -21,7 +21,7 @@ pub(super) fn change(view: &mut View, changes: &[MemberChange]) -> Result<(), St
                 view.members.remove(at);
             }
             MemberChange::Unknown => {
-                return Err("a change of a member that only a newer version knows".into());
+                return Err("the membership change requires a newer version".into());
             }
         }
     }
@@ -30,18 +30,18 @@ pub(super) fn change(view: &mut View, changes: &[MemberChange]) -> Result<(), St
 
 fn place(view: &View, id: NodeId) -> Result<usize, String> {
     let at = view.place(id);
-    at.ok_or_else(|| format!("there is no member {id}"))
+    at.ok_or_else(|| format!("node {id} is not a member of the cluster"))
 }
 
 fn join(view: &mut View, before: &[NodeId], member: &Member) -> Result<(), String> {
     let id = member.id;
     if member.state != MemberState::Joining {
-        return Err(format!("member {id} joins as one that owns something"));
+        return Err(format!("new node {id} must start in state joining"));
     }
     let at = view.members.ids().binary_search(&id);
     match (at, before.binary_search(&id)) {
         (Err(at), Err(_)) => view.members.insert(at, member.clone()),
-        (Ok(_), _) | (_, Ok(_)) => return Err(format!("member {id} joins a second time")),
+        (Ok(_), _) | (_, Ok(_)) => return Err(format!("node {id} cannot join twice")),
     }
     Ok(())
 }
@@ -57,10 +57,10 @@ fn set(view: &mut View, settings: &MemberSettings) -> Result<(), String> {
     let at = place(view, *id)?;
     let member = &mut view.members[at];
     if *state == MemberState::Joining && member.state != MemberState::Joining {
-        return Err(format!("member {id} has joined already"));
+        return Err(format!("node {id} has already joined"));
     }
     if member.state == MemberState::Lost && *state != MemberState::Lost {
-        return Err(format!("member {id} was given up"));
+        return Err(format!("node {id} is marked as lost"));
     }
     member.address.clone_from(address);
     member.capacity = *capacity;
@@ -95,7 +95,9 @@ fn renumber(view: &mut View, before: &[NodeId]) -> Result<(), String> {
         place
     });
     match gone.get() {
-        Some(id) => Err(format!("member {id} leaves and still owns something")),
+        Some(id) => Err(format!(
+            "cannot remove node {id}: it is still a replica of some partitions"
+        )),
         None => Ok(()),
     }
 }

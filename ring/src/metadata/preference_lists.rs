@@ -1,4 +1,4 @@
-//! What an epoch changes of who owns what.
+//! Applies an epoch's changes to the preference lists.
 
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REPLICAS_MAX;
@@ -14,7 +14,7 @@ pub(super) fn double(view: &mut View) -> Result<(), String> {
     let doubled = view.table.partitions.checked_mul(2);
     if doubled.is_none_or(|doubled| doubled > annulet_protocol::limits::PARTITIONS_MAX) {
         return Err(format!(
-            "{} partitions are not doubled",
+            "cannot double {} partitions: the result would exceed the limit",
             view.table.partitions
         ));
     }
@@ -39,13 +39,13 @@ pub(super) fn set_length(view: &mut View, length: u8) -> Result<(), String> {
 pub(crate) fn check_length(view: &View, length: u8) -> Result<(), String> {
     if !(1..=REPLICAS_MAX).contains(&usize::from(length)) {
         return Err(format!(
-            "a partition cannot have {length} owners, only 1 to {REPLICAS_MAX}"
+            "the maximum replication factor must be 1 to {REPLICAS_MAX}, not {length}"
         ));
     }
     match view.buckets.iter().find(|b| b.replicas > length) {
         None => Ok(()),
         Some(bucket) => Err(format!(
-            "{length} owners of each partition are too few: bucket `{}` has {} replicas",
+            "a maximum replication factor of {length} is too low: bucket `{}` has {} replicas",
             bucket.name, bucket.replicas
         )),
     }
@@ -84,31 +84,31 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
     } = next;
     let refuse = |why: &str| Err(format!("partition {partition} of region `{region}` {why}"));
     if *partition >= view.table.partitions {
-        return refuse("is none");
+        return refuse("does not exist");
     }
     let other = view.table.joint(*partition);
     if other.is_some_and(|joint| joint.region != *region) {
         return refuse("is joint in another region");
     }
     let Some(step) = renamed(view, *step, before) else {
-        return refuse("is given to somebody who is no member");
+        return refuse("is assigned to a node that is not a member");
     };
     // A table is large: nobody has one made for a region that has no members.
     if !view.members.iter().any(|member| member.region == *region) {
-        return refuse("is in a region without members");
+        return refuse("is in a region without nodes");
     }
     let table = region_table(view, region);
     let current = current(table, *partition);
     let Some(list) = step.apply(&current) else {
-        return refuse("has no such position");
+        return refuse("has no such position in its preference list");
     };
     if current[..] == list[..] {
-        return refuse("is given to those who own it");
+        return refuse("already has that preference list");
     }
     for index in list.iter().filter(|index| !current.contains(index)) {
         let member = view.members.get(*index as usize);
         if member.is_none_or(|member| member.state != MemberState::Active) {
-            return refuse("is given to a member that is not active");
+            return refuse("is assigned to a node that is not active");
         }
     }
     let joint = Joint {
@@ -126,7 +126,7 @@ fn settle(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<
     let set = view.table.lists_epoch(partition);
     if view.table.joint(partition).is_none() || set != since {
         return Err(format!(
-            "partition {partition} is not what epoch {since} made of it any more"
+            "partition {partition} is no longer in the joint configuration of epoch {since}"
         ));
     }
     let joint = view.table.settle(partition, takes, epoch);

@@ -1,13 +1,16 @@
-//! One attempt to decide the record that follows an epoch: single-decree Paxos among that epoch's
-//! keepers (Lamport, "Paxos made simple", 2001), between two questions of who holds what.
+//! One attempt to decide the record that follows an epoch. It runs single-decree Paxos (Lamport,
+//! "Paxos made simple", 2001) among that epoch's metadata voters, between two replication checks.
 //!
-//! 1. A majority of the keepers to be holds the epoch durably: they exist, and can go on from it.
-//! 2. Prepare and accept, at one ballot. What a keeper accepted earlier, at the highest ballot of
-//!    all, is taken over and finished in place of the proposer's own record.
-//! 3. The record is held here, then by a majority of its own keepers. Nobody acts under it before.
+//! 1. A majority of the next voters must hold the current epoch durably. This shows that they exist
+//!    and can continue from it.
+//! 2. Prepare and accept run at one ballot. If voters accepted a record earlier, the proposer
+//!    completes the one with the highest ballot instead of its own.
+//! 3. The record is stored locally, then by a majority of its own voters. It takes effect nowhere
+//!    before that.
 //!
-//! An attempt that is lost is over; the next one has a higher ballot. Whoever drives it gives every
-//! question exactly one answer or failure, and tells [`Proposer::handle_taken`] what is durable.
+//! A failed attempt is final, and the next one uses a higher ballot. The caller must deliver
+//! exactly one answer or failure for every question, and report durable writes to
+//! [`Proposer::handle_taken`].
 
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::NodeId;
@@ -20,7 +23,7 @@ use bytes::Bytes;
 /// How often one server is brought what it lacks, in one attempt.
 const BROUGHT_MAX: usize = 3;
 
-/// See the module.
+/// The state machine of one attempt to decide the next epoch.
 #[derive(Clone, Debug)]
 pub struct Proposer {
     of: EpochId,
@@ -71,7 +74,7 @@ enum Said {
     Failed,
 }
 
-/// What is to be done.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Ask a server; itself, too.
@@ -84,7 +87,7 @@ pub enum Effect {
     Done(Outcome),
 }
 
-/// A question: to whom, and its name among those of this attempt.
+/// Identifies a request: its recipient, and its id within this attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Question {
     /// Whom.
@@ -93,7 +96,7 @@ pub struct Question {
     pub name: u32,
 }
 
-/// How an attempt ended.
+/// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// This record was decided, and a majority of its keepers holds it: it may be acted under. It
@@ -253,7 +256,7 @@ impl Proposer {
         {
             self.asked[at].said = Said::Failed;
             let generation = point.generation;
-            self.refusal = Some(format!("it holds an epoch of generation {generation}"));
+            self.refusal = Some(format!("the node has an epoch of generation {generation}"));
             return self.judge();
         }
         if point.number < target.number {
@@ -261,7 +264,7 @@ impl Proposer {
         }
         if point.number == target.number && point.hash != target.hash {
             self.asked[at].said = Said::Failed;
-            self.refusal = Some("it holds another epoch of that number".into());
+            self.refusal = Some("the node has a different epoch with that number".into());
             return self.judge();
         }
         match self.stage {

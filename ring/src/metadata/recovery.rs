@@ -1,21 +1,22 @@
-//! Beginning the chain anew after a majority of its keepers was lost for good. An operator says
-//! that they are; no server decides that by itself.
+//! Forced reconfiguration: restarts the metadata log after a majority of its voters is permanently
+//! lost. An operator declares the loss; no node decides that by itself.
 //!
-//! 1. Every member is asked where it stands. While a majority of the keepers answers there is
-//!    nothing to recover, unless a recovery was begun and did not come to its end.
-//! 2. Every member that answers is *sealed*: nothing below the new generation is voted on,
-//!    proposed or learned there any more, and only then it says where it stands. So nothing that
-//!    is not in these answers can be decided later without somebody who did not answer.
-//! 3. The newest epoch of all goes on through its accepted successor of highest ballot, which may
-//!    have been decided, to a record of the new generation. Its keepers are of those that answered.
+//! 1. Every node is asked for its log head. If a majority of the voters replies there is nothing to
+//!    recover, unless an earlier recovery is unfinished.
+//! 2. Every node that replies is *fenced*: it stops voting on, proposing and learning epochs below
+//!    the new generation, and only then reports its log head. Anything missing from these replies
+//!    can therefore be decided later only with a node that did not reply.
+//! 3. The log continues from the newest epoch found, through its accepted successor with the
+//!    highest ballot (which may have been decided), to a record of the new generation. The new
+//!    voters are chosen from the nodes that replied.
 //!
-//! Answers that are not on one chain end it: whichever went on, another one would have been left
-//! in the lurch. Who does not answer is taken to be lost. If it comes back it joins if its newest
-//! epoch is on the chain, else it stops, loudly; what only such members knew is lost with them. So
-//! one active member that answers is enough to go on: fewer cannot be asked for where of three
-//! servers two are lost.
+//! If the replies show diverged logs the recovery is refused, because continuing either log would
+//! abandon the other. A node that does not reply is treated as lost. If it returns, it rejoins if
+//! its newest epoch is in the log, and otherwise exits with an error. Epochs known only to lost
+//! nodes are lost with them. One reachable active node is enough to continue: requiring more would
+//! rule out recovery when two of three nodes are lost.
 //!
-//! The record is held by whoever drives this; a [`Proposer`] then brings it to its keepers.
+//! The caller stores the new record, and a [`Proposer`] then replicates it to its voters.
 //!
 //! [`Proposer`]: super::proposer::Proposer
 
@@ -32,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How often all are asked again because one of them is sealed for a higher generation.
 const ROUNDS_MAX: usize = 8;
 
-/// See the module.
+/// The state machine of one forced reconfiguration, or of its dry run.
 #[derive(Clone, Debug)]
 pub struct Recovery {
     node: NodeId,
@@ -76,7 +77,7 @@ enum Said {
     Failed(String),
 }
 
-/// What is to be done.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Ask a member; itself, too.
@@ -87,7 +88,7 @@ pub enum Effect {
     Done(Box<Report>),
 }
 
-/// What was found, and what became of it.
+/// The state of each node, and the outcome of the recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     /// Every member, and what it said.
@@ -100,7 +101,7 @@ pub struct Report {
     pub outcome: Outcome,
 }
 
-/// How a recovery ended.
+/// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It can be done like this; nothing was changed.
@@ -187,7 +188,7 @@ impl Recovery {
             ChainAnswer::Stands(stands) => Said::Stands(stands, relation),
             ChainAnswer::SealedAbove(generation) => Said::Above(generation),
             ChainAnswer::Refused(why) => Said::Failed(why),
-            _ => Said::Failed("its answer is of no use: it may be of another version".into()),
+            _ => Said::Failed("unexpected reply: the node may run another version".into()),
         };
         self.said(from, said)
     }
@@ -248,13 +249,13 @@ impl Recovery {
         let (there, all) = (there.count(), keepers.len());
         if there > all / 2 && !begun {
             return self.over(Outcome::Refused(format!(
-                "{there} of the {all} keepers answer, which is enough to decide epochs: there is \
-                 nothing to recover"
+                "nothing to recover: {there} of the {all} metadata voters are reachable, which is \
+                 a majority"
             )));
         }
         self.generation = self.highest().saturating_add(1);
         if self.generation > GENERATION_MAX {
-            let why = format!("there is no generation above {GENERATION_MAX}");
+            let why = format!("the metadata log has reached its last generation, {GENERATION_MAX}");
             return self.over(Outcome::Refused(why));
         }
         let anew = match self.anew(found) {
@@ -278,8 +279,8 @@ impl Recovery {
             self.generation = above.max(self.highest()).saturating_add(1);
             self.rounds += 1;
             if self.rounds > ROUNDS_MAX || self.generation > GENERATION_MAX {
-                let why = "members are sealed for ever higher generations: another recovery is \
-                           under way";
+                let why = "nodes are being fenced for ever higher generations: another recovery is \
+                           in progress";
                 return self.over(Outcome::Interrupted(why.into()));
             }
             return self.ask_all();
@@ -288,7 +289,7 @@ impl Recovery {
         let silent: Vec<_> = silent.map(ToString::to_string).collect();
         if !silent.is_empty() {
             let why = format!(
-                "{} answered before, and then did not when they were to be sealed: ask again",
+                "{} stopped responding before fencing finished: run the recovery again",
                 silent.join(", ")
             );
             return self.over(Outcome::Interrupted(why));
@@ -329,8 +330,8 @@ impl Recovery {
     fn found(&self) -> Result<Found, String> {
         let own = self.stands().find(|(node, ..)| *node == self.node);
         if own.is_none_or(|(_, stands, _)| stands.newest != self.base.point()) {
-            let why = "this server took a newer epoch meanwhile, or cannot say where it stands: \
-                       ask again";
+            let why = "this node received a newer epoch during the recovery, or cannot report its \
+                       log head: run the recovery again";
             return Err(why.into());
         }
         let found = self.newest()?;
@@ -340,16 +341,16 @@ impl Recovery {
         };
         if let Some((node, stands, _)) = self.stands().find(newer) {
             return Err(format!(
-                "{node} holds epoch {}, and nobody that answers knows the way there from {}: ask \
-                 that server itself",
+                "node {node} has epoch {}, but no reachable node can supply the epochs after {}: \
+                 run the recovery on that node",
                 stands.newest.number, found.view.epoch
             ));
         }
         let was_asked = |id: NodeId| self.asked.iter().any(|asked| asked.node == id);
         if let Some(member) = found.view.members.iter().find(|m| !was_asked(m.id)) {
             return Err(format!(
-                "{} ({}) has joined since epoch {}, which is the newest that this server holds: \
-                 ask one that holds epoch {}",
+                "{} ({}) joined after epoch {}, the newest on this node: run the recovery on a \
+                 node that has epoch {}",
                 member.address, member.id, self.base.epoch, found.view.epoch
             ));
         }
@@ -369,8 +370,9 @@ impl Recovery {
         }
         let EpochId { number, hash, .. } = found.view.point();
         Err(format!(
-            "not all members are on one chain: epoch {number} ({hash}) does not go on from what \
-             these hold: {}. Decide which of them is to go on, stop the others, and ask again",
+            "the nodes' metadata logs have diverged: epoch {number} ({hash}) does not descend from \
+             the log head of {}. Choose which nodes to keep, stop the others, and run the recovery \
+             again",
             forks.join(", ")
         ))
     }
@@ -399,7 +401,7 @@ impl Recovery {
         match found.view.point() == stands.newest {
             true => Ok(found),
             false => Err(format!(
-                "{node} holds so many epochs more than this server that it must be asked itself"
+                "node {node} is too many epochs ahead of this node: run the recovery on that node"
             )),
         }
     }
@@ -428,8 +430,8 @@ impl Recovery {
         let answer: Vec<_> = reached.map(|(node, ..)| node).collect();
         let keepers = voters::anew(&view.members, &view.tip.keepers, &answer);
         if keepers.is_empty() {
-            let why = "no member that answers is active, and only such may decide epochs: bring \
-                       one back that is";
+            let why = "no reachable node is active, and only active nodes can be metadata voters: \
+                       bring an active node back";
             return Err(why.into());
         }
         let record = EpochRecord {
@@ -465,8 +467,12 @@ impl Recovery {
                 forks: false,
                 why: match &asked.said {
                     Said::Failed(why) => why.clone(),
-                    Said::Above(generation) => format!("it is sealed for {generation}"),
-                    Said::Nothing | Said::Stands(..) => "it was not waited for".into(),
+                    Said::Above(generation) => {
+                        format!("the node is fenced for generation {generation}")
+                    }
+                    Said::Nothing | Said::Stands(..) => {
+                        "the recovery did not wait for its reply".into()
+                    }
                 },
             },
         });

@@ -1,3 +1,5 @@
+//! Tests of the metadata log's rules.
+
 use super::proposer::{Effect, Proposer, Question};
 use super::*;
 use crate::cluster::Plan;
@@ -108,14 +110,14 @@ fn what_cannot_be_is_refused_and_says_why() {
         other => panic!("{other:?}"),
     };
     assert!(conflict(create("default")).contains("already"));
-    assert!(conflict(delete("carts")).contains("no bucket `carts`"));
-    assert!(conflict(set("carts", None)).contains("no bucket `carts`"));
+    assert!(conflict(delete("carts")).contains("bucket `carts` no longer exists"));
+    assert!(conflict(set("carts", None)).contains("bucket `carts` no longer exists"));
     let other = SetBucket {
         name: "default".into(),
         number: Some(9),
         ..SetBucket::default()
     };
-    assert!(conflict(BucketCommand::Set(other)).contains("any more"));
+    assert!(conflict(BucketCommand::Set(other)).contains("no longer exists"));
     let invalid = |bucket: Bucket| match step(&view, &BucketCommand::Create(bucket)) {
         Err(Rejection::Invalid(why)) => why,
         other => panic!("{other:?}"),
@@ -125,7 +127,7 @@ fn what_cannot_be_is_refused_and_says_why() {
         replicas: 4,
         ..new.clone()
     };
-    assert!(invalid(many).contains("at most 3"));
+    assert!(invalid(many).contains("maximum replication factor is 3"));
     let lazy = Bucket {
         mode: Mode::Strong,
         durability: Durability::Async,
@@ -197,7 +199,7 @@ fn a_record_follows_one_epoch_only() {
             keepers,
             ..sound.clone()
         };
-        assert!(unsound(record).contains("keeper"));
+        assert!(unsound(record).contains("metadata voter"));
     }
     for change in [
         BucketChange::Created(Bucket::new(1, "again")),

@@ -1,4 +1,4 @@
-//! The choice of keepers.
+//! Chooses the metadata voters.
 
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::{Member, MemberState, View};

@@ -1,24 +1,24 @@
-//! What is lost when members are gone for good: what they owned in buckets of which those that are
-//! left are no majority of the owners. Nothing is copied there until they are back, or somebody
-//! accepts the loss.
+//! Finds the data at risk when nodes are permanently lost: for each bucket, the partitions whose
+//! surviving replicas are not a majority. Such a partition is not rebalanced until the nodes return
+//! or an operator accepts the loss.
 
 use crate::quorum::majority;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::collections::BTreeMap;
 
-/// What is lost of a bucket.
+/// The partitions of one bucket that can lose data if a set of nodes is permanently lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BucketLoss {
-    /// Its name.
+    /// The bucket's name.
     pub bucket: String,
-    /// How many replicas it asks for.
+    /// The bucket's replication factor.
     pub replicas: u8,
-    /// Partitions in which some region has no majority of its owners left, in order: what only
-    /// those that are gone had is lost.
+    /// The partitions, in ascending order, for which some region has no majority of replicas left.
+    /// Writes that only the lost nodes had are lost.
     pub partitions: Vec<u32>,
-    /// Those of them in which no owner is left in any region: all that was there is lost.
+    /// The subset of `partitions` with no replica left in any region. All their data is lost.
     pub without_owner: Vec<u32>,
 }
 

@@ -1,23 +1,23 @@
-//! The planner: from the members and a wish to a balanced partition table.
+//! The planner: builds a balanced partition table from a set of nodes and a [`TableSpec`].
 //!
-//! Everything here is a pure function: the same input gives the same table on every server and
-//! every platform (integers only, ordered maps, fixed seeds). [`build`] makes the **first** table,
-//! from nothing; [`rebalance()`] the one that follows another, moving as little as can be; and
-//! [`moves`] says which lists change first on the way there.
+//! All functions are pure. The same input gives the same table on every node and platform, because
+//! they use only integers, ordered maps and fixed seeds. [`build`] makes the **first** table.
+//! [`rebalance()`] derives a table from an existing one with as little movement as possible.
+//! [`moves`] picks the preference lists to change first on the way there.
 //!
-//! A region is built in four steps. The first three keep their promises by construction, not by
-//! search; the last improves what is left free.
+//! A region is built in four steps. The first three meet their guarantees by construction, without
+//! search. The last optimizes the remaining freedom.
 //!
-//! 1. `quota`: how many partition replicas each node holds. Water-filling by capacity under two
-//!    caps, a node at most once per list and a zone at most [`zone_limit`] times; then largest
-//!    remainders.
-//! 2. `positions`: how often each node stands at each position of the lists, so that every prefix
-//!    of the lists is balanced. This is a proportionate-fair schedule.
-//! 3. `spread`: which partition gets which of these slots, so that no list holds a node twice or a
+//! 1. `quota`: how many partition replicas each node holds. It uses water-filling by capacity, then
+//!    largest remainders. A list may contain a node at most once and a zone at most [`zone_limit`]
+//!    times.
+//! 2. `positions`: how often each node appears at each list position, so that every prefix of the
+//!    lists is balanced. This is a proportionate-fair schedule.
+//! 3. `zones`: which partition gets which of these slots, so that no list has a node twice or a
 //!    zone too often. This is an edge colouring of a bipartite graph, found by Euler splits, with
 //!    seeded choices that make copysets wide.
-//! 4. `prefix_zones`: only where a list is longer than there are zones: swaps that also spread
-//!    short prefixes over zones.
+//! 4. `prefix_zones`: swaps that spread short prefixes over zones too. It runs only if lists are
+//!    longer than the number of zones.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -62,8 +62,7 @@ pub fn partitions_for(members: usize, list_length: usize) -> u32 {
     least.next_power_of_two().max(LEAST_PARTITIONS)
 }
 
-/// What the planner knows of a member. Its index in the slice given to [`build`] is its member
-/// index.
+/// A node as the planner sees it. Its index in the slice passed to [`build`] is its member index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// Relative capacity, at least 1; twice the capacity is given twice the partition replicas.
@@ -74,7 +73,7 @@ pub struct Candidate {
     pub region: String,
 }
 
-/// The table asked for.
+/// The shape of the table to build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableSpec {
     /// Number of partitions: a power of two, 1 to [`MAX_PARTITIONS`].
@@ -84,7 +83,7 @@ pub struct TableSpec {
     pub list_length: usize,
 }
 
-/// The owner lists of one region.
+/// The planned preference lists of one region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegionPlan {
     /// Name of the region.
@@ -110,7 +109,8 @@ impl RegionPlan {
     }
 }
 
-/// Capacity that can't be used, because a list holds a node only once and a zone only so often.
+/// Capacity that is unusable, because a list may contain a node only once and a zone only a limited
+/// number of times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unused {
     /// Member index.
@@ -124,23 +124,23 @@ pub struct Unused {
     pub idle_ppm: u32,
 }
 
-/// Why no table can be built. Nothing was changed: the planner keeps no state.
+/// Why a table cannot be built. The planner is stateless, so nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PlanError {
     /// There is nobody to own a partition.
-    #[error("no candidates to build a table from")]
+    #[error("cannot build a partition table without nodes")]
     NoCandidates,
     /// More candidates than [`MAX_CANDIDATES`].
-    #[error("{0} candidates are more than {MAX_CANDIDATES}")]
+    #[error("{0} nodes exceed the limit of {MAX_CANDIDATES}")]
     TooManyCandidates(usize),
     /// A member has no capacity; one that should hold nothing is not a candidate.
-    #[error("member {0} has capacity 0")]
+    #[error("node {0} has capacity 0")]
     NoCapacity(usize),
     /// The number of partitions is no power of two, or is beyond [`MAX_PARTITIONS`].
-    #[error("{0} partitions are not a power of two from 1 to {MAX_PARTITIONS}")]
+    #[error("the number of partitions must be a power of two from 1 to {MAX_PARTITIONS}, not {0}")]
     Partitions(u32),
     /// The list length is 0 or beyond [`MAX_LIST_LENGTH`].
-    #[error("list length {0} is not from 1 to {MAX_LIST_LENGTH}")]
+    #[error("list length must be 1 to {MAX_LIST_LENGTH}, not {0}")]
     ListLength(usize),
 }
 

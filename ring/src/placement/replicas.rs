@@ -1,4 +1,4 @@
-//! The owner lists of a key.
+//! Looks up the replicas of a key.
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::hash::KeyHash;
@@ -8,10 +8,10 @@ use annulet_protocol::view::View;
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, HashSet};
 
-/// A short list of nodes, on the stack up to five.
+/// A short list of nodes, stored inline up to five.
 pub type Nodes = SmallVec<[NodeId; 5]>;
 
-/// The owners of one key in one region, in order of the partition's list.
+/// The replicas of one key in one region, in preference list order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionReplicas {
     /// Index of the region in the view's table.
@@ -20,10 +20,10 @@ pub struct RegionReplicas {
     pub nodes: Nodes,
 }
 
-/// A list for each region that has owners, in the order of the view's regions.
+/// One list per region that has replicas, in the order of the view's regions.
 pub type Lists = SmallVec<[RegionReplicas; 1]>;
 
-/// The owners of one key.
+/// The replicas of one key in all regions, including the next ones of a joint partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSet {
     /// The lists as they are.

@@ -1,21 +1,23 @@
-//! Brings about what should follow a view without anybody asking for it: lists move towards a
-//! balanced table, who has joined comes to own its share, who leaves is gone in the end.
+//! Drives the automatic changes to a view: preference lists converge on a balanced table, joining
+//! nodes get their share, and decommissioned nodes are eventually removed.
 //!
-//! One keeper sees to it, the first that is there; two at a time are only in each other's way. It
-//! looks at its view again and again. A [`Look`] ends with the first record that is found:
+//! The first reachable metadata voter acts as the controller. Two concurrent controllers are safe,
+//! and only slow each other down. The controller examines its view repeatedly. Each pass, a
+//! [`Look`], ends with the first record that it finds to propose:
 //!
-//! 1. Those that have joined are asked what they hold. Who holds this view is to own its share.
-//! 2. Owners to be are asked what they have copied, those that they copy from whether they are
-//!    there, and members that own nothing any more whether they have handed over all that they had.
-//!    By that it is planned what follows ([`course`]).
-//! 3. Owners of what would begin to move are asked whether they are there, and have room on disk.
-//!    If one of them is not, or has not, it is planned again: nothing begins that waits for who is
-//!    away, or takes what others have to a disk that is filling up.
+//! 1. It asks joining nodes for their epoch. A node that has this view is given its share.
+//! 2. It asks the next replicas what they have streamed, their sources whether they are up, and
+//!    nodes without partitions whether they have drained all their data. From the replies it plans
+//!    the next step ([`reconcile`]).
+//! 3. It asks the replicas of the partitions that would start moving whether they are up and have
+//!    disk space. If one is down or short of space, it plans again. No move starts that would wait
+//!    for a node that is down, or copy data that other nodes still have to a disk that is filling
+//!    up.
 //!
-//! Who does not answer costs a look as long as a question may take. So those that did not are asked
-//! again a few at a time, in a part of the looks: what waits for them cannot be over anyway.
+//! An unreachable node delays a pass by a full request timeout. Such nodes are therefore retried a
+//! few at a time, and only in some passes. Moves that wait for them cannot finish anyway.
 //!
-//! Whoever drives a look does what each [`Effect`] says, and tells what came of it.
+//! The caller performs each [`Effect`] and reports the result.
 
 use super::reconcile;
 use crate::metadata::activate;
@@ -45,7 +47,7 @@ const AWAY_MAX: usize = 64;
 /// For so many times as long as they were waited for, none of them is asked again.
 const AWAY_REST: u64 = 4;
 
-/// What a server remembers from one look to the next.
+/// The state that the controller keeps between passes.
 #[derive(Clone, Debug)]
 pub struct Controller {
     /// How long a member that is to leave does not answer until nobody waits for it any more, in
@@ -80,7 +82,7 @@ struct Silence {
     until_ms: u64,
 }
 
-/// One look at a view.
+/// One pass of the controller over a view.
 #[derive(Clone, Debug)]
 pub struct Look {
     view: Arc<View>,
@@ -109,7 +111,7 @@ enum Stage {
     Owners(EpochRecord),
 }
 
-/// What is to be done.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
     /// Ask these members, all at once; [`Look::handle_answers`] is to follow, also if there are
@@ -122,7 +124,7 @@ pub enum Effect {
     Done(Option<EpochRecord>),
 }
 
-/// What was found out for a plan.
+/// The replies that a pass has collected as input for planning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// Joint partitions of which every owner to be has all that it should.

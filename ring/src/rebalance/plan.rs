@@ -1,12 +1,13 @@
-//! What would move if members were changed, before anything does.
+//! A dry run of a rebalance: what would move if the nodes were changed.
 //!
-//! It is what the servers would come to by themselves (see [`course`]): the table is planned anew
-//! for the members as they would be, and compared with the lists as they are. The servers plan
-//! again and again while they move, so the way there may take some copies more.
+//! It computes the table that the cluster would reach by itself (see [`reconcile`]), by planning
+//! for the changed nodes and comparing the result with the current preference lists. The cluster
+//! replans repeatedly while partitions move, so the real rebalance may copy a few more replicas.
 //!
 //! # Layout
-//! - this file: what is asked and what is told; `members`: who would be there
-//! - `tally`: what differs between two tables
+//! - this file: the inputs and the result
+//! - `members`: the set of nodes after the changes
+//! - `tally`: the differences between two tables
 
 mod members;
 mod tally;
@@ -22,170 +23,173 @@ use members::Candidates;
 use std::collections::BTreeMap;
 use tally::Tally;
 
-/// A change of the ring that somebody thinks of.
+/// A hypothetical change to the cluster, as input to a [`RebalancePlan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RingChange {
-    /// The member is to own nothing any more.
+    /// Decommission this node.
     Leave(NodeId),
-    /// The member is to have this capacity, at least 1.
+    /// Set this node's capacity, which must be at least 1.
     Capacity(NodeId, u32),
-    /// The member is to be in this zone.
+    /// Move this node to a zone.
     Zone(NodeId, String),
-    /// A server is to come.
+    /// Add a node.
     Join(JoiningNode),
-    /// Each partition is to have so many owners in each region, where there are so many servers; of
-    /// several such changes the last counts.
+    /// Set the maximum replication factor: the number of replicas per partition in each region that
+    /// has enough nodes. If it is given several times, the last one applies.
     ListLength(u8),
 }
 
-/// A server that is to come.
+/// A node that would join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoiningNode {
-    /// Its share of the data, relative to the others', at least 1.
+    /// The node's share of the data relative to the other nodes, at least 1.
     pub capacity: u32,
-    /// What fails together with it.
+    /// The node's failure domain.
     pub zone: String,
-    /// Its region.
+    /// The node's region.
     pub region: String,
 }
 
-/// Who holds copies.
+/// Identifies a node in a [`RebalancePlan`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PlanNode {
-    /// A member.
+    /// An existing node.
     Member(NodeId),
-    /// A server to come: which one of those that were named, from 0.
+    /// A joining node, by its zero-based index among the [`RingChange::Join`] changes.
     Newcomer(usize),
 }
 
-/// What would move.
+/// The result of a dry run of a rebalance: what would move, and the resulting placement.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct RebalancePlan {
-    /// The epoch that it sets out from.
+    /// The epoch that the plan starts from.
     pub epoch: u64,
-    /// Partitions that the ring is cut into now.
+    /// The current number of partitions.
     pub partitions_before: u32,
-    /// The same when everything is done: more servers make it more.
+    /// The number of partitions after the rebalance. It grows with the number of nodes.
     pub partitions: u32,
-    /// Partitions that are on the move already.
+    /// The number of partitions that are already moving.
     pub under_way: usize,
-    /// Copies of partitions when everything is done: one for each place in each list.
+    /// The total number of partition replicas after the rebalance.
     pub replicas: u64,
-    /// Copies that somebody must fetch who does not hold them.
+    /// The number of partition replicas to stream to nodes that do not hold them yet.
     pub moving: u64,
-    /// About how many bytes that is; `None`: no server says how much it holds.
+    /// The estimated bytes to stream, or `None` if no node reported its data size.
     pub moving_bytes: Option<u64>,
-    /// Copies that go and that nobody gets: lists become shorter.
+    /// The number of partition replicas dropped without replacement, because lists get shorter.
     pub dropped: u64,
-    /// Lists in which only the order changes: who comes first is asked first, and owns what is in
-    /// buckets of fewer replicas.
+    /// The number of preference lists in which only the order changes. Earlier nodes are contacted
+    /// first, and hold the buckets with fewer replicas.
     pub reordered: u64,
-    /// What moves, from where and to where.
+    /// The moving replicas, by source and destination.
     pub transfers: Vec<Transfer>,
-    /// Every member, those that would come among them.
+    /// Every node, including the joining ones.
     pub members: Vec<MemberPlan>,
-    /// Whose capacity would be idle in part, and why.
+    /// The nodes whose capacity would be partly unusable, and why.
     pub idle: Vec<UnusableCapacity>,
-    /// How zones are kept apart, region by region.
+    /// How replicas are spread over zones, for each region.
     pub zones: Vec<RegionZones>,
 }
 
-/// Copies of partitions that go from one to another.
+/// Partition replicas that would move from one node to another.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Transfer {
-    /// Whose place in the lists is taken; `None`: the lists become longer. The copies come from all
-    /// who hold them.
+    /// The node that is replaced in the preference lists, or `None` if the lists get longer. The
+    /// data itself is streamed from all current replicas.
     pub from: Option<PlanNode>,
-    /// Who gets them.
+    /// The node that receives the replicas.
     pub to: PlanNode,
-    /// How many.
+    /// The number of partition replicas.
     pub replicas: u64,
-    /// About how many bytes that is, if the servers say how much they hold.
+    /// Their estimated size in bytes, if nodes reported their data sizes.
     pub bytes: Option<u64>,
 }
 
-/// A member before and after.
+/// One node before and after the planned rebalance.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MemberPlan {
-    /// Who.
+    /// The node.
     pub holder: PlanNode,
-    /// Its capacity now; `None`: it is to come.
+    /// Its current capacity, or `None` if it is joining.
     pub capacity_before: Option<u32>,
-    /// Its capacity then; `None`: it is to leave.
+    /// Its planned capacity, or `None` if it is leaving.
     pub capacity: Option<u32>,
-    /// Its zone then, or now if it is to leave.
+    /// Its planned zone, or its current zone if it is leaving.
     pub zone: String,
     /// Its region.
     pub region: String,
-    /// Copies that it holds now, of [`RebalancePlan::partitions`].
+    /// The partition replicas that it holds now, counted as if the ring already had
+    /// [`RebalancePlan::partitions`] partitions.
     pub replicas_before: u64,
-    /// Copies that it holds then.
+    /// The partition replicas that it holds after the rebalance.
     pub replicas: u64,
-    /// The part of its region's data that it holds now, 0 to 1.
+    /// Its current fraction of the region's data, from 0 to 1.
     pub share_before: f64,
-    /// The part of its region's data that it holds then.
+    /// Its fraction of the region's data after the rebalance.
     pub share: f64,
 }
 
-/// Capacity that cannot be used.
+/// The part of a node's capacity that placement cannot use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UnusableCapacity {
-    /// Whose.
+    /// The affected node.
     pub holder: PlanNode,
-    /// The part of its capacity that is idle when all others are full, in parts per million.
+    /// The fraction of its capacity still unused when all other nodes are full, in parts per
+    /// million.
     pub ppm: u32,
-    /// Why.
+    /// The limit that leaves the capacity unused.
     pub cause: UnusableCause,
 }
 
-/// Why capacity cannot be used.
+/// Why part of a node's capacity is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnusableCause {
-    /// It stands in every list already, and a list names a server once.
+    /// The node is already in every preference list, and a list contains a node only once.
     InEveryList,
-    /// Its zone stands in every list as often as it may: copies are kept in different zones.
+    /// The node's zone already appears in every preference list as often as zone placement allows.
     ZoneInEveryList,
 }
 
-/// How the zones of a region are kept apart.
+/// How the replicas of one region are spread over its zones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RegionZones {
-    /// The region.
+    /// The region's name.
     pub region: String,
-    /// Its zones then.
+    /// The number of zones after the rebalance.
     pub zones: usize,
-    /// Owners in each list then.
+    /// The length of the preference lists after the rebalance.
     pub owners: usize,
-    /// Lists that name a zone twice now.
+    /// The number of preference lists that now have two replicas in one zone.
     pub shared_before: u64,
-    /// The same then; 0: every copy is in another zone.
+    /// The number of such lists after the rebalance. At 0, each replica of a partition is in a
+    /// different zone.
     pub shared: u64,
 }
 
-/// Why nothing can be said.
+/// Why a rebalance cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RebalancePlanError {
-    /// There is no such member.
-    #[error("there is no member {0}")]
+    /// The node is not a member of the cluster.
+    #[error("node {0} is not a member of the cluster")]
     NoMember(NodeId),
-    /// Two of the changes say different things of one member.
-    #[error("two changes of member {0} contradict each other")]
+    /// Two changes to the same node contradict each other.
+    #[error("two changes to node {0} contradict each other")]
     Contradiction(NodeId),
     /// A capacity is 0.
-    #[error("a capacity is at least 1; a server that should own nothing leaves")]
+    #[error("capacity must be at least 1; decommission a node that should hold no data")]
     NoCapacity,
-    /// Nobody would be left.
-    #[error("nobody would be left to own anything")]
+    /// No node would be left to hold data.
+    #[error("no node would be left to hold data")]
     NobodyLeft,
-    /// Partitions cannot have so many owners, or so few.
+    /// The maximum replication factor is too high or too low.
     #[error("{0}")]
     ListLength(String),
-    /// There is no table for such members.
+    /// The planner cannot build a table for these nodes.
     #[error(transparent)]
     Plan(PlanError),
 }
@@ -201,11 +205,11 @@ impl From<PlanError> for RebalancePlanError {
 }
 
 impl RebalancePlan {
-    /// What would move after these changes; without any, what is still to move now. `stored`: the
-    /// bytes that members say they hold.
+    /// Plans the rebalance that would follow `changes`. With no changes, it reports what has yet to
+    /// move. `stored` is the data size in bytes that each node reports.
     ///
     /// # Errors
-    /// [`RebalancePlanError`].
+    /// [`RebalancePlanError`] if the changes are invalid or no table can be built.
     pub fn of(
         view: &View,
         changes: &[RingChange],

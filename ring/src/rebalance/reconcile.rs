@@ -1,9 +1,9 @@
-//! What should follow a view without anybody asking for it: so every member comes to own its share,
-//! and who leaves comes to own nothing.
+//! Computes the next automatic change to a view, so that every node eventually holds its share and
+//! every decommissioning node holds nothing.
 //!
-//! There is no plan that has to be kept. Each time the table is planned anew from the view as it
-//! is, with the moves under way taken as done; so whoever proposes comes to the same, and a change
-//! of mind in the middle costs hardly more than what was begun.
+//! No plan is stored. Each step replans the table from the current view, treating the moves in
+//! progress as complete. Every proposer therefore reaches the same result, and reversing a change
+//! midway costs little more than the moves already started.
 
 use crate::metadata::voters;
 use crate::placement::planner::{
@@ -21,7 +21,7 @@ use annulet_protocol::view::{Member, MemberState, View};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Members that do not answer, or have little room, each time in order of id.
+/// The nodes that are unreachable or short of disk space, each list sorted by id.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Missing<'a> {
     /// They have not for long: nobody waits for those of them that are to leave, and nothing is

@@ -1,10 +1,14 @@
-//! Whether a server can be stopped without anybody noticing but its own absence.
+//! Decides whether a node can be stopped without affecting the rest of the cluster.
 //!
-//! A stop is safe if every quorum that the server is part of can still be had from the others, in
-//! its region, of all regions together and from both lists of a partition that moves; if the
-//! keepers still have a majority; and if the server holds nothing that others should have by now.
-//! Partitions that it does not own do not count: whether it runs changes nothing for them. An
-//! owner that answers and takes no writes is no part of their quorums.
+//! A stop is safe if all of the following hold:
+//!
+//! - The other replicas can still form every quorum that the node is part of: within its region,
+//!   across all regions, and in both lists of a joint partition.
+//! - The metadata voters keep a majority.
+//! - The node holds no data that it has yet to deliver to other nodes.
+//!
+//! Partitions that the node does not replicate are ignored, because stopping it does not affect
+//! them. A replica that is reachable but rejects writes does not count towards write quorums.
 
 use crate::placement::replicas::{Nodes, current_lists, next_lists, replica_counts};
 use crate::quorum::majority;
@@ -14,7 +18,7 @@ use annulet_protocol::metadata::{number_of, ordinal};
 use annulet_protocol::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a server knows of itself and of the others when it is asked.
+/// The state of a node and its peers at the time of the check.
 #[derive(Clone, Debug)]
 pub struct StopInput<'a> {
     /// The view that it acts under.
@@ -37,7 +41,7 @@ pub struct StopInput<'a> {
     pub undecided: bool,
 }
 
-/// Why a server takes no new writes, although it answers.
+/// Why a reachable node rejects client writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteBlock {
     /// Its disk is full.
@@ -55,7 +59,7 @@ impl WriteBlock {
     }
 }
 
-/// A reason to wait.
+/// A reason not to stop the node yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The server does not serve yet: it does not know how things are.
@@ -251,12 +255,13 @@ impl Reason {
     pub fn describe(&self, view: &View) -> String {
         let place = |id: &NodeId| match view.member(*id) {
             Some(member) => member.address.clone(),
-            None => format!("server {id}"),
+            None => format!("node {id}"),
         };
         match self {
-            Self::Starting => "it does not serve yet: ask again in a moment".into(),
+            Self::Starting => "the node is still starting: try again in a moment".into(),
             Self::Behind(epoch) => format!(
-                "it is at epoch {}, others are at {epoch}: ask again in a moment",
+                "the node is at epoch {}, but its peers are at epoch {epoch}: try again in a \
+                 moment",
                 view.epoch
             ),
             Self::Quorum {
@@ -265,46 +270,47 @@ impl Reason {
                 missing,
             } => {
                 let of = format!(
-                    "{partitions} partitions would have no quorum in buckets of {replicas} \
-                     replicas ({})",
+                    "{partitions} partitions would lose quorum in buckets with {replicas} replicas \
+                     ({})",
                     buckets_of(view, *replicas)
                 );
                 let missing: Vec<_> = missing.iter().take(NAMED_MAX).map(place).collect();
                 match missing.is_empty() {
-                    true => format!("{of}: their owners are too few to do without one of them"),
+                    true => format!("{of}: they have too few replicas to spare one"),
                     false => format!(
-                        "{of}: wait until {} answers and has the newest epoch",
+                        "{of}: wait for {} to be up and at the newest epoch",
                         missing.join(", ")
                     ),
                 }
             }
             Self::Hindered(owner, hindrance) => format!(
-                "writes would have no quorum, since {} takes none: {}",
+                "writes would lose quorum because {} rejects writes: {}",
                 place(owner),
                 match hindrance {
-                    WriteBlock::Disk => "make room on its disk first",
-                    WriteBlock::Clock => "set its clock first",
+                    WriteBlock::Disk => "free space on its disk first",
+                    WriteBlock::Clock => "correct its clock first",
                 }
             ),
             Self::Keepers { others, keepers } => format!(
-                "it is one of {keepers} keepers, and {others} of the others answer with the newest \
-                 epoch: too few to change a bucket or a member without it"
+                "the node is one of {keepers} metadata voters, and only {others} of the others \
+                 would be up and at the newest epoch: too few to change buckets or membership"
             ),
             Self::Hints { owner, records } => format!(
-                "{records} records wait here for {}: let that one come back first",
+                "{records} hints on the node are waiting for {}: bring that node back first",
                 place(owner)
             ),
             Self::Unspread(records) => format!(
-                "{records} records were written here first and are not known to be everywhere: \
-                 they are sent on within moments"
+                "{records} siblings writes that the node coordinated may not have reached all \
+                 replicas: background replication sends them shortly"
             ),
             Self::HandingOver(arcs) => format!(
-                "{arcs} parts of the ring that it owns no more are still to be handed over: it \
-                 does so by itself while their owners answer"
+                "the node has yet to drain {arcs} token ranges that it no longer replicates: this \
+                 proceeds automatically while their replicas are up"
             ),
-            Self::Undecided => "it does not know yet what became of a change: that is found out \
-                                within moments"
-                .into(),
+            Self::Undecided => {
+                "the node does not yet know the outcome of a metadata change: try again in a moment"
+                    .into()
+            }
         }
     }
 }

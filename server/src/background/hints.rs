@@ -1,4 +1,5 @@
-//! HEADER
+//! The background tasks of hinted handoff: `replay` delivers hints, and `quarantine` resolves
+//! quarantined ones.
 
 pub(crate) mod quarantine;
 pub(crate) mod replay;

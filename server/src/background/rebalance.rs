@@ -1,5 +1,5 @@
-//! What this server comes to own: emptied, copied from those who own it; and what it owns no more:
-//! handed over, then dropped.
+//! A node's part in a rebalance. It clears each token range that it gains and streams it from the
+//! current replicas. It drains each range that it loses and then drops it.
 
 pub(crate) mod throttle;
 
@@ -43,7 +43,7 @@ pub(super) async fn run(state: &Arc<State>) {
         Some(Ok(copier)) => *state.upkeep.copier() = copier,
         Some(Err(error)) => {
             // What is noted is only how far copies are: they begin anew.
-            tracing::error!(%error, "it cannot be read how far copies are");
+            tracing::error!(%error, "failed to read streaming progress");
         }
         None => return,
     }
@@ -99,7 +99,7 @@ async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeCle
         match tasks {
             Ok(tasks) => note(state, tasks.into_iter().map(Mutation::Task).collect()).await,
             Err(error) => {
-                tracing::error!(%error, "what is to be owned anew cannot be emptied");
+                tracing::error!(%error, "failed to clear a newly assigned token range");
                 return Some(emptier);
             }
         }
@@ -160,7 +160,8 @@ async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
     let errand = match compared.await {
         Some(Ok(errand)) => errand,
         Some(Err(error)) => {
-            tracing::error!(%error, "an arc that is copied cannot be read here");
+            tracing::error!(%error, "failed to read local data of a token range that is being \
+                                     streamed");
             return;
         }
         None => return,
@@ -180,7 +181,7 @@ async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
             handle_damage(state, &errand, &refusal);
         }
         other => {
-            tracing::debug!(%owner, ?other, "an owner does not tell what it holds of an arc");
+            tracing::debug!(%owner, ?other, "a replica did not return a page of a token range");
             asked.end();
             state.upkeep.copier().handle_failure(&errand);
         }
@@ -193,9 +194,9 @@ fn handle_damage(state: &State, errand: &PageRequest, refusal: &Refusal) {
         tracing::error!(
             owner = %errand.owner,
             why = refusal.message,
-            "an owner cannot read a part of what is to be copied from it: look after its disk. \
-             Where the other owners are too few to do without it, the partition waits, and \
-             `annulet cluster status` says what to do"
+            "a source replica cannot read part of a token range; check its disk. If too few other \
+             replicas have the range, the rebalance of this partition is blocked, and `annulet \
+             cluster status` shows what to do"
         );
     }
 }
@@ -270,7 +271,7 @@ pub(super) async fn hand_over(state: &Arc<State>) {
             }
             Ok(None) => tokio::time::sleep(EVERY).await,
             Err(error) => {
-                tracing::error!(%error, "it cannot be read what is to be handed over");
+                tracing::error!(%error, "failed to read a token range that is being drained");
                 tokio::time::sleep(EVERY).await;
             }
         }
@@ -293,8 +294,8 @@ fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
         state.metrics.damaged.inc();
         tracing::error!(
             ?key,
-            "a damaged record cannot be handed over: it stays here, and those who own it have \
-             what others had of it. Look after this server's disk"
+            "cannot drain a corrupt record: it stays on this node, and the new replicas keep the \
+             version from the other replicas. Check this node's disk"
         );
     }
     if let Some(((from, until), error)) = ended.unreadable()
@@ -305,9 +306,9 @@ fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
             ?from,
             ?until,
             %error,
-            "a part of the store cannot be read, and so not handed over. What is damaged stays \
-             here, and those who own it have what others had of it; anything else is tried again. \
-             Look after this server's disk"
+            "cannot read or drain part of the store. Corrupt data stays on this node, and the new \
+             replicas keep the version from the other replicas; other read errors are retried. \
+             Check this node's disk"
         );
     }
 }
@@ -327,7 +328,7 @@ pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ende
         for (owner, answers) in asked.join_all().await {
             match answers {
                 Ok(answers) => round.take(owner, &answers),
-                Err(why) => tracing::debug!(%owner, %why, "an owner takes nothing over"),
+                Err(why) => tracing::debug!(%owner, %why, "failed to drain records to a replica"),
             }
         }
         let ended = in_store(state, move |state| {

@@ -1,4 +1,4 @@
-//! Operations that one server asks of another, or of itself.
+//! Sends a background task's operations to another node, or runs them on this one.
 
 use crate::clock;
 use crate::http::State;
@@ -37,7 +37,7 @@ pub(super) async fn ask(
     let body = state.links.post(view, owner, message, limits).await?;
     let reply = codec::decode_reply(&body).map_err(|error| error.to_string())?;
     if reply.node != owner || reply.results.len() != count {
-        return Err(format!("{} answers something else", reply.node));
+        return Err(format!("unexpected reply from node {}", reply.node));
     }
     Ok(reply.results)
 }

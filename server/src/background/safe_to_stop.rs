@@ -1,6 +1,6 @@
-//! Whether this server can be stopped: what it knows itself, and what the peers answer with which
-//! it owns something. What was heard of them a while ago would not do: the one that was stopped
-//! just before is the one that matters.
+//! Checks whether this node can be stopped, from its own state and fresh replies from the peers
+//! that share partitions with it. Earlier heartbeats are not enough, because the peer that matters
+//! is the one that was stopped a moment ago.
 
 use super::in_store;
 use crate::clock;
@@ -28,7 +28,8 @@ const FRESH: Duration = Duration::from_millis(500);
 /// milliseconds.
 const ON_ITS_WAY_MS: u64 = 2_000;
 
-/// The last answer, and when it was given. Held while others are asked, once for all who wait.
+/// The most recent result and its time. It stays locked while peers are queried, so that concurrent
+/// callers share one check.
 #[derive(Debug, Default)]
 pub(crate) struct Last(Mutex<Option<(Instant, StopReply)>>);
 
@@ -49,7 +50,7 @@ pub(crate) async fn ask(state: &Arc<State>) -> Result<StopReply, StoreError> {
 }
 
 async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
-    let stops = || StoreError::Failed("the server stops".into());
+    let stops = || StoreError::Failed("the node is shutting down".into());
     let asked = in_store(state, |state| {
         safe_to_stop::to_ask(&state.view(), state.node)
     });

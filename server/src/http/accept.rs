@@ -66,7 +66,7 @@ pub(crate) async fn serve(
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection cannot be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_AGAIN).await;
                 continue;
             }
@@ -88,7 +88,7 @@ pub(crate) async fn serve(
     if ended.is_err() {
         tracing::warn!(
             left = connections.len(),
-            "connections are cut: they did not end in time"
+            "closing connections that did not finish in time"
         );
         connections.shutdown().await;
     }
@@ -128,11 +128,11 @@ async fn connection(
         Ok(Ok(stream)) => converse(stream, state, stop, seat).await,
         Ok(Err(error)) => {
             state.metrics.handshakes_failed.inc();
-            tracing::debug!(%error, "a handshake failed");
+            tracing::debug!(%error, "TLS handshake failed");
         }
         Err(_) => {
             state.metrics.handshakes_failed.inc();
-            tracing::debug!("a handshake took too long");
+            tracing::debug!("TLS handshake timed out");
         }
     }
 }
@@ -199,7 +199,7 @@ fn converse(
 
 fn note(ended: hyper::Result<()>) {
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 

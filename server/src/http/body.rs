@@ -33,7 +33,7 @@ pub(super) async fn message(
 ) -> Result<(Bytes, Share), Refused> {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     if content_type.is_none_or(|is| is != CONTENT_TYPE) {
-        let why = format!("the body must be of type {CONTENT_TYPE}");
+        let why = format!("the request body must have content type {CONTENT_TYPE}");
         return Err(refusal(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             FailureKind::InvalidInput,
@@ -47,7 +47,7 @@ pub(super) async fn message(
     let time = Duration::from_millis(state.limits.request_ms);
     let collected = tokio::time::timeout(time, collect(body, most, &memory)).await;
     let (bytes, share) = collected.unwrap_or_else(|_| {
-        let why = "the body did not come in time";
+        let why = "timed out reading the request body";
         Err(refusal(
             StatusCode::REQUEST_TIMEOUT,
             FailureKind::InvalidInput,
@@ -65,7 +65,7 @@ async fn collect(
     most: usize,
     memory: &Arc<Budget>,
 ) -> Result<(Bytes, Share), Refused> {
-    let no_room = || overloaded("too many bytes of requests are under way");
+    let no_room = || overloaded("too many request bytes are in flight");
     let mut share = memory.take(0).ok_or_else(no_room)?;
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(most);
     let mut first = Bytes::new();
@@ -73,7 +73,7 @@ async fn collect(
     let mut length = 0;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            let why = format!("the body broke off: {error}");
+            let why = format!("failed to read the request body: {error}");
             refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why)
         })?;
         let Ok(data) = frame.into_data() else {
@@ -105,7 +105,7 @@ async fn collect(
 const RESERVE_MAX: usize = 1 << 20;
 
 fn too_long(most: usize) -> Refused {
-    let why = format!("the body has more than {most} bytes");
+    let why = format!("the request body exceeds {most} bytes");
     refusal(
         StatusCode::PAYLOAD_TOO_LARGE,
         FailureKind::InvalidInput,

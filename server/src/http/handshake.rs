@@ -26,7 +26,7 @@ pub(super) async fn perform(
     let read = stream.peek(&mut first).await?;
     if read == 1 && first[0] != TLS_HANDSHAKE {
         tell_plain(&mut stream).await?;
-        return Err(io::Error::other("it began without TLS"));
+        return Err(io::Error::other("the client did not start a TLS handshake"));
     }
     let accept = TlsAcceptor::from(tls.server())
         .accept(stream)

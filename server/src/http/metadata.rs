@@ -1,5 +1,5 @@
-//! The chain of epochs: what follows an epoch, questions of servers that propose one, and changes
-//! of buckets and members; a chain that is begun anew.
+//! The metadata endpoints: fetching newer epochs, Paxos messages from proposers, bucket and
+//! membership changes, and forced reconfiguration.
 
 use super::State;
 use super::body::{self, Arriving};
@@ -27,12 +27,12 @@ pub(super) async fn deltas(
     let after = after(uri.query().unwrap_or_default())
         .map_err(|why| refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why))?;
     let deltas = metadata::deltas(state, after).await.map_err(|error| {
-        let why = format!("the chain of epochs cannot be read: {error}");
+        let why = format!("cannot read the metadata log: {error}");
         internal(why)
     })?;
     let bytes = codec::encode(&deltas);
     let share = memory.take(bytes.capacity());
-    let share = share.ok_or_else(|| overloaded("too many bytes of replies are under way"))?;
+    let share = share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?;
     Ok(held(bytes, share))
 }
 
@@ -43,7 +43,7 @@ fn after(query: &str) -> Result<EpochId, String> {
         match part.split_once('=') {
             Some(("after", number)) => {
                 let number = number.parse();
-                point.number = number.map_err(|_| "`after` must be the number of an epoch")?;
+                point.number = number.map_err(|_| "`after` must be an epoch number")?;
             }
             Some(("hash", hash)) => point.hash = hash.parse()?,
             Some(("generation", generation)) => {
@@ -68,7 +68,7 @@ pub(super) async fn answer(
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
     let answer = metadata::answer(state, request.question).await;
-    let answer = answer.map_err(|Failed| internal("this server stops"))?;
+    let answer = answer.map_err(|Failed| internal("this node is shutting down"))?;
     let node = state.node;
     Ok(message(&ChainReply {
         cluster,
@@ -107,7 +107,7 @@ pub(super) async fn change_member(
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
     if is_peer && !matches!(request.command, MemberCommand::Join(_)) {
-        let why = "a server may join; for other changes of members role admin is needed";
+        let why = "role peer may only join; other membership changes require role admin";
         let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
         return Err(refusal(status, kind, why));
     }
@@ -133,7 +133,7 @@ pub(super) async fn recover(
     match recovered.await.unwrap_or(Err(Failed)) {
         Ok(reply) => Ok(message(&reply)),
         Err(Failed) => Err(internal(
-            "this server stops; the recovery may have been begun",
+            "this node is shutting down; the recovery may have started",
         )),
     }
 }
@@ -152,14 +152,16 @@ fn made(changed: Result<impl Serialize, NotMade>) -> Result<Response, Refused> {
         )),
         Err(NotMade::Unavailable { why, exposed }) => {
             let later = match exposed {
-                true => "; the change may be made later all the same",
+                true => "; the change may still be applied later",
                 false => "",
             };
             let status = StatusCode::SERVICE_UNAVAILABLE;
             let why = format!("{why}{later}");
             Err(refusal(status, FailureKind::Unavailable, why))
         }
-        Err(NotMade::Failed) => Err(internal("this server stops; the change may be made later")),
+        Err(NotMade::Failed) => Err(internal(
+            "this node is shutting down; the change may still be applied later",
+        )),
     }
 }
 

@@ -38,7 +38,7 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     if !operations.iter().any(is_page) {
         return Ok(());
     }
-    let why = "what a server holds of an arc is told to other servers only";
+    let why = "streaming a token range requires role peer";
     let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
     Err(refusal(status, kind, why))
 }
@@ -96,7 +96,7 @@ fn shorten(answers: &mut [Answer]) -> usize {
     for answer in answers {
         let more = answer_bytes(answer);
         if is_read(answer) && bytes > 0 && bytes + more > REPLY_BYTES_MAX {
-            let why = "the values asked for do not fit into one reply";
+            let why = "the requested values do not fit in one reply";
             *answer = Answer::Refused(Refusal {
                 retry_after_ms: Some(AGAIN_MS),
                 ..Refusal::new(RefusalKind::Overloaded, why)
@@ -168,7 +168,7 @@ pub(super) async fn answer(
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     let deadline = arrived + budget;
     if !state.epochs.begun(deadline).await {
-        let why = "this server has just started, and still asks the others for the newest epoch";
+        let why = "this node has just started and is still fetching the newest epoch";
         return Err(overloaded(why));
     }
     // Another view may have taken effect since the request began.
@@ -177,7 +177,7 @@ pub(super) async fn answer(
     }
     let answered = work(state, request, (arrived, budget), is_peer).await;
     let mut answered = answered.map_err(|Failed| {
-        let why = "the store failed; it is not known what was written. This server stops";
+        let why = "the store failed, so the write outcome is unknown; this node is shutting down";
         refusal(
             StatusCode::INTERNAL_SERVER_ERROR,
             FailureKind::Internal,
@@ -202,7 +202,7 @@ pub(super) async fn answer(
         true => memory.take_anyway(bytes.capacity()),
         false => {
             let share = memory.take(bytes.capacity());
-            share.ok_or_else(|| overloaded("too many bytes of replies are under way"))?
+            share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
         }
     };
     state.metrics.sent_bytes.inc_by(bytes.len() as u64);

@@ -81,7 +81,8 @@ pub(crate) fn overloaded(message: &str) -> Refused {
 const RETRY_MS: u32 = 100;
 
 pub(crate) fn wrong_cluster(theirs: ClusterId, ours: ClusterId) -> Refused {
-    let why = format!("cluster {theirs} is meant, this server is of {ours}");
+    let why =
+        format!("the request is for cluster {theirs}, but this node belongs to cluster {ours}");
     refusal(
         StatusCode::MISDIRECTED_REQUEST,
         FailureKind::WrongCluster,

@@ -13,21 +13,21 @@ use std::sync::Arc;
 /// What is kept for servers that are away.
 pub(super) async fn hints(state: &Arc<State>) -> Result<Response, Refused> {
     let report = background::report(state).await;
-    let report = report.map_err(|error| unread("what is kept for others", &error))?;
+    let report = report.map_err(|error| unread("the hints", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
 /// How much is held, and how far copies are.
 pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
     let report = background::status(state).await;
-    let report = report.map_err(|error| unread("what is held", &error))?;
+    let report = report.map_err(|error| unread("the storage status", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
 /// Whether this server can be stopped. A status says it, so that a script need not read the answer.
 pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused> {
     let reply = safe_to_stop::ask(state).await;
-    let reply = reply.map_err(|error| unread("what is unfinished", &error))?;
+    let reply = reply.map_err(|error| unread("the pending work", &error))?;
     let status = match reply.reasons.is_empty() {
         true => StatusCode::OK,
         false => StatusCode::CONFLICT,
@@ -40,7 +40,7 @@ fn message(status: StatusCode, message: &impl Serialize) -> Response {
 }
 
 fn unread(what: &str, error: &StoreError) -> Refused {
-    let why = format!("{what} cannot be read: {error}; the server's log says more");
+    let why = format!("cannot read {what}: {error}; see the node's log");
     refusal(
         StatusCode::INTERNAL_SERVER_ERROR,
         FailureKind::Internal,

@@ -1,5 +1,5 @@
-//! Where a server's first view comes from: the cluster file, a server of the cluster that it joins,
-//! or itself, if it begins a cluster. Later starts go on with what is stored.
+//! Obtains a node's first view: from the cluster file, from a node of the cluster that it joins, or
+//! by creating one when it bootstraps a cluster. Later starts continue from the stored log.
 
 use crate::cluster_file::{ClusterFile, MemberEntry};
 use crate::config::Config;
@@ -33,7 +33,7 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// The name for people of a cluster that a server begins.
 const NAME: &str = "annulet";
 
-/// See the module.
+/// The source of a node's first view.
 pub(crate) enum FirstView {
     /// The cluster file's, and which of its members this server is.
     File(Box<View>, NodeId),
@@ -163,7 +163,10 @@ async fn join(
             Ok(given) => return Ok(given),
             Err(errors) => why = errors,
         }
-        tracing::info!(why = why.join("; "), "no server to join gives the view yet");
+        tracing::info!(
+            why = why.join("; "),
+            "cannot get the view from any `join` address yet"
+        );
     }
     Err(ServerError::NoSeed(why.join("; ")))
 }
@@ -196,7 +199,7 @@ async fn first_given(
 
 async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
     let given = timeout(GIVE, given_by(cluster, seed, tls)).await;
-    let given = given.unwrap_or_else(|_| Err("it does not answer in time".into()));
+    let given = given.unwrap_or_else(|_| Err("timed out".into()));
     given.map_err(|error| format!("`{seed}`: {error}"))
 }
 
@@ -206,12 +209,12 @@ async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Ba
     let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
     let view = codec::decode_view(&body).map_err(|error| error.to_string())?;
     if view.cluster != cluster {
-        return Err(format!("it is of cluster {}", view.cluster));
+        return Err(format!("the node belongs to cluster {}", view.cluster));
     }
     let mut records = Vec::new();
     if let Err(why) = records_before(&view, &mut link, &mut records).await {
         // They only help who is asked again for a change of long ago.
-        tracing::info!(%why, "not all earlier epochs are known here");
+        tracing::info!(%why, "failed to fetch all earlier epochs");
     }
     let noted = earlier(&view, &records);
     Ok((view, noted))
@@ -234,7 +237,7 @@ async fn records_before(
         };
         let last = EpochRecord::decode(last).map_err(|error| error.to_string())?;
         if last.number <= after {
-            return Err("it gives other epochs than it was asked for".into());
+            return Err("the node returned different epochs than requested".into());
         }
         after = last.number;
         records.extend(found.records);

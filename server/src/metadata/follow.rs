@@ -1,6 +1,5 @@
-//! Newer epochs, fetched from others: at the start, when a peer's greeting tells of one, and when a
-//! request needs one. The last is the only time that a server talks to another while a client
-//! waits.
+//! Fetches newer epochs from peers: at startup, when a heartbeat reveals one, and when a request
+//! needs one. The last case is the only one in which a node contacts another while a client waits.
 
 use super::{answer, stop};
 use crate::clock;
@@ -32,7 +31,7 @@ const FETCH: Duration = Duration::from_secs(10);
 /// Members besides the keepers that are asked for an epoch.
 const OTHERS: usize = 3;
 
-/// Each is held by the one that is under way.
+/// Locks that serialize epoch lookups. Each is held by the lookup in progress.
 #[derive(Debug, Default)]
 pub(crate) struct LookUps {
     /// Look-ups for requests: when the last one ended, if it found nothing new.
@@ -65,7 +64,8 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
         Ok(answered) if answered >= enough => {}
         Ok(_) | Err(_) => tracing::warn!(
             epoch = state.view().epoch,
-            "too few keepers say whether there is a newer epoch; going on with this one"
+            "too few metadata voters replied to check for a newer epoch; continuing with the \
+             current one"
         ),
     }
 }
@@ -80,7 +80,7 @@ pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
     let (state, node, first) = (Arc::clone(state), theirs.node, theirs.first);
     tokio::spawn(async move {
         if let Err(why) = compare(&state, node, point, first).await {
-            tracing::debug!(peer = %node, %why, "newer epochs cannot be fetched");
+            tracing::debug!(peer = %node, %why, "failed to fetch newer epochs");
         }
     });
 }
@@ -103,7 +103,7 @@ async fn compare(
             };
             timeout(FETCH, fetch(state, node))
                 .await
-                .map_err(|_| "it did not answer in time")?
+                .map_err(|_| "timed out")?
         }
         // It acts under what is only held here: a majority of its keepers holds it.
         Relation::Same => settle(state, newest).await,
@@ -112,8 +112,8 @@ async fn compare(
             tracing::warn!(
                 peer = %node,
                 epoch = theirs.number,
-                "a peer acts under an epoch that was given up by a recovery: it stops when it \
-                 hears of that"
+                "a peer is using an epoch that a forced reconfiguration abandoned; it will exit \
+                 when it learns this"
             );
             Ok(())
         }
@@ -130,7 +130,9 @@ async fn compare(
 async fn settle(state: &Arc<State>, settled: EpochId) -> Result<(), String> {
     let offer = ChainQuestion::Offer(Offer::new(Vec::new(), settled, settled));
     let answered = answer(state, offer).await;
-    answered.map(drop).map_err(|_| "this server stops".into())
+    answered
+        .map(drop)
+        .map_err(|_| "this node is shutting down".into())
 }
 
 /// A request is about an epoch or a bucket that is not known here: waits until it is, or until the
@@ -161,7 +163,7 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
     if looked.await.is_err() {
         tracing::debug!(
             epoch = number_of(request.epoch),
-            "what a request is about was not found in time"
+            "timed out fetching the epoch that a request needs"
         );
     }
 }
@@ -225,17 +227,18 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
             ..
         } = found;
         if cluster != state.view().cluster {
-            return Err(format!("it is of cluster {cluster}"));
+            return Err(format!("the node belongs to cluster {cluster}"));
         }
         if fork {
             if newest.number > first {
                 stop(state, format!("peer {node} is at epoch {}", newest.number));
             }
-            return Err("its chain does not hold what is here".into());
+            return Err("the peer's metadata log does not contain this node's epoch".into());
         }
         if first > ours.number {
             return Err(format!(
-                "its chain begins with epoch {first}: others have what is before"
+                "the peer's metadata log starts at epoch {first}: earlier epochs must come from \
+                 other nodes"
             ));
         }
         if records.is_empty() {
@@ -247,8 +250,8 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
         let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));
         match answer(state, offer).await {
             Ok(ChainAnswer::Holds(point)) if point.number > ours.number => {}
-            Ok(other) => return Err(format!("what it has cannot be taken: {other:?}")),
-            Err(_) => return Err("this server stops".into()),
+            Ok(other) => return Err(format!("cannot apply the peer's epochs: {other:?}")),
+            Err(_) => return Err("this node is shutting down".into()),
         }
     }
 }
@@ -262,7 +265,7 @@ async fn newest(state: &Arc<State>) -> Result<EpochId, String> {
 /// Connects to a member.
 async fn open(state: &State, node: NodeId) -> Result<Link, String> {
     let view = state.view();
-    let member = view.member(node).ok_or("it is no member any more")?;
+    let member = view.member(node).ok_or("the node is no longer a member")?;
     let address = state.links.moved.address(node, &member.address);
     Link::open(view.cluster, &state.links.tls, &address).await
 }
@@ -280,7 +283,7 @@ pub(super) fn spread(state: &Arc<State>, record: bytes::Bytes, settled: EpochId)
         tokio::spawn(async move {
             let told = super::propose::ask(&state, node, offer).await;
             if let Err(why) = told {
-                tracing::debug!(peer = %node, %why, "a peer does not take a new epoch");
+                tracing::debug!(peer = %node, %why, "failed to send a new epoch to a peer");
             }
         });
     }

@@ -1,9 +1,9 @@
-//! A server that was not in a cluster file becomes a member by itself: it proposes the epoch that
-//! admits it, later the one that says where it is now, and lets the member leave that it replaces.
-//! It owns its share when the others have seen that it holds the view (`course`).
+//! Joins a node that is not in a cluster file. The node proposes the epoch that admits it, later
+//! proposes any change of its address, and decommissions the node that it replaces. It gets its
+//! share of the data once the controller has seen that it has the view (see `reconcile`).
 //!
-//! One of the cluster file is a member from the first epoch on. Of itself it says only where it is,
-//! if any of the others has another address.
+//! A node in the cluster file is a member from the first epoch. It only announces its address, if a
+//! peer has a different one for it.
 
 use super::propose::{self, NotMade};
 use super::{Ended, State};
@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Time until a change is tried again that could not be decided.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// How a server is a member.
+/// How this node becomes a member of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Membership {
     /// By the cluster file, in which it has this address.
@@ -31,7 +31,7 @@ pub(crate) enum Membership {
     Joins(JoinRequest),
 }
 
-/// As what a server is to be a member.
+/// The settings with which a node asks to join.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinRequest {
     /// It, as it joins.
@@ -131,13 +131,14 @@ async fn stay(state: &Arc<State>, address: &str) {
             match change(state, MemberCommand::Set(set)).await {
                 Ok(()) => {
                     told = state.view().ordinal();
-                    tracing::info!(address, "the others are told where this server is");
+                    tracing::info!(address, "announced this node's address to the cluster");
                 }
                 Err(NotMade::Failed) => return,
                 Err(why) => tracing::warn!(
                     ?why,
                     address,
-                    "the others have another address of this server, and cannot be told yet"
+                    "the cluster has a different address for this node, and it cannot be updated \
+                     yet"
                 ),
             }
         }
@@ -171,7 +172,7 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
         };
         match made {
             Ok(()) => {
-                tracing::info!(?next, "a change of its membership is made");
+                tracing::info!(?next, "membership change applied");
                 if next == Next::Join && state.view().member(state.node).is_none() {
                     // It was made before, and undone since: asking again at once changes nothing.
                     tokio::time::sleep(AGAIN).await;
@@ -182,11 +183,11 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
                 return refused(state, &objection, &view, wish);
             }
             Err(NotMade::Rejection(objection)) => {
-                tracing::warn!(%objection, ?next, "a change of its membership is refused");
+                tracing::warn!(%objection, ?next, "membership change rejected");
                 tokio::time::sleep(AGAIN).await;
             }
             Err(NotMade::Unavailable { why, .. }) => {
-                tracing::warn!(why, ?next, "a change of its membership cannot be decided");
+                tracing::warn!(why, ?next, "membership change could not be decided");
                 tokio::time::sleep(AGAIN).await;
             }
         }
@@ -208,7 +209,7 @@ async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMad
 /// Ends this server: as it is set up it cannot be a member.
 fn refused(state: &State, objection: &Rejection, view: &View, wish: &JoinRequest) {
     let why = format!("{objection}{}", advice(view, wish));
-    tracing::error!(why, "this server cannot join");
+    tracing::error!(why, "this node cannot join");
     end(state, Ended::Refused(why.clone()), why);
 }
 
@@ -221,15 +222,17 @@ fn advice(view: &View, wish: &JoinRequest) -> String {
     let replaced = wish.replaces.and_then(|id| view.member(id));
     let to_do = match replaced.is_some_and(|member| member.address == *address) {
         // Two were lost here, and it replaces one.
-        true => format!("let it leave by `annulet node leave {id}`, and start this server again"),
-        false => format!("start this server with `--replace {id}`"),
+        true => {
+            format!("decommission it with `annulet node leave {id}`, then start this node again")
+        }
+        false => format!("start this node with `--replace {id}`"),
     };
-    format!("; if that one's data is lost, or it is to be taken out of service, {to_do}")
+    format!("; if that node's data is lost or the node is being retired, {to_do}")
 }
 
 fn has_left(state: &State) {
-    tracing::error!("this server has left, and others have its place");
-    end(state, Ended::Left, "it has left the cluster");
+    tracing::error!("this node has left the cluster");
+    end(state, Ended::Left, "the node has left the cluster");
 }
 
 /// Ends a server whose store is well.
@@ -250,9 +253,9 @@ fn warn_of_differences(view: &View, wish: &JoinRequest) {
             capacity = is.capacity,
             zone = is.zone,
             region = is.region,
-            "this server has joined with other settings than it is started with; these count: \
-             `annulet cluster apply` changes capacity and zone, and for another region it has to \
-             join anew, with an empty folder and `--replace`"
+            "this node's configuration differs from the logged settings, which it joined with and \
+             which stay in effect; change capacity and zone with `annulet cluster apply`; to \
+             change the region, join again with an empty data directory and `--replace`"
         );
     }
 }

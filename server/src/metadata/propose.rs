@@ -1,5 +1,5 @@
-//! The next epoch: a change that somebody asks for is proposed until it is decided, or cannot be
-//! any more. What somebody else left in the middle, dead or cut off, is brought to its end.
+//! Proposes the next epoch. A requested change is retried until it is decided or no longer applies.
+//! An epoch that a crashed or partitioned proposer left unfinished is completed.
 
 use super::{answer, follow, in_chain, offer_after};
 use crate::clock;
@@ -42,7 +42,7 @@ const UNREACHABLE_AGAIN: Duration = Duration::from_millis(200);
 /// How long whoever began something has for it before others finish it; up to twice as long.
 const FINISH_AFTER: Duration = Duration::from_millis(1_500);
 
-/// Why a change was not made.
+/// Why a change was not applied.
 #[derive(Debug)]
 pub(crate) enum NotMade {
     /// It cannot be.
@@ -143,7 +143,8 @@ async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
         return Ok(());
     }
     let why = format!(
-        "server {node} answers, so what it has is not lost: let it leave by `annulet node leave`"
+        "node {node} is reachable, so its data is not lost: decommission it with `annulet node \
+         leave`"
     );
     Err(NotMade::Rejection(Rejection::Conflict(why)))
 }
@@ -167,7 +168,7 @@ pub(super) async fn make(
 ) -> Result<(Arc<View>, EpochRecord), NotMade> {
     let deadline = clock::now() + CHANGE;
     let (mut exposed, mut is_newest) = (false, false);
-    let mut why = "other changes are under way".to_owned();
+    let mut why = "other changes are in progress".to_owned();
     let unavailable = |why, exposed| Err(NotMade::Unavailable { why, exposed });
     let Ok(mut turn) = timeout(CHANGE, state.epochs.turn.lock()).await else {
         return unavailable(why, exposed);
@@ -181,7 +182,8 @@ pub(super) async fn make(
             return unavailable(why, exposed);
         }
         if state.epochs.chain.lock().await.is_sealed() {
-            let why = "a recovery was begun and is not over: `annulet cluster recover` ends it";
+            let why = "a forced reconfiguration is unfinished: run `annulet cluster recover` to \
+                       finish it";
             return unavailable(why.into(), exposed);
         }
         let wanted = match own(&before) {
@@ -198,7 +200,10 @@ pub(super) async fn make(
         match attempt(state, proposer, &mut exposed).await? {
             Outcome::Settled(record) => conclude(state, record).await?,
             Outcome::Unsettled(_) => {
-                why = "it was decided, but too few keepers answer to go on from it".into();
+                why =
+                    "the change was decided, but too few metadata voters are reachable for it to \
+                     take effect"
+                        .into();
                 pause(UNREACHABLE_AGAIN).await;
             }
             Outcome::Lost(ballot) => {
@@ -208,7 +213,9 @@ pub(super) async fn make(
             Outcome::Unreachable { why: said } => {
                 let said = said.map(|said| format!(": {said}")).unwrap_or_default();
                 let keepers = before.tip.keepers.len();
-                why = format!("fewer than a majority of the {keepers} keepers answer{said}");
+                why = format!(
+                    "fewer than a majority of the {keepers} metadata voters are reachable{said}"
+                );
                 pause(UNREACHABLE_AGAIN).await;
             }
         }
@@ -308,7 +315,7 @@ pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option
     let mut exposed = false;
     match attempt(state, proposer, &mut exposed).await {
         Ok(Outcome::Settled(record)) => {
-            tracing::info!("an epoch that was begun by somebody is finished");
+            tracing::info!("completed an epoch that was left unfinished");
             // A store that failed ends the server.
             let _ = conclude(state, record).await;
             return None;
@@ -345,7 +352,7 @@ pub(super) async fn attempt(
                     match answer(state, offer).await? {
                         ChainAnswer::Holds(_) => effects.extend(proposer.handle_taken()),
                         other => {
-                            tracing::error!(?other, "a decided epoch cannot be taken here");
+                            tracing::error!(?other, "failed to apply a decided epoch");
                             return Ok(Outcome::Unsettled(record));
                         }
                     }
@@ -359,7 +366,7 @@ pub(super) async fn attempt(
         match asked.join_next().await {
             Some(Ok((from, Ok(answer)))) => effects.extend(proposer.handle_answer(from, answer)),
             Some(Ok((from, Err(why)))) => {
-                tracing::debug!(keeper = %from.node, %why, "a keeper does not answer");
+                tracing::debug!(keeper = %from.node, %why, "a metadata voter did not reply");
                 effects.extend(proposer.handle_failure(from));
             }
             Some(Err(_)) => return Err(Failed),
@@ -384,7 +391,7 @@ pub(super) async fn ask(
 ) -> Result<ChainAnswer, String> {
     if node == state.node {
         let answered = answer(state, question).await;
-        return answered.map_err(|_| "this server stops".into());
+        return answered.map_err(|_| "this node is shutting down".into());
     }
     let view = state.view();
     let request = ChainRequest {
@@ -397,6 +404,6 @@ pub(super) async fn ask(
     let reply = codec::decode_chain_reply(&body).map_err(|error| error.to_string())?;
     match reply.node == node {
         true => Ok(reply.answer),
-        false => Err(format!("{} answers in its place", reply.node)),
+        false => Err(format!("a different node replied: {}", reply.node)),
     }
 }

@@ -1,5 +1,5 @@
-//! What follows a view by itself: time, threads and connections for what
-//! `annulet_ring::rebalance::controller` decides.
+//! Proposes the automatic changes to a view. `annulet_ring::rebalance::controller` makes the
+//! decisions; this module supplies timers, threads and connections.
 
 use super::propose::{self, NotMade};
 use crate::clock;
@@ -48,10 +48,10 @@ pub(super) async fn run(state: &Arc<State>) {
                 pause = Duration::from_millis(controller.handle_end(&view, found, took_ms));
             }
             Err(NotMade::Rejection(objection)) => {
-                tracing::debug!(%objection, "what was to follow the view does not any more");
+                tracing::debug!(%objection, "the next rebalance step no longer applies");
             }
             Err(NotMade::Unavailable { why, .. }) => {
-                tracing::warn!(%why, "what is to follow the view cannot be decided now");
+                tracing::warn!(%why, "the next rebalance step cannot be decided now");
             }
             Err(NotMade::Failed) => return,
         }
@@ -73,10 +73,10 @@ async fn step(
         return Ok(false);
     };
     let (opened, members) = (record.lists.len(), record.members.len());
-    tracing::info!(lists = opened, members, "the ring goes on");
+    tracing::info!(lists = opened, members, "proposing the next rebalance step");
     let own = |now: &View| match now.point() == view.point() {
         true => Ok(record.clone()),
-        false => Err(Rejection::Conflict("the view is another one".into())),
+        false => Err(Rejection::Conflict("the view has changed".into())),
     };
     propose::make(state, change, own).await?;
     Ok(true)
@@ -129,12 +129,12 @@ async fn plan(
     match tokio::task::spawn_blocking(follows).await {
         Ok(Ok(record)) => Ok(record),
         Ok(Err(error)) => {
-            tracing::error!(%error, "no table can be planned for these members");
+            tracing::error!(%error, "cannot plan a partition table for the current nodes");
             Ok(None)
         }
         // Others of this server's duties go on, and the next view may be no such case.
         Err(error) if error.is_panic() => {
-            tracing::error!(%error, "a fault in planning what moves: report it");
+            tracing::error!(%error, "rebalance planning panicked; this is a bug, please report it");
             Ok(None)
         }
         Err(_) => Err(NotMade::Failed),

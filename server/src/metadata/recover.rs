@@ -1,5 +1,6 @@
-//! The chain is begun anew after a majority of its keepers was lost: connections and time for what
-//! `annulet_ring::metadata::recovery` decides. Only an operator asks for it.
+//! Runs a forced reconfiguration after a majority of the metadata voters is lost, only ever at an
+//! operator's request. `annulet_ring::metadata::recovery` makes the decisions; this module supplies
+//! timers and connections.
 
 use super::propose::{self, QUESTION, attempt};
 use super::{answer, follow, in_chain};
@@ -54,7 +55,7 @@ pub(crate) async fn recover(
         recovery, proceed, ..
     } = request;
     let Ok(_turn) = timeout(TURN, state.epochs.turn.lock()).await else {
-        let why = "this server is busy with a change: ask again".into();
+        let why = "this node is busy with another metadata change: try again".into();
         return Ok(reply(state, empty(state), RecoverOutcome::Refused(why)));
     };
     if let Some(begun) = begun(state, recovery).await {
@@ -70,7 +71,9 @@ pub(crate) async fn recover(
         Outcome::Refused(why) => RecoverOutcome::Refused(why),
         Outcome::Interrupted(why) => RecoverOutcome::Interrupted(why),
         Outcome::Behind(node) => {
-            let why = format!("{node} holds newer epochs, which cannot be fetched: ask it itself");
+            let why = format!(
+                "cannot fetch the newer epochs of node {node}: run the recovery on that node"
+            );
             RecoverOutcome::Refused(why)
         }
         Outcome::Begun(record, anew) => {
@@ -92,7 +95,8 @@ fn warn(report: &Report, anew: &ForcedReconfiguration) {
         generation,
         epoch = number,
         lost = silent.join(", "),
-        "the chain of epochs is BEGUN ANEW: epochs that only the lost members knew are given up"
+        "forced reconfiguration of the metadata log: epochs known only to the lost nodes are \
+         abandoned"
     );
 }
 
@@ -176,7 +180,7 @@ async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<
                 fetched = true;
                 let fetching = timeout(FETCH, follow::fetch(state, node)).await;
                 if let Ok(Err(why)) = fetching {
-                    tracing::warn!(peer = %node, %why, "newer epochs cannot be fetched");
+                    tracing::warn!(peer = %node, %why, "failed to fetch newer epochs");
                 }
             }
             _ => return Ok(report),
@@ -207,7 +211,7 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
                     effects.extend(match answer(state, offer).await? {
                         ChainAnswer::Holds(_) => machine.handle_taken(),
                         other => {
-                            let why = format!("it cannot be held here: {other:?}");
+                            let why = format!("cannot store the new epoch on this node: {other:?}");
                             machine.handle_not_taken(why)
                         }
                     });

@@ -1,4 +1,4 @@
-//! The view that this server acts under, encoded once.
+//! The view in effect on this node, encoded once for all requests.
 
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Fast, and nearly as small as it gets: owner lists are close to random.
 const ZSTD_LEVEL: i32 = 3;
 
-/// A view and its bytes.
+/// A view and its encoding.
 #[derive(Clone, Debug)]
 pub(crate) struct ServedView {
     pub(crate) view: Arc<View>,
@@ -88,8 +88,8 @@ impl ServedView {
     }
 }
 
-/// The view in use. A new one takes effect for reads at once, and for writes between two batches:
-/// only the write lane sets it.
+/// The view in effect. A new view applies to reads immediately, and to writes between two batches,
+/// because only the writer thread installs it.
 #[derive(Debug)]
 pub(crate) struct Current {
     view: ArcSwap<ServedView>,

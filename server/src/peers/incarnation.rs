@@ -1,5 +1,5 @@
-//! By which data this server knows the members, and they it: `annulet_replica::metadata::incarnation` says what
-//! follows.
+//! Exchanges store incarnations with peers, to detect a lost or rolled-back disk. The rules are in
+//! `annulet_replica::metadata::incarnation`.
 
 use crate::clock;
 use crate::http::State;
@@ -13,7 +13,7 @@ use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// What is noted durably.
+/// The store incarnations that this node has durably recorded.
 #[derive(Debug)]
 pub(crate) struct KnownIncarnations {
     own: NodeId,
@@ -89,13 +89,13 @@ fn sought_instead(view: &View, own: NodeId, theirs: &Hello) -> Option<NodeId> {
 fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
     if let Some(sought) = sought_instead(&state.view(), state.node, theirs) {
         let why = format!(
-            "it has begun a cluster of its own beside the one that has member {sought} at its \
-             address. If its disk was lost, move the data folder away, and start this server with \
-             `--join ADDRESS --replace {sought}` in place of `--bootstrap`. If the other cluster \
-             was given up, stop server {} of it, and start this one again",
+            "it bootstrapped a new cluster, but an existing cluster has node {sought} at its \
+             address. If its disk was lost, move the data directory away, and start this node with \
+             `--join ADDRESS --replace {sought}` instead of `--bootstrap`. If the existing cluster \
+             was abandoned, stop its node {}, then start this node again",
             theirs.node
         );
-        tracing::error!(why, "this server must not answer");
+        tracing::error!(why, "this node must not serve requests");
         end(state, Ended::Refused(why.clone()), why);
         return Err(Failed);
     }
@@ -108,7 +108,8 @@ fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
     let view = state.view();
     let by = view.member(theirs.node).map(|member| &member.address);
     let by = by.map_or("ADDRESS", |address| address).to_owned();
-    tracing::error!(%why, by, "this server's data is not what its member had: it must not answer");
+    tracing::error!(%why, by, "this node's data was lost or rolled back; it must not serve \
+                               requests");
     end(state, Ended::Lost { why, by }, why.to_string());
     Err(Failed)
 }

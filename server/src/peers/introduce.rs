@@ -47,8 +47,8 @@ async fn wait(state: &Arc<State>, tls: &Arc<Tls>) {
     while round(state, tls).await.is_none() {
         if !told {
             tracing::info!(
-                "this server has no data yet, and answers when half of the other servers have said \
-                 that they know of none: start them, too"
+                "this node has no data yet, and will serve once half of the other nodes confirm \
+                 that it never had any; start them too"
             );
             told = true;
         }

@@ -61,13 +61,13 @@ impl Links {
         (path, message): (&str, Vec<u8>),
         (time, most): (Duration, usize),
     ) -> Result<Bytes, String> {
-        let member = view.member(to).ok_or("it is no member any more")?;
+        let member = view.member(to).ok_or("the node is no longer a member")?;
         let address = self.moved.address(to, &member.address);
         let posted = self.post_at(view.cluster, &address, path, message.into(), most);
         timeout(time, posted).await.unwrap_or_else(|_| {
             // Whoever asks next must not wait as long for another one that is as dead.
             self.idle().retain(|link| link.address != address);
-            Err("it did not answer in time".into())
+            Err("timed out".into())
         })
     }
 
@@ -88,7 +88,7 @@ impl Links {
             return answer;
         }
         let opened = timeout(CONNECT, Link::open(cluster, &self.tls, address)).await;
-        let mut link = opened.map_err(|_| "it cannot be reached in time")??;
+        let mut link = opened.map_err(|_| "timed out connecting")??;
         let answer = link.ask(Method::POST, path, message, most).await?;
         self.keep(link);
         answer
@@ -141,7 +141,11 @@ impl Link {
             Caller::Known {
                 role: Role::Peer, ..
             } => {}
-            other => return Err(format!("it is no peer: {other:?}")),
+            other => {
+                return Err(format!(
+                    "the remote certificate does not have role peer: {other:?}"
+                ));
+            }
         }
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| error.to_string())?;
@@ -211,7 +215,7 @@ impl Link {
         }
         let failure = codec::decode_failure(&body).map(|failure| failure.message);
         let why = failure.unwrap_or_default();
-        Ok(Err(format!("it answers {status}: {why}")))
+        Ok(Err(format!("the peer replied {status}: {why}")))
     }
 }
 

@@ -79,7 +79,7 @@ pub(super) async fn seek(state: &Arc<State>, tls: &Arc<Tls>) {
         let (state, tls) = (Arc::clone(state), Arc::clone(tls));
         looks.spawn(async move {
             if let Ok(Err(why)) = timeout(GREETING, look(&state, &tls, &address)).await {
-                tracing::debug!(%address, %why, "no member is found there");
+                tracing::debug!(%address, %why, "found no cluster member at a `join` address");
             }
         });
     }
@@ -108,7 +108,7 @@ async fn look(state: &Arc<State>, tls: &Tls, address: &str) -> Result<(), String
         address: peer.address,
         listed: member.address.clone(),
     };
-    tracing::info!(%node, ?found, "a member is found by an address to join by");
+    tracing::info!(%node, ?found, "found a cluster member through a `join` address");
     state.links.moved.note(node, found);
     Ok(())
 }

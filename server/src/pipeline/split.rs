@@ -66,7 +66,7 @@ impl Split {
                     split.answers[at] = Answer::Written(Written::default());
                 }
                 Demand::Unknown => {
-                    let why = "this server's version does not know the operation";
+                    let why = "this node's version does not support the operation";
                     let refusal = Refusal::new(RefusalKind::Unsupported, why);
                     split.answers[at] = Answer::Refused(refusal);
                 }
@@ -95,7 +95,7 @@ impl Split {
         let places = std::mem::take(&mut self.mutation_at);
         for (mutation, at) in mutations.into_iter().zip(places) {
             if brings_again(&mutation) {
-                let why = "this server's disk is full: it takes no repairs, until there is room";
+                let why = "this node's disk is full: it rejects repair writes until space is freed";
                 self.answers[at] = Answer::Refused(Refusal::new(RefusalKind::Full, why));
             } else {
                 self.mutations.push(mutation);

@@ -235,8 +235,8 @@ impl Writer {
         for bucket in self.due(buckets, view) {
             tracing::warn!(
                 bucket,
-                "a key has more than {SIBLINGS_WARNED} concurrent values, and takes {SIBLINGS_MAX} \
-                 at most: its writers should hand back the context that a read gave them"
+                "sibling explosion: a key has more than {SIBLINGS_WARNED} siblings, and the limit \
+                 is {SIBLINGS_MAX}; writers should pass the context that their read returned"
             );
         }
     }
@@ -247,8 +247,8 @@ impl Writer {
         for bucket in self.due(buckets, view) {
             tracing::warn!(
                 bucket,
-                "a client proposed two things under one ballot, and the second was refused: this \
-                 is a fault of Annulet's, please report it"
+                "a client proposed two values at one ballot, and the second was refused; this is a \
+                 bug in Annulet, please report it"
             );
         }
     }

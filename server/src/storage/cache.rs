@@ -1,13 +1,13 @@
-//! Records that were read or written lately, in memory and ahead of RocksDB.
+//! An in-memory cache of recently read and written records, in front of RocksDB.
 //!
-//! Storage keys begin with hashes, so the records of one block have nothing in common: a cache of
-//! blocks alone keeps thirty that nobody asks for beside each one that is asked for, and finding
-//! one takes an index, a filter and a search. Here it takes one look. Absent keys are remembered,
-//! too: most first writes look for a record that is not there.
+//! Storage keys start with a hash, so the records of one block are unrelated. A block cache alone
+//! holds about thirty unwanted records for each wanted one, and a lookup goes through an index, a
+//! filter and a search. This cache needs one lookup. It also caches absent keys, because most first
+//! writes look up a record that does not exist.
 //!
-//! What is here is never older than what RocksDB shows. A write takes its keys out before it
-//! becomes visible and puts them back after, and what a reader found is kept only if no write
-//! touched its [`Stripe`] since the reader began.
+//! The cache is never staler than RocksDB. A write removes its keys before it becomes visible and
+//! inserts them afterwards. A reader's result is cached only if no write has touched its [`Stripe`]
+//! since the read began.
 
 use crate::storage::Entry;
 use annulet_replica::storage::{Batch, Change, Family};
@@ -48,7 +48,7 @@ struct Stripe {
     open: u32,
 }
 
-/// See the module.
+/// A cache of stored records and absent keys, by storage key.
 pub(super) struct RecordCache {
     records: Cache<Key, Option<Bytes>, Bytewise>,
     stripes: Box<[Mutex<Stripe>]>,

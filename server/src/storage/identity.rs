@@ -1,8 +1,8 @@
-//! Whose data a folder holds.
+//! The identity of a data directory: the cluster and node that it belongs to.
 //!
-//! `identity.toml` is written before anything is stored, and says once the store was opened that
-//! there must be one: an empty store in place of a lost one would answer that acknowledged writes
-//! do not exist.
+//! `identity.toml` is written before any data. Once the store has been opened, the file also
+//! records that a store must exist. Otherwise an empty store in place of a lost one would report
+//! acknowledged writes as absent.
 
 use crate::error::FolderError;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
@@ -20,7 +20,7 @@ const NEW_FILE: &str = "identity.toml.new";
 const LOCK: &str = "lock";
 const STORE: &str = "store";
 
-/// Whose data it is.
+/// The cluster and node that a data directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Format of the folder.
@@ -45,7 +45,7 @@ pub struct Identity {
     pub born_ms: Option<u64>,
 }
 
-/// Which member opens a folder.
+/// Which node is opening a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// This one; another's folder is refused.
@@ -55,7 +55,7 @@ pub enum Claim {
     New(NodeId),
 }
 
-/// Who opens the folder, and what a new one is given.
+/// The node that opens a data directory, and the identity to give a new directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner {
     /// The cluster.
@@ -70,7 +70,7 @@ pub struct Owner {
     pub now_ms: u64,
 }
 
-/// A data folder that is ours alone until this is dropped.
+/// A data directory, locked exclusively until this value is dropped.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
@@ -121,7 +121,7 @@ impl Folder {
                 identity
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(unreadable(path, "it is not text"));
+                return Err(unreadable(path, "the file is not valid UTF-8"));
             }
             Err(error) => return Err(io(error)),
         };

@@ -1,4 +1,4 @@
-//! The store on disk: RocksDB with a column family for each of the replica's.
+//! The on-disk store: RocksDB, with one column family for each of the replica's families.
 
 use crate::clock;
 use crate::storage::cache::RecordCache;
@@ -68,7 +68,7 @@ const PASSED_OVER_MAX: u64 = 1_000;
 /// them thousands of times a second.
 const TOLD_AGAIN: Duration = Duration::from_secs(10);
 
-/// Memory and files that the store may use.
+/// The store's limits on memory and open files.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// Records and blocks in memory, half each, in bytes.
@@ -79,7 +79,7 @@ pub struct Sizes {
     pub open_files: u32,
 }
 
-/// The store on disk.
+/// The store, backed by RocksDB.
 pub struct RocksStore {
     db: DB,
     records: RecordCache,
@@ -105,17 +105,17 @@ impl RocksStore {
         let mut options = database_options(sizes, create).map_err(String::from)?;
         if !create {
             if !path.join("CURRENT").exists() {
-                return Err("it does not exist, or has lost its file CURRENT".into());
+                return Err("the store does not exist, or its file CURRENT is missing".into());
             }
             let there = DB::list_cf(&options, path).map_err(String::from)?;
             for family in FIRST.map(name_of) {
                 if !there.iter().any(|name| name == family) {
-                    return Err(format!("it has no column family `{family}`"));
+                    return Err(format!("column family `{family}` is missing"));
                 }
             }
             options.create_missing_column_families(true);
         }
-        sync_log(path).map_err(|error| format!("its log cannot be synced: {error}"))?;
+        sync_log(path).map_err(|error| format!("cannot sync the write-ahead log: {error}"))?;
         let family = |family| {
             let options = match family {
                 Family::Records => records_options(sizes, &cache),
@@ -175,7 +175,7 @@ impl RocksStore {
                 if self.may_tell() {
                     tracing::error!(
                         %error,
-                        "a key cannot be read from disk; it is answered as damaged"
+                        "failed to read a key from disk; reporting it as corrupt"
                     );
                 }
                 Err(unreadable(error))
@@ -199,7 +199,7 @@ impl RocksStore {
     fn set(&self, family: Family, options: &[(&str, &str)]) {
         let handle = self.family(family);
         if let Err(error) = self.db.set_options_cf(handle, options) {
-            tracing::warn!(%error, "options of the store cannot be noted");
+            tracing::warn!(%error, "failed to save the store's options");
         }
     }
 

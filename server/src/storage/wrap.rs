@@ -1,4 +1,4 @@
-//! A store as one request may use it: from memory only, or within what replies may hold.
+//! Per-request store wrappers, which restrict reads to memory or to the memory budget for replies.
 
 use crate::budget::{Budget, Share};
 use crate::storage::{Engine, Entry, SHORT_BYTES_MAX};
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-/// What is in memory. What is not is answered as busy and noted.
+/// Reads from memory only. A miss is reported as busy and recorded.
 pub(crate) struct InMemory<'a> {
     engine: &'a dyn Engine,
     missed: Cell<bool>,
@@ -39,26 +39,26 @@ impl Store for InMemory<'_> {
         cached.unwrap_or_else(|| {
             self.missed.set(true);
             keys.iter()
-                .map(|_| Err(busy("it is not in memory")))
+                .map(|_| Err(busy("the data is not in memory")))
                 .collect()
         })
     }
 
     fn range(&self, _: Family, _: &Span) -> Result<Slice, StoreError> {
         self.missed.set(true);
-        Err(busy("it is not in memory"))
+        Err(busy("the data is not in memory"))
     }
 
     fn write(&self, _: Batch) -> Result<(), StoreError> {
-        Err(StoreError::Failed("reads only".into()))
+        Err(StoreError::Failed("the store is read-only here".into()))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        Err(StoreError::Failed("reads only".into()))
+        Err(StoreError::Failed("the store is read-only here".into()))
     }
 }
 
-/// A store whose long values and records count against the memory of replies.
+/// Charges large values and records to the memory budget for replies.
 pub(crate) struct Counted<'a> {
     engine: &'a dyn Engine,
     memory: &'a Arc<Budget>,
@@ -105,7 +105,9 @@ impl Store for Counted<'_> {
             let bytes = length(&entry);
             match bytes <= uncounted || self.count(bytes) {
                 true => entry,
-                false => Err(busy("the values asked for do not fit into memory just now")),
+                false => Err(busy(
+                    "not enough memory is free for the requested values right now",
+                )),
             }
         });
         counted.collect()
@@ -119,20 +121,22 @@ impl Store for Counted<'_> {
             .map(|(key, value)| key.len() + value.len());
         match self.count(bytes.sum()) {
             true => Ok(slice),
-            false => Err(busy("the page asked for does not fit into memory just now")),
+            false => Err(busy(
+                "not enough memory is free for the requested page right now",
+            )),
         }
     }
 
     fn write(&self, _: Batch) -> Result<(), StoreError> {
-        Err(StoreError::Failed("reads only".into()))
+        Err(StoreError::Failed("the store is read-only here".into()))
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        Err(StoreError::Failed("reads only".into()))
+        Err(StoreError::Failed("the store is read-only here".into()))
     }
 }
 
-/// A store behind a pointer, for the rules that take any store by its type.
+/// Adapts a store behind a pointer to the rules, which are generic over the store type.
 pub(crate) struct Plain<'a>(pub(crate) &'a dyn Engine);
 
 impl Store for Plain<'_> {

@@ -54,7 +54,7 @@ pub(crate) fn cluster_of(leaf: &CertificateDer<'_>) -> Result<ClusterId, String>
     let (uri, _) = name(leaf)?;
     let cluster = uri.split('/').next().unwrap_or_default();
     cluster.parse().map_err(|error| {
-        format!("the certificate's name `{SCHEME}{uri}` begins with no cluster: {error}")
+        format!("the certificate's name `{SCHEME}{uri}` does not start with a cluster id: {error}")
     })
 }
 
@@ -72,10 +72,10 @@ fn read(leaf: &CertificateDer<'_>, cluster: ClusterId) -> Result<Caller, String>
 /// since the Unix epoch.
 fn name(leaf: &CertificateDer<'_>) -> Result<(String, u64), String> {
     let (_, certificate) =
-        X509Certificate::from_der(leaf).map_err(|error| format!("the certificate: {error}"))?;
-    let names = certificate
-        .subject_alternative_name()
-        .map_err(|error| format!("the certificate's names: {error}"))?;
+        X509Certificate::from_der(leaf).map_err(|error| format!("invalid certificate: {error}"))?;
+    let names = certificate.subject_alternative_name().map_err(|error| {
+        format!("invalid subject alternative names in the certificate: {error}")
+    })?;
     let names = names
         .iter()
         .flat_map(|names| names.value.general_names.iter());
@@ -86,7 +86,8 @@ fn name(leaf: &CertificateDer<'_>) -> Result<(String, u64), String> {
     let uris: Vec<_> = uris.collect();
     let [uri] = uris[..] else {
         return Err(format!(
-            "the certificate has {} names `{SCHEME}CLUSTER/ROLE/NAME`; one is needed",
+            "the certificate has {} names of the form `{SCHEME}CLUSTER/ROLE/NAME`; exactly one is \
+             required",
             uris.len()
         ));
     };
@@ -105,7 +106,7 @@ fn parse(uri: &str, ours: ClusterId) -> Result<(Role, &str), String> {
     };
     if cluster.parse() != Ok(ours) {
         return Err(format!(
-            "the certificate is for cluster {cluster}, this server is of {ours}"
+            "the certificate is for cluster {cluster}, but this node belongs to cluster {ours}"
         ));
     }
     let role = match role {
@@ -113,13 +114,11 @@ fn parse(uri: &str, ours: ClusterId) -> Result<(Role, &str), String> {
         "admin" => Role::Admin,
         "client" => Role::Client,
         other => {
-            return Err(format!(
-                "the certificate's role `{other}` is not known here"
-            ));
+            return Err(format!("the certificate has unknown role `{other}`"));
         }
     };
     if name.is_empty() {
-        return Err("the certificate names nobody".into());
+        return Err("the certificate's name is empty".into());
     }
     Ok((role, name))
 }

@@ -1,5 +1,4 @@
-//! What servers do by themselves: hand over what they keep for others, drop what has expired, bring
-//! back what is damaged.
+//! Tests of the background tasks: hint delivery, removal of expired values, and corruption repair.
 
 use crate::support::many::Many;
 use crate::support::{BUCKET, Caller, eventually, get, now_ms, value};

@@ -122,7 +122,7 @@ async fn another_cluster_or_node_is_refused() {
     assert!(
         error
             .to_string()
-            .contains("belongs to member 0000000000000009"),
+            .contains("` belongs to node 0000000000000009"),
         "{error}"
     );
 }

@@ -85,6 +85,6 @@ async fn a_peer_whose_disk_is_full_keeps_others_from_being_stopped() {
     };
     // Nobody misses it for its writes.
     eventually(async || reasons(2).await.is_empty()).await;
-    let told = |one: &StopReason| one.message.ends_with("make room on its disk first");
+    let told = |one: &StopReason| one.message.ends_with("free space on its disk first");
     eventually(async || reasons(0).await.iter().any(told)).await;
 }

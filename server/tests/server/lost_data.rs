@@ -137,7 +137,7 @@ async fn who_begins_another_cluster_in_the_place_of_a_member_ends() {
     assert!(matches!(error, ServerError::Refused(_)), "{error}");
     // Its disk was lost, or the other cluster was given up.
     let replace = format!("--replace {}", NodeId(77));
-    let stop = format!("stop server {}", NodeId(5));
+    let stop = format!("stop its node {}", NodeId(5));
     for advice in [replace, stop] {
         assert!(error.to_string().contains(&advice), "{error}");
     }

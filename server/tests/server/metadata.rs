@@ -1,4 +1,4 @@
-//! The chain of epochs over HTTPS: who may ask what, and what becomes of it.
+//! Tests of the metadata endpoints over HTTPS: their permissions and effects.
 
 use crate::support::many::Many;
 use crate::support::{
@@ -446,7 +446,7 @@ async fn servers_go_on_with_their_chain_whatever_the_file_says_of_buckets() {
     cluster.change_file(1, |file| file.members[0].capacity = 7);
     let error = cluster.try_start(1).await.unwrap_err();
     assert!(matches!(error, ServerError::Chain(_)), "{error}");
-    assert!(error.to_string().contains("other members"), "{error}");
+    assert!(error.to_string().contains("different members"), "{error}");
 }
 
 #[tokio::test]

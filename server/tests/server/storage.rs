@@ -1,4 +1,4 @@
-//! The store on disk keeps the promises that the store in memory keeps.
+//! Tests that the on-disk store gives the same guarantees as the in-memory store.
 
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Span, Store};
@@ -536,7 +536,7 @@ fn a_log_that_cannot_be_synced_is_not_gone_on_with() {
     std::os::unix::fs::symlink("/dev/null", other).unwrap();
     let opened = RocksStore::open(&folder.path().join("store"), SIZES, false);
     let why = opened.unwrap_err();
-    assert!(why.contains("cannot be synced"), "{why}");
+    assert!(why.contains("cannot sync"), "{why}");
 }
 
 #[test]

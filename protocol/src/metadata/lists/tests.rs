@@ -1,3 +1,5 @@
+//! Tests of preference list changes and their encoding.
+
 use super::*;
 use crate::codec::{DecodeError, encode};
 use crate::metadata::EpochRecord;

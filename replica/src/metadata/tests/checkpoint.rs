@@ -1,4 +1,4 @@
-//! A view that is stored whole, and what a start makes of it.
+//! Tests of checkpoints and their use at startup.
 
 use super::super::checkpoint::EVERY;
 use super::*;

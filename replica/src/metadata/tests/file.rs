@@ -1,4 +1,4 @@
-//! What a cluster file may still change.
+//! Tests of which changes to the cluster file still apply.
 
 use super::*;
 use annulet_protocol::bucket::{Durability, Mode};
@@ -99,7 +99,7 @@ fn once_data_is_stored_no_file_takes_a_bucket_away_or_makes_it_another_one() {
     ];
     for other in others.map(with) {
         let refused = open(&server.store, NodeId(1), Some(other));
-        let expected = OpenError::Changed("other buckets");
+        let expected = OpenError::Changed("different buckets");
         assert_eq!(refused.unwrap_err(), expected);
     }
 }

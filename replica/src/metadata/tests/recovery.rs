@@ -1,4 +1,4 @@
-//! A chain that is begun anew: what is sealed, what goes on, and who must stop.
+//! Tests of forced reconfiguration: fencing, which log continues, and which nodes must exit.
 
 use super::*;
 use annulet_protocol::metadata::recovery::{Seal, Stands};
@@ -267,13 +267,13 @@ fn a_recovery_knows_all_that_are_to_be_asked() {
     // The third tells the first of the fourth, which nobody asked.
     let mut servers = with_one_that_joined();
     let why = refused(&mut servers, 0, &[0, 2, 3]);
-    assert!(why.contains("has joined since epoch 1"), "{why}");
+    assert!(why.contains("joined after epoch 1"), "{why}");
     // Nobody that answers tells the first how the fourth came to its epoch.
     let mut servers = with_one_that_joined();
     let records = servers[2].chain.records(&servers[2].store, 1, 3).unwrap();
     servers[0].offer(&records[..1], 2);
     let why = refused(&mut servers, 0, &[0, 3]);
-    assert!(why.contains("ask that server itself"), "{why}");
+    assert!(why.contains("no reachable node can supply"), "{why}");
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn who_holds_what_was_given_up_stops_and_nobody_else_does() {
     let Ended::Refused(why) = &report.outcome else {
         panic!("{report:?}");
     };
-    assert!(why.contains("not all members are on one chain"), "{why}");
+    assert!(why.contains("metadata logs have diverged"), "{why}");
     assert!(report.members[0].forks && !report.members[3].forks);
 }
 

@@ -1,8 +1,8 @@
-//! What the owners of a key are asked to compare: what stands there, without the values.
+//! The digest that a key's replicas compare during a drain: the record without its values.
 //!
-//! Nearly always they have all of it. So values that lie apart are only read where somebody lacks
-//! them: else each value of an arc would be read twice when the arc changes hands, once to copy it
-//! and once for nothing.
+//! The replicas nearly always have the whole record, so separately stored values are read only when
+//! one lacks them. Otherwise every value of a moving range would be read twice, once for streaming
+//! and once needlessly.
 
 use crate::rebalance::entry::StreamedEntry;
 use crate::storage::layout;
@@ -17,7 +17,7 @@ use annulet_protocol::siblings::message::Compare;
 use bytes::Bytes;
 use std::cmp::Ordering;
 
-/// See the module.
+/// A stored record without its values, for comparison with other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordDigest {
     /// The head of a record.

@@ -1,3 +1,5 @@
+//! Tests of the ranges gained and lost between views.
+
 use super::*;
 use crate::storage::memory::MemoryStore;
 use crate::testing::{opened, three_of_four};

@@ -1,4 +1,4 @@
-//! What was gained begins with empty: what is left there of an earlier time goes first.
+//! Clears a gained token range of stale data from an earlier assignment, so that it starts empty.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::unreadable::{self, Part};
@@ -14,7 +14,7 @@ const STEP: usize = 1_024;
 /// Most bytes looked at in a step.
 const STEP_BYTES: usize = 1 << 20;
 
-/// Where the look at what was gained stands.
+/// The progress of clearing the gained token ranges.
 #[derive(Clone, Debug, Default)]
 pub struct RangeClearer {
     at: Option<(OwnershipChange, Bytes)>,
@@ -55,11 +55,10 @@ impl RangeClearer {
             Some((of, after)) if of == holding => after,
             _ => Bytes::new(),
         };
-        // What cannot be read stays where it is, and is refused as damaged. If it is well later, it
-        // brings nothing back: the other owners have whatever is newer, tombstones among it. Once
-        // these are removed, that will not do: see "What is not there yet" in
-        // `docs/architecture.md`. It takes two faults: who loses an arc vacates all of it that can
-        // be read.
+        // Unreadable data stays in place and is refused as corrupt. If it becomes readable later,
+        // it resurrects nothing, because the other replicas have every newer record, including
+        // tombstones. That relies on tombstones never being purged. The case takes two failures,
+        // since a node that loses a range drops everything in it that is readable.
         let Part {
             entries, reached, ..
         } = unreadable::read_on(store, holding, &after, (STEP, STEP_BYTES))?;

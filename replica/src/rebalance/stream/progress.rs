@@ -1,7 +1,9 @@
-//! How far copies are, among the server's [`Notes`]: under two bytes of tag, the first (8) and the
-//! last position (8) of the arc, the epoch that set the lists (8) and the owner (8) lies one byte
-//! that says whether it is over, and the storage key up to which that owner was asked; last a
-//! checksum over all before (4). All numbers are big-endian.
+//! The storage format of stream progress, in the node's [`Notes`].
+//!
+//! The key is two tag bytes, the range's first (8) and last position (8), the epoch that set the
+//! lists (8) and the source's id (8). The value is a byte that says whether the stream is complete,
+//! the storage key reached with that source, and a checksum of all preceding bytes (4). Sizes are
+//! in bytes, and all numbers are big-endian.
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
@@ -48,7 +50,7 @@ pub(super) fn encode(after: &[u8], over: bool) -> Bytes {
 }
 
 pub(super) fn decode(mut value: Bytes) -> Result<(Bytes, bool), StoreError> {
-    let damaged = || StoreError::Damaged("a note about a copy is damaged".into());
+    let damaged = || StoreError::Damaged("invalid streaming progress entry".into());
     unseal(&mut value).map_err(|_| damaged())?;
     let (over, _) = value.split_first().ok_or_else(damaged)?;
     let over = *over != 0;

@@ -1,5 +1,4 @@
-//! Four servers, of which 1, 2 and 3 own the one partition of a ring, which 4 is to own in place of
-//! 3.
+//! Streaming tests with four nodes and one partition, whose replicas are 1, 2 and 3; 4 replaces 3.
 
 mod clear;
 mod drain;

@@ -1,4 +1,4 @@
-//! A model of a machine, and clients that ask at even times.
+//! Throttle tests on a model of a machine, with clients that send requests at regular intervals.
 
 use super::*;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! What clients say of records that were minted here: that every owner has them.
+//! Client confirmations that every replica has a `siblings` write that this node coordinated.
 
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
@@ -15,8 +15,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Most keys that are remembered, half of them from before the last turn.
 const KEYS_MAX: usize = 200_000;
 
-/// Up to which stamp every owner has what was minted here, by a hash of the storage key. It is in
-/// memory only and bounded: what is forgotten is compared.
+/// For each storage key hash, the timestamp up to which every replica has the writes coordinated
+/// here. It is bounded and in memory only. A key whose confirmation is forgotten is compared
+/// instead.
 #[derive(Clone, Debug, Default)]
 pub struct Confirmed {
     stamps: HashMap<u64, Stamp>,

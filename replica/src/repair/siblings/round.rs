@@ -1,4 +1,4 @@
-//! Some records that are compared with their other owners, and sent to those that lack something.
+//! One round of background replication: compare some records, and send those that differ.
 
 use crate::rules::Task;
 use crate::storage::layout::siblings as layout;
@@ -20,7 +20,7 @@ const ROUND_MAX: usize = 1_024;
 /// since several owners took long values at once, is so the last of its round.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// Records that are compared with other owners, and sent to those that lack something.
+/// A batch of records to compare with their other replicas and send to those that are stale.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     entries: Vec<Entry>,
@@ -47,7 +47,7 @@ pub struct Round {
     pub(super) more_old: bool,
 }
 
-/// What a note still has to say.
+/// The part of an entry that is still pending after a round.
 #[derive(Clone, Debug)]
 pub(super) struct Left {
     pub(super) keys: BTreeMap<Bytes, Stamp>,

@@ -1,13 +1,15 @@
-//! What an acceptor of a strong bucket remembers of a key, as the store holds it.
+//! The storage format of a key's Paxos acceptor state in a `strong` bucket. Sizes are in bytes, and
+//! all numbers are big-endian.
 //!
-//! One byte of format, one of flags, and the highest ballot promised (8, 16). If something was
-//! accepted: its ballot (8, 16) and, if flagged, the reserved one (8, 16); then the register: its
-//! version (8, 16), the operation's client (16), sequence (8) and first-sent time (8), if flagged
-//! the expiry's time (8), the value's length (4), the client's checksum (8), the seal (4), the
-//! log's length (2) and the log; then the value, unless flagged: a value over 4 KiB lies in
-//! [`Values`] under the same key, behind its version (24) and the client's checksum (8), and stays
-//! there while rounds only settle it. Last, a checksum over all before (4). All numbers are
-//! big-endian.
+//! 1. A format byte, a flags byte, and the highest promised ballot (8, 16).
+//! 2. If a register was accepted, its ballot (8, 16) and, if flagged, the reserved ballot (8, 16).
+//! 3. That register: its version (8, 16); the operation's client (16), sequence number (8) and
+//!    first-sent time (8); if flagged, the expiry time (8); the value's length (4), the client's
+//!    checksum (8), the seal (4), the log's length (2) and the log.
+//! 4. Its value, unless flagged as separate. A value over 4 KiB is in [`Values`] under the same
+//!    key, prefixed with its version (24) and the client's checksum (8). Rounds that only confirm
+//!    the value do not rewrite it.
+//! 5. A checksum of all preceding bytes (4).
 //!
 //! [`Values`]: crate::storage::Family::Values
 
@@ -31,7 +33,7 @@ const HAS_EXPIRY: u8 = 1 << 3;
 const VALUE_APART: u8 = 1 << 4;
 const KNOWN_FLAGS: u8 = ACCEPTED | RESERVED | TOMBSTONE | HAS_EXPIRY | VALUE_APART;
 
-/// A register as it is stored.
+/// A register in its stored form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredRegister {
     /// The register.
@@ -40,7 +42,7 @@ pub struct StoredRegister {
     pub value: StoredValue,
 }
 
-/// An acceptor as it is stored.
+/// An acceptor's state in its stored form.
 pub type Stored = Acceptor<StoredRegister>;
 
 impl StoredRegister {
@@ -130,7 +132,7 @@ fn flags(accepted: Option<&Accepted<StoredRegister>>) -> u8 {
 /// # Errors
 /// If it is none: damaged, or of a newer version of this program.
 pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
-    let cut = |e: bytes::TryGetError| format!("a stored register is cut off: {e}");
+    let cut = |e: bytes::TryGetError| format!("a stored register is truncated: {e}");
     unseal(&mut bytes)?;
     let format = bytes.try_get_u8().map_err(cut)?;
     if format != FORMAT {
@@ -140,13 +142,13 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     }
     let flags = bytes.try_get_u8().map_err(cut)?;
     if flags & !KNOWN_FLAGS != 0 || flags & ACCEPTED == 0 && flags != 0 {
-        return Err(format!("a stored register has flags {flags:#010b}"));
+        return Err(format!("a stored register has invalid flags {flags:#010b}"));
     }
     let promised = take_ballot(&mut bytes).map_err(cut)?;
     if flags & ACCEPTED == 0 {
         return match bytes.is_empty() {
             true => Ok(Acceptor::new(promised, None)),
-            false => Err("a stored promise has bytes after its end".into()),
+            false => Err("a stored promise has trailing bytes".into()),
         };
     }
     let ballot = take_ballot(&mut bytes).map_err(cut)?;
@@ -158,15 +160,17 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     let length = register.head.length as usize;
     let value = match flags & VALUE_APART {
         0 if bytes.len() == length => StoredValue::Inline(bytes),
-        0 => return Err("a stored register's value is not as long as its head says".into()),
+        0 => {
+            return Err("a stored register's value does not match the length in its header".into());
+        }
         _ if bytes.has_remaining() => {
-            return Err("a stored register has bytes after its end".into());
+            return Err("a stored register has trailing bytes".into());
         }
         _ => StoredValue::Apart(length as u64),
     };
     let log = register
         .log
-        .map_err(|why| format!("a stored register: {why}"))?;
+        .map_err(|why| format!("a stored register is invalid: {why}"))?;
     let head = register.head;
     let accepted = Accepted {
         ballot,
@@ -239,14 +243,14 @@ pub fn encode_value(head: &Head, value: &Bytes) -> Bytes {
 /// # Errors
 /// If it is cut off, or belongs to another head.
 pub fn decode_value(mut bytes: Bytes, head: &Head) -> Result<Bytes, String> {
-    let cut = |e: bytes::TryGetError| format!("a stored value is cut off: {e}");
+    let cut = |e: bytes::TryGetError| format!("a stored value is truncated: {e}");
     let version = take_ballot(&mut bytes).map_err(cut)?;
     let checksum = bytes.try_get_u64().map_err(cut)?;
     let same = (version, checksum, bytes.len()) == (head.version, head.checksum, head.length as _);
     match same {
         true => Ok(bytes),
         false => Err(format!(
-            "a stored value of {} bytes has version {version:?}, its head {:?}",
+            "a stored value of {} bytes has version {version:?}, but its header has {:?}",
             bytes.len(),
             head.version
         )),

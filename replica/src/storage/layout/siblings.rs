@@ -1,10 +1,11 @@
-//! Records of concurrent values as the store holds them.
+//! The storage format of `siblings` records. Sizes are in bytes, and all numbers are big-endian.
 //!
-//! An entry is one byte of format, one of flags; if flagged the stamp that takes the place of the
-//! epoch in the server's actor (8); then the record's bytes, or, if flagged, the checksum of its
-//! values (8) and their length (8) and the record's bytes without values: the record with its
-//! values lies in [`Values`] under the same key, behind that checksum. Last a checksum over all
-//! before (4). All numbers are big-endian.
+//! 1. A format byte and a flags byte.
+//! 2. If flagged, the timestamp that replaces the epoch in this node's actor id (8).
+//! 3. The encoded record. If its values are flagged as separate, instead the values' checksum (8),
+//!    their length (8) and the record without values. The full record is then in [`Values`] under
+//!    the same key, prefixed with that checksum.
+//! 4. A checksum of all preceding bytes (4).
 //!
 //! [`Values`]: crate::storage::Family::Values
 
@@ -23,7 +24,7 @@ const KNOWN_FLAGS: u8 = APART | TENURE;
 /// Most bytes before a record.
 const HEAD_BYTES_MAX: usize = 26;
 
-/// A stored entry, read.
+/// A decoded `siblings` entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSiblings {
     /// The record, without its values if they lie apart.
@@ -34,7 +35,7 @@ pub struct StoredSiblings {
     pub marks: Marks,
 }
 
-/// Values that lie apart.
+/// A reference to separately stored values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Apart {
     /// Over the record with its values: ties the two entries together.
@@ -43,7 +44,7 @@ pub struct Apart {
     pub value_bytes: u64,
 }
 
-/// What a server notes of a record for itself.
+/// Node-local state that is stored with a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
     /// Takes the place of the epoch in the server's actor: the record is kept for others, or was
@@ -101,7 +102,7 @@ pub fn decode(bytes: Bytes) -> Result<StoredSiblings, String> {
     let (marks, apart, bytes) = open(bytes)?;
     let record = Siblings::decode(&bytes).map_err(|error| error.to_string())?;
     if apart.is_some() && record.value_bytes() > 0 {
-        return Err("a stored record has values of its own beside those that lie apart".into());
+        return Err("a stored record has both inline and separate values".into());
     }
     Ok(StoredSiblings {
         record,
@@ -121,14 +122,14 @@ pub fn any_expired(bytes: Bytes, now_ms: u64) -> Result<bool, String> {
 
 /// Checks a stored entry, and takes off what comes before and behind the record's bytes.
 fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
-    let read = |e: bytes::TryGetError| format!("a stored record is cut off: {e}");
+    let read = |e: bytes::TryGetError| format!("a stored record is truncated: {e}");
     unseal(&mut bytes)?;
     let format = bytes.try_get_u8().map_err(read)?;
     let flags = bytes.try_get_u8().map_err(read)?;
     if format != FORMAT || flags & !KNOWN_FLAGS != 0 {
         return Err(format!(
-            "concurrent values have format {format} and flags {flags:#010b}, this program knows \
-             format {FORMAT}"
+            "a stored siblings record has format {format} and flags {flags:#010b}; this version \
+             supports format {FORMAT}"
         ));
     }
     let mut number = |flag: u8| match flags & flag {
@@ -153,10 +154,10 @@ fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
 /// # Errors
 /// If it is damaged, or belongs to another entry.
 pub fn decode_values(mut bytes: Bytes, apart: Apart) -> Result<Siblings, String> {
-    let read = |e: bytes::TryGetError| format!("stored values are cut off: {e}");
+    let read = |e: bytes::TryGetError| format!("stored values are truncated: {e}");
     let found = bytes.try_get_u64().map_err(read)?;
     if found != apart.checksum || xxh3_64(&bytes) != found {
-        return Err("stored values do not belong to their record, or are damaged".into());
+        return Err("stored values are corrupt or belong to another record".into());
     }
     Siblings::decode(&bytes).map_err(|error| error.to_string())
 }

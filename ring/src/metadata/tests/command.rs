@@ -1,4 +1,4 @@
-//! What somebody asks of members.
+//! Tests of membership commands.
 
 use super::*;
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
@@ -115,7 +115,7 @@ fn lists_get_longer_and_shorter_but_never_too_short_for_a_bucket() {
 fn what_only_a_newer_version_knows_is_refused() {
     let refused = propose_member(&first(3), CHANGE, &MemberCommand::Unknown, &[]);
     let why = refused.unwrap_err().to_string();
-    assert!(why.contains("this version does not know"), "{why}");
+    assert!(why.contains("version does not support"), "{why}");
 }
 
 #[test]

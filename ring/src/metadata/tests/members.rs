@@ -1,4 +1,4 @@
-//! Members that come, change and go, and lists that change hands.
+//! Tests of nodes that join, change and leave, and of preference list changes.
 
 use super::*;
 use crate::placement::replicas::ReplicaSet;
@@ -122,8 +122,8 @@ fn lists_name_the_same_servers_whoever_joins_or_leaves() {
     for partition in 0..4 {
         assert_eq!(list(&view, partition), list(&before, partition));
     }
-    assert!(why(members(&view, &[left(30)])).contains("owns something"));
-    assert!(why(members(&view, &[left(50)])).contains("no member"));
+    assert!(why(members(&view, &[left(30)])).contains("still a replica"));
+    assert!(why(members(&view, &[left(50)])).contains("not a member"));
     let view = members(&view, &[left(20)]).unwrap();
     assert_eq!(view.members, before.members);
     assert_eq!(view.table, before.table);
@@ -136,16 +136,16 @@ fn members_go_through_their_states() {
         state: MemberState::Active,
         ..newcomer(20)
     };
-    assert!(why(members(&view, &[MemberChange::Joined(active)])).contains("owns something"));
+    assert!(why(members(&view, &[MemberChange::Joined(active)])).contains("in state joining"));
     let again = MemberChange::Joined(newcomer(30));
-    assert!(why(members(&view, &[again])).contains("second time"));
+    assert!(why(members(&view, &[again])).contains("join twice"));
     let swap = [left(20), MemberChange::Joined(newcomer(20))];
     let (grown, _) = grown();
-    assert!(why(members(&grown, &swap)).contains("second time"));
+    assert!(why(members(&grown, &swap)).contains("join twice"));
     let back = set(&newcomer(20), MemberState::Joining);
-    assert!(why(members(&grown, &[back])).contains("joined already"));
+    assert!(why(members(&grown, &[back])).contains("already joined"));
     let leaves = set(&grown.members[0], MemberState::Leaving);
-    assert!(why(members(&grown, std::slice::from_ref(&leaves))).contains("keeper"));
+    assert!(why(members(&grown, std::slice::from_ref(&leaves))).contains("metadata voter"));
     let without = record(&grown, |record| {
         record.members = vec![leaves];
         record.keepers = [20, 30, 40].map(NodeId).to_vec();
@@ -206,9 +206,9 @@ fn what_was_ordered_of_an_earlier_move_is_not_done_to_a_later_one() {
     let old = place(&joint, 0);
     let aimed = lists(&joint, &[opened(&joint, 0, &[before[0], 20, before[2]])]).unwrap();
     let late = lists(&aimed, &[ListChange::Closed(old)]);
-    assert!(why(late).contains("any more"));
+    assert!(why(late).contains("no longer"));
     assert!(lists(&aimed, &[ListChange::Closed(place(&aimed, 0))]).is_ok());
-    assert!(why(lists(&view, &[ListChange::Closed(place(&view, 0))])).contains("any more"));
+    assert!(why(lists(&view, &[ListChange::Closed(place(&view, 0))])).contains("no longer"));
 }
 
 #[test]
@@ -219,17 +219,17 @@ fn a_move_that_breaks_a_rule_is_refused() {
         position: 1,
         with: 1,
     };
-    assert!(open(same).contains("those who own it"));
+    assert!(open(same).contains("already has that preference list"));
     let two = between(&view, "", 0, &[20, before[2], before[0]]);
     assert_eq!(two, None, "two in a prefix are no step");
     let last = |id| Step::Replaced {
         position: 2,
         owner: index(&view, id),
     };
-    assert!(open(last(50)).contains("no member"));
-    assert!(open(last(before[1])).contains("bad next owners"));
+    assert!(open(last(50)).contains("not a member"));
+    assert!(open(last(before[1])).contains("invalid next preference list"));
     assert!(open(Step::Removed { position: 3 }).contains("no such position"));
-    assert!(why(lists(&view, &[takes(4, "", last(20))])).contains("is none"));
+    assert!(why(lists(&view, &[takes(4, "", last(20))])).contains("does not exist"));
     let joining = members(&view, &[MemberChange::Joined(newcomer(50))]).unwrap();
     let early = lists(
         &joining,
@@ -266,7 +266,7 @@ fn owners_are_named_by_the_order_of_the_members_before() {
         record.members = vec![left(5)];
         record.lists = vec![opened(&idle, 0, &[before[0], before[1], 5])];
     });
-    assert!(why(apply(&idle, &gone)).contains("no member"));
+    assert!(why(apply(&idle, &gone)).contains("not a member"));
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn partitions_double_and_lists_get_another_length() {
     }
     let mut full = view.clone();
     full.table.partitions = PARTITIONS_MAX;
-    assert!(why(apply(&full, &record(&full, |r| r.doubles = true))).contains("not doubled"));
+    assert!(why(apply(&full, &record(&full, |r| r.doubles = true))).contains("cannot double"));
     let length = |length| record(&view, |record| record.list_length = Some(length));
     assert_eq!(apply(&view, &length(5)).unwrap().table.list_length, 5);
     assert!(why(apply(&view, &length(2))).contains("3 replicas"));

@@ -1,13 +1,15 @@
-//! How often each node stands at each position of the lists.
+//! Decides how often each node appears at each position of the preference lists.
 //!
-//! A bucket with `k` replicas uses the first `k` owners of each list, so each prefix has to be
-//! balanced by itself. That is proportionate-fair scheduling: positions are time slots,
-//! `partitions` processors are busy in each, and a node is a task that is due `quota / length` of
-//! them in each slot; a Pfair schedule has given each task its due, rounded up or down, after every
-//! slot (Baruah, Cohen, Plaxton, Varvel, *Proportionate progress*, Algorithmica 15, 1996). The
-//! whole part of `quota / length` stands at each position; what is left, less than one per slot, is
-//! scheduled by PD² (Srinivasan and Anderson, *Optimal rate-based scheduling on multiprocessors*,
-//! STOC 2002), which meets every deadline whenever the slots suffice, as they do here exactly.
+//! A bucket with `k` replicas uses the first `k` nodes of each list, so every prefix must be
+//! balanced on its own. This is proportionate-fair scheduling: positions are time slots, each slot
+//! has `partitions` processors, and a node is a task entitled to `quota / length` of them per slot.
+//! After every slot, a Pfair schedule has given each task its share, rounded up or down (Baruah,
+//! Cohen, Plaxton, Varvel, *Proportionate progress*, Algorithmica 15, 1996).
+//!
+//! Every position gets the integer part of `quota / length`. The remainder, less than one per slot,
+//! is scheduled by PD² (Srinivasan and Anderson, *Optimal rate-based scheduling on
+//! multiprocessors*, STOC 2002). PD² meets every deadline if there are enough slots, and here there
+//! are exactly enough.
 
 use std::cmp::Reverse;
 

@@ -1,13 +1,13 @@
-//! Spreads short prefixes over zones where whole lists can't be.
+//! Spreads short prefixes over zones when whole preference lists cannot be spread.
 //!
-//! With fewer zones than owners, lists have zones more than once, and the first two owners may
-//! share one although there are two zones: a bucket with two replicas would then be less safe than
-//! it could be. Swapping two owners **at the same position** of two lists changes no node's count
-//! in any prefix, so what the earlier steps promise stays true. This step swaps while that gives
-//! prefixes of as many owners as there are zones more distinct zones.
+//! With fewer zones than replicas, a list repeats zones, and its first two nodes may share a zone
+//! even though two zones exist. A bucket with two replicas would then be less safe than it could
+//! be. Swapping the nodes **at the same position** of two lists changes no node's count in any
+//! prefix, so it preserves the guarantees of the earlier steps. This step swaps as long as that
+//! adds distinct zones to the prefixes whose length is the number of zones.
 //!
-//! It is a bounded improvement, not a promise: where one zone's capacity asks for more than one
-//! place in such a prefix, balance goes first.
+//! The improvement is bounded and best-effort. If a zone's capacity calls for more than one
+//! position in such a prefix, balance takes priority.
 
 use super::{MAX_LIST_LENGTH, Region};
 

@@ -1,13 +1,13 @@
-//! How many partition replicas each node of a region holds.
+//! Computes how many partition replicas each node of a region holds.
 //!
-//! The exact share is the weighted max-min fair one: everyone is filled to the same level (replicas
-//! per unit of capacity), except nodes that reach `partitions` and zones that reach `zone_limit *
-//! partitions`; what these can't take, the others share (water-filling; Bertsekas and Gallager,
-//! *Data Networks*, section 6.5.2). Such caps are nested, so this is the best possible share in
-//! every sense at once: the fullest node is least full and the emptiest least empty.
+//! The exact shares are weighted max-min fair. Every node is filled to the same level (replicas per
+//! unit of capacity), except that a node is capped at `partitions` and a zone at `zone_limit *
+//! partitions`. The other nodes share the excess (water-filling; Bertsekas and Gallager, *Data
+//! Networks*, section 6.5.2). Because the caps are nested, the result is optimal in both
+//! directions: it minimizes the highest level and maximizes the lowest.
 //!
-//! The whole numbers are then largest remainders, first of the zones and then of the nodes in a
-//! zone: since all caps are whole, a share rounded up still respects them.
+//! Shares are rounded by largest remainders, first among zones and then among the nodes of each
+//! zone. The caps are integers, so a share that is rounded up still respects them.
 
 use std::cmp::Reverse;
 use std::ops::Range;

@@ -1,15 +1,15 @@
-//! From a table to the next one, moving as little as can be.
+//! Derives the next partition table from the current one, moving as little as possible.
 //!
-//! The table is made of what is there, in three steps:
+//! It modifies the current table in three steps:
 //!
-//! 1. the quotas, as of a first build; where a share may be rounded up or down, it is rounded
-//!    towards what a node holds;
-//! 2. [`exchange`]: owners are replaced until each node holds its quota;
-//! 3. [`order`]: owners change places within their lists until every prefix is balanced, one after
-//!    the other; [`mend`] sees to what that leaves.
+//! 1. Quotas are computed as for a first table. A share that may be rounded either way is rounded
+//!    towards the number that the node already holds.
+//! 2. [`exchange`] replaces replicas until each node holds its quota.
+//! 3. [`order`] reorders the nodes within their lists to balance one prefix after another, and
+//!    [`fixup`] corrects the remaining imbalance.
 //!
-//! A table that is balanced already stays as it is, so that planning again in the middle of the
-//! moves towards a table leads to that very table.
+//! A balanced table is left unchanged, so replanning partway through the moves towards a table
+//! leads to that same table.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ mod fixup;
 mod node_set;
 mod order;
 
-/// The owner lists of one region as they are.
+/// The current preference lists of one region.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Present {
     /// Name of the region.

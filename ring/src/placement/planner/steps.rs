@@ -1,24 +1,23 @@
-//! From the lists as they are towards those that a plan wants, a few moves at a time.
+//! Moves the current preference lists towards the planned ones, a few moves at a time.
 //!
-//! A move changes every prefix of a list by at most one owner, so that any one node may die during
-//! it, in buckets of any number of replicas: it puts one owner in another's place, adds one, drops
-//! one, or lets two change places. A list that differs in more takes several moves, one after the
-//! other.
+//! A move replaces, adds or drops one replica, or swaps two. It changes every prefix of a list by
+//! at most one replica, so any one node may fail during the move, at any replication factor. A list
+//! that differs by more takes several consecutive moves.
 //!
-//! On that way no zone has more owners in a list than some zone has in the first or the last one:
-//! where these have all their owners in different zones, every list between them has, too, and a
-//! zone that fails takes one owner along at most.
+//! No intermediate list has more replicas in one zone than some zone has in the first or the last
+//! list. If both have all their replicas in different zones, so does every list in between, and a
+//! zone failure takes out at most one replica.
 //!
-//! Whoever plans anew takes the moves under way as done ([`Present::after`]), and a plan that is
-//! carried out to a part leads on to a table as good (see [`rebalance()`](super::rebalance())): no
-//! plan has to be kept.
+//! No plan needs to be stored. Replanning treats the moves in progress as complete
+//! ([`Present::after`]), and a partly executed plan leads to an equally good table (see
+//! [`rebalance()`](super::rebalance())).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::{NONE, Present, RegionPlan};
 use crate::quorum::is_enough_to_copy;
 
-/// One list that is to become another.
+/// A change from one preference list to the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// Name of the region.
@@ -29,7 +28,7 @@ pub struct Move {
     pub next: Vec<u32>,
 }
 
-/// How much may move at a time.
+/// Limits on concurrent moves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Moves in the whole cluster.
@@ -40,7 +39,7 @@ pub struct Limits {
     pub giving: usize,
 }
 
-/// Whether a member is to own anything.
+/// Whether a node should hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeStatus {
     /// It is to own its share.

@@ -1,21 +1,23 @@
-//! Which partition gets which slot: no node twice in a list, no zone too often.
+//! Assigns slots to partitions so that no list has a node twice or a zone too often.
 //!
-//! Nodes and positions are the two sides of a bipartite multigraph, with an edge for each slot; a
-//! partition is a colour that has one edge at every position, at most one at a node and at most
-//! `zone_limit` at a zone. By König's theorem and its balanced form (de Werra, *Equitable
-//! colorations of graphs*, 1971) such a colouring exists. The number of colours is a power of two,
-//! so halving finds it without any search (Gabow, *Using Euler partitions to edge color bipartite
-//! multigraphs*, 1976): a block of slots is split in two such that each position gives exactly
-//! half, and each node and each zone half, rounded up or down; and so on until a block is one
-//! partition. A cap that is a multiple of the block's partitions stays one in both halves.
+//! Nodes and positions form the two sides of a bipartite multigraph with one edge per slot. A
+//! partition is a colour with one edge at every position, at most one at each node, and at most
+//! `zone_limit` at each zone. Such a colouring exists by König's theorem and its balanced form (de
+//! Werra, *Equitable colorations of graphs*, 1971).
 //!
-//! A split pairs slots, two of the same position, and two of the same node (those left over, of the
-//! same zone). Each slot then has at most one partner of either kind, so slots form paths and even
-//! cycles, and going along them gives partners to opposite halves.
+//! The number of colours is a power of two, so repeated halving finds the colouring without search
+//! (Gabow, *Using Euler partitions to edge color bipartite multigraphs*, 1976). A block of slots is
+//! split so that each half gets exactly half of each position's slots, and half of each node's and
+//! each zone's, rounded up or down. Splitting continues until a block is one partition. A cap that
+//! is a multiple of the block's partitions remains such a multiple in both halves.
 //!
-//! Who is paired with whom is free. It is chosen at random, so that the nodes that share partitions
-//! with a node are many (a wide copyset: a lost node is then rebuilt from and by many at once),
-//! from a fixed seed, so that all servers choose the same.
+//! A split pairs slots of the same position, and slots of the same node (leftovers pair within
+//! their zone). Each slot then has at most one partner of each kind, so the slots form paths and
+//! even cycles. Walking along them assigns partners to opposite halves.
+//!
+//! Any pairing works. A random one makes each node share partitions with many others (a wide
+//! copyset), so many nodes take part in rebuilding a lost one. The seed is fixed, so all nodes
+//! compute the same table.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};

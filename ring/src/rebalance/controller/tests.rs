@@ -1,3 +1,5 @@
+//! Tests of the rebalance controller.
+
 use super::*;
 use crate::cluster::Plan;
 use crate::metadata::{apply, propose_join, propose_member};

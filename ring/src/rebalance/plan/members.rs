@@ -1,4 +1,4 @@
-//! Who would be there.
+//! The set of nodes after the planned changes.
 
 use super::{JoiningNode, PlanNode, RebalancePlanError, RingChange};
 use crate::placement::planner::Candidate;
@@ -6,12 +6,12 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::{Member, View};
 use std::collections::BTreeSet;
 
-/// The members in the order of the view, then those that are to come: the planner names them by
-/// their places.
+/// The view's members in order, followed by the joining nodes. The planner identifies nodes by
+/// their index in this list.
 #[derive(Debug)]
 pub(super) struct Candidates(pub(super) Vec<NodePlan>);
 
-/// One of them.
+/// One node before and after the changes.
 #[derive(Debug)]
 pub(super) struct NodePlan {
     pub(super) holder: PlanNode,

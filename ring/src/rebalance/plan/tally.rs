@@ -1,4 +1,4 @@
-//! What differs between the lists as they are and those of a plan.
+//! Counts the differences between the current and the planned preference lists.
 
 use super::members::Candidates;
 use super::{MemberPlan, PlanNode, RegionZones, Transfer, UnusableCapacity, UnusableCause};
@@ -7,7 +7,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::NOBODY;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module. Members go by their places among the candidates.
+/// The differences between two tables. Nodes are identified by their index among the candidates.
 #[derive(Debug)]
 pub(super) struct Tally {
     pub(super) moving: u64,

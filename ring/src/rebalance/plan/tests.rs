@@ -1,3 +1,5 @@
+//! Tests of rebalance plans.
+
 use super::*;
 use crate::cluster::Plan;
 use crate::metadata::apply;

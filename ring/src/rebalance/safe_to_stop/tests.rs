@@ -1,3 +1,5 @@
+//! Tests of the safe-to-stop check.
+
 use super::*;
 use crate::cluster::Plan;
 use annulet_protocol::bucket::Bucket;
@@ -101,7 +103,7 @@ fn with_another_owner_away_it_has_to_wait() {
             keepers: 3
         }
     );
-    assert!(keepers.describe(&view).contains("one of 3 keepers"));
+    assert!(keepers.describe(&view).contains("one of 3 metadata voters"));
 }
 
 /// What member 1 says while all others answer, and these take no writes.
@@ -210,7 +212,7 @@ fn a_majority_in_its_region_is_not_enough_for_a_quorum_of_all_regions() {
     let reasons = asked(&view, &[2, 3]);
     assert_eq!(missing(&reasons), BTreeSet::from([4]), "two of four");
     let text = reasons[0].describe(&view);
-    assert!(text.contains("wait until host-4:7400 answers"), "{text}");
+    assert!(text.contains("wait for host-4:7400 to be up"), "{text}");
 }
 
 #[test]
@@ -228,7 +230,7 @@ fn buckets_of_few_replicas_cannot_do_without_any_of_their_owners() {
         .collect();
     assert_eq!(replicas, [(1, 0), (2, 0)]);
     let text = reasons[0].describe(&view);
-    assert!(text.contains("(b1): their owners are too few"), "{text}");
+    assert!(text.contains("(b1): they have too few replicas"), "{text}");
 }
 
 #[test]
@@ -253,7 +255,7 @@ fn what_it_holds_alone_goes_first() {
     assert!(
         expected[0]
             .describe(&view)
-            .contains("7 records wait here for host-3:7400")
+            .contains("7 hints on the node are waiting for host-3:7400")
     );
     assert!(
         expected
@@ -262,7 +264,7 @@ fn what_it_holds_alone_goes_first() {
     );
     let handing_over = expected[2].describe(&view);
     assert!(
-        handing_over.starts_with("2 parts of the ring that"),
+        handing_over.starts_with("the node has yet to drain 2 token ranges"),
         "{handing_over}"
     );
 }

@@ -1,4 +1,4 @@
-//! Letting go of what was set aside.
+//! Reviews quarantined hints, and drops those that are no longer needed.
 
 use crate::background::rebalance::compare;
 use crate::background::{in_store, note};
@@ -41,7 +41,7 @@ pub(crate) async fn run(state: &Arc<State>) {
                 }
                 note(state, tasks.into_iter().map(Mutation::Task).collect()).await;
             }
-            Err(error) => tracing::error!(%error, "it cannot be read what was set aside"),
+            Err(error) => tracing::error!(%error, "failed to read quarantined hints"),
         }
     }
 }

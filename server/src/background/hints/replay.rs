@@ -1,4 +1,4 @@
-//! Handing over what is kept for others.
+//! Delivers hints to their target nodes.
 
 use crate::background::request::ask;
 use crate::background::{in_store, note};
@@ -46,7 +46,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         let (due, tally) = match due.await {
             Some(Ok(due)) => due,
             Some(Err(error)) => {
-                tracing::error!(%error, "it cannot be read what is kept for others");
+                tracing::error!(%error, "failed to read hints");
                 continue;
             }
             None => return,
@@ -68,7 +68,7 @@ async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
         let answers = match send(state, &parcel).await {
             Ok(answers) => Some(answers),
             Err(why) => {
-                tracing::debug!(owner = %parcel.owner, %why, "an owner does not take its hints");
+                tracing::debug!(owner = %parcel.owner, %why, "hint delivery failed");
                 None
             }
         };
@@ -102,7 +102,7 @@ async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
     match packed.await?? {
         Ok(parcel) => Some(parcel),
         Err(error) => {
-            tracing::error!(%owner, %error, "what is kept for an owner cannot be read");
+            tracing::error!(%owner, %error, "failed to read the hints for a replica");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! How fast pages of copies may move beside what clients ask.
+//! Throttles rebalance streaming to protect the latency of client requests.
 
 use crate::clock;
 use annulet_replica::rebalance::throttle::{Kind, Permit, Throttle};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// So long after a request there may be another one.
 const BETWEEN_US: u64 = 1_000_000;
 
-/// What all pages of this server go through.
+/// The throttle shared by all pages that this node sends or receives.
 #[derive(Debug)]
 pub(crate) struct StreamThrottle {
     began: Instant,
@@ -22,7 +22,7 @@ pub(crate) struct StreamThrottle {
     ended_us: AtomicU64,
 }
 
-/// A request of a client, until it ends.
+/// Times a client request until it finishes.
 #[derive(Debug)]
 pub(crate) struct Timed<'a> {
     gate: &'a StreamThrottle,
@@ -30,8 +30,8 @@ pub(crate) struct Timed<'a> {
     began: Instant,
 }
 
-/// Pages that were let through, until it is known what they had. Those that do not come to be had
-/// nothing.
+/// Pages that the throttle has admitted and whose size is not known yet. Pages that never arrive
+/// count as empty.
 #[derive(Debug)]
 pub(crate) struct Passed<'a> {
     gate: &'a StreamThrottle,

@@ -1,4 +1,4 @@
-//! Bringing back what is damaged.
+//! Restores corrupt records from the other replicas.
 
 use crate::background::{in_store, note};
 use crate::clock;
@@ -35,8 +35,8 @@ pub(crate) async fn run(state: &Arc<State>) {
                 tracing::error!(
                     ?key,
                     wait_ms,
-                    "a stored record is damaged: it is not served, and fetched from its other \
-                     owners after a while. Look after this server's disk"
+                    "a stored record is corrupt: it is not served, and will be repaired from the \
+                     other replicas after a delay. Check this node's disk"
                 );
             }
         }
@@ -49,11 +49,11 @@ pub(crate) async fn run(state: &Arc<State>) {
                 Some(task) => {
                     note(state, vec![Mutation::Task(task)]).await;
                     state.metrics.restored.inc();
-                    tracing::info!(key = ?inquiry.key, "a damaged record was restored");
+                    tracing::info!(key = ?inquiry.key, "repaired a corrupt record");
                 }
                 None => tracing::warn!(
                     key = ?inquiry.key,
-                    "too few owners say what they hold of a damaged record; they are asked again"
+                    "too few replicas replied to repair a corrupt record; will retry"
                 ),
             }
         }
@@ -81,7 +81,7 @@ async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
             match ask_one(&state, owner, read).await {
                 Ok(answer) => Some((owner, answer)),
                 Err(why) => {
-                    tracing::debug!(%owner, %why, "an owner does not say what it holds");
+                    tracing::debug!(%owner, %why, "failed to read a replica's copy for repair");
                     None
                 }
             }
@@ -96,5 +96,5 @@ async fn ask_one(state: &State, owner: NodeId, read: Read) -> Result<Answer, Str
     let operations = vec![Operation::Read(read)];
     let mut answers =
         crate::background::request::ask(state, owner, operations, (ANSWER, most)).await?;
-    answers.pop().ok_or_else(|| "it answers nothing".into())
+    answers.pop().ok_or_else(|| "the reply is empty".into())
 }

@@ -1,4 +1,4 @@
-//! Sending on what was minted here.
+//! Background replication of the `siblings` writes that this node coordinated.
 
 use crate::background::request::ask;
 use crate::background::{in_store, note};
@@ -45,7 +45,10 @@ pub(crate) async fn run(state: &Arc<State>) {
                 settle(state, tasks).await;
                 more = work(state, &mut spreader, round).await;
             }
-            Err(error) => tracing::error!(%error, "it cannot be read what is to be sent on"),
+            Err(error) => {
+                tracing::error!(%error, "failed to read the records that await background \
+                                         replication")
+            }
         }
     }
 }
@@ -79,7 +82,7 @@ async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)
                     Some((owner, answers))
                 }
                 Err(why) => {
-                    tracing::debug!(%owner, %why, "an owner is not told what was minted here");
+                    tracing::debug!(%owner, %why, "background replication to a replica failed");
                     None
                 }
             }

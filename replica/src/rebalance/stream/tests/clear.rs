@@ -1,4 +1,4 @@
-//! What server 4 has gained begins with empty, in whatever order it learns of it.
+//! The ranges that node 4 gains start empty, in whatever order it learns of them.
 
 use super::super::clear::RangeClearer;
 use super::*;

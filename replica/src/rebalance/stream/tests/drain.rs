@@ -1,4 +1,4 @@
-//! What server 3 has lost is handed over to those who own it now.
+//! Node 3 drains the ranges that it lost to their new replicas.
 
 use super::pages::Counted;
 use super::*;

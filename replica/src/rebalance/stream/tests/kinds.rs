@@ -1,5 +1,4 @@
-//! What a newcomer gets where each owner knows something that the others do not, of every kind of
-//! record.
+//! What a new replica receives, for every record type, when each source has data the others lack.
 
 use super::*;
 use annulet_protocol::record::Expiry;

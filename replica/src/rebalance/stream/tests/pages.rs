@@ -1,4 +1,4 @@
-//! What a page costs whoever tells it.
+//! The cost of a page for the source.
 
 use super::*;
 use crate::rebalance::page::stored;

@@ -1,4 +1,4 @@
-//! What server 4 kept for owners until it was set aside.
+//! Tests of the quarantined hints on node 4.
 
 use super::drain::carry_out;
 use super::*;

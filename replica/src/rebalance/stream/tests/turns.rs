@@ -1,4 +1,4 @@
-//! Which records, arcs and owners have their turn while server 3 hands over what it has lost.
+//! The order in which node 3 visits records, ranges and replicas while it drains.
 
 use super::drain::{begin, carry_out, conclude, settle};
 use super::*;

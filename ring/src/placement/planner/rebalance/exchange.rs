@@ -1,17 +1,19 @@
-//! Replaces owners until each node holds its quota.
+//! Replaces replicas until each node holds its quota.
 //!
-//! A list may have any owners that are distinct and of which no zone has more than its limit: such
-//! sets are the bases of a matroid (a truncated partition matroid), the lists of all partitions the
-//! bases of their direct sum, and "each node as often as its quota" is a matroid of its own. Giving
-//! a place of one node to another is an edge of the exchange graph, and a shortest path in it, from
-//! a node that holds too much to one that holds too little, brings the table one replica nearer to
-//! its quotas (weighted matroid intersection; Edmonds, *Submodular functions, matroids, and certain
-//! polyhedra*, 1970; Lawler, *Matroid intersection algorithms*, 1975). An edge costs a replica that
-//! moves, unless the place goes to another newcomer only. Nearly always the path is one edge; it is
-//! longer where zones stand in the way, and [`flow`] finds one where this search does not.
+//! A list may contain any distinct nodes as long as no zone exceeds its limit. Such sets are the
+//! bases of a truncated partition matroid, and the lists of all partitions are the bases of their
+//! direct sum. "Each node appears as often as its quota" is a second matroid. Giving one node's
+//! slot to another node is an edge of the exchange graph. A shortest path from an overfull to an
+//! underfull node brings the table one replica closer to its quotas (weighted matroid intersection;
+//! Edmonds, *Submodular functions, matroids, and certain polyhedra*, 1970; Lawler, *Matroid
+//! intersection algorithms*, 1975).
 //!
-//! Which of several edges is taken is free. Taken is one whose position helps both nodes' prefixes;
-//! where more than one does, chance decides, so that whom a node shares lists with is mixed.
+//! An edge costs one moved replica, unless the slot only passes from one new replica to another.
+//! The path is nearly always a single edge. It is longer when zone limits get in the way, and
+//! [`flow`] finds a path when this search does not.
+//!
+//! Among equivalent edges, the search prefers one whose position improves the prefixes of both
+//! nodes. Ties are broken at random, so that each node shares lists with a mix of other nodes.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};

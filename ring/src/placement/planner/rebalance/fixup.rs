@@ -1,10 +1,10 @@
-//! Mends what balancing one prefix after the other has left.
+//! Corrects the imbalance that remains after balancing one prefix at a time.
 //!
-//! A node may be rounded away from its due in a prefix and again in the next one, where nobody can
-//! make room any more. Then it changes places within a list with somebody whom that puts off by no
-//! more than before, or who changes places with somebody else in turn: an ejection chain (Glover,
-//! *Ejection chains, reference structures and alternating path methods for traveling salesman
-//! problems*, 1996).
+//! Rounding can push a node away from its share in one prefix and again in the next, where no other
+//! node can make room. The node then swaps positions within a list with a node that ends up no
+//! further from its share than before, or that swaps with a third node in turn. This is an ejection
+//! chain (Glover, *Ejection chains, reference structures and alternating path methods for traveling
+//! salesman problems*, 1996).
 
 /// Longest chain after the first change.
 const DEPTH_MAX: usize = 3;

@@ -1,9 +1,9 @@
-//! Some of the nodes of a region, as they are looked for in all of its lists.
+//! A subset of a region's nodes, optimized for membership tests while scanning all its lists.
 
 use super::super::NONE;
 
-/// Nodes that are marked, and their numbers among those. Most that are looked for are not, and that
-/// takes one bit each to know: the bits of all nodes stay in the processor's nearest cache.
+/// A set of nodes, each with its index in the set. Most lookups miss, and a miss reads one bit, so
+/// the bitmap of all nodes stays in the L1 cache.
 pub(super) struct NodeSet {
     bits: Vec<u64>,
     numbers: Vec<u32>,

@@ -1,14 +1,14 @@
-//! Lets owners change places within their lists until every prefix is balanced.
+//! Reorders the nodes within their preference lists until every prefix is balanced.
 //!
-//! The owners of a list stay the same, so nothing moves but in buckets that use a prefix only. For
-//! each prefix in turn, a list's owner at its last position may change places with one further
-//! behind: an edge from the one to the other in a graph of nodes. A path from a node that stands in
-//! the prefix too often to one that does too rarely brings both nearer to their due, and leaves
-//! shorter prefixes alone. Were each list's place shared evenly by its owners, every node would
-//! have its due exactly; so there is an integral flow that rounds it (Ford and Fulkerson), and
-//! paths lead to it.
+//! Each list keeps its set of nodes, so data moves only in buckets that use a prefix of the list.
+//! Prefixes are balanced in turn. The node at a prefix's last position may swap with a node further
+//! back in the same list, which is an edge between the two in a graph of nodes. A path from a node
+//! that appears in the prefix too often to one that appears too rarely brings both closer to their
+//! share, and leaves shorter prefixes unchanged. If the nodes of each list split its position
+//! evenly, every node would get exactly its share. An integral flow that rounds this split
+//! therefore exists (Ford and Fulkerson), and such paths reach it.
 //!
-//! Lists that change anyway are preferred, and what is within one of its due stays.
+//! Lists that change anyway are preferred, and a node within one of its share is left alone.
 
 use std::collections::{HashMap, VecDeque};
 

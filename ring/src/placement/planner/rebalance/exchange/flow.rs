@@ -1,9 +1,10 @@
-//! A path from a node that holds too much to one that holds too little, wherever there is one.
+//! Finds a path from an overfull to an underfull node whenever one exists.
 //!
-//! The search of [`exchange`](super) looks for cheap paths and changes no list twice, and so misses
-//! some in small tables with uneven zones. This one minds no cost: it looks for an augmenting path
-//! in a flow from nodes over the zones of each list to the lists (Ford and Fulkerson, *Maximal flow
-//! through a network*, 1956). As long as some node holds too much, there is one.
+//! The search in [`exchange`](super) looks for cheap paths and never changes a list twice, so it
+//! misses some paths in small tables with uneven zones. This search ignores cost. It looks for an
+//! augmenting path in a flow from the nodes, through the zones of each list, to the lists (Ford and
+//! Fulkerson, *Maximal flow through a network*, 1956). Such a path exists as long as some node is
+//! overfull.
 
 use super::{Edge, Exchange, STEPS_MAX};
 use std::collections::{HashSet, VecDeque};
