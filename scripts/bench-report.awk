@@ -2,7 +2,8 @@
 # all rounds, then what the design promises against what was measured.
 #
 # `bench-median.awk` comes before it. Lines of input, with tabs: `memory NAME KIB`, and
-# `cell CALLERS NAME OPS P50 P99 P999 ERRORS`.
+# `cell CALLERS NAME OPS P50 P99 P999 ERRORS CONNECTIONS`. P999 is empty for pipelined rows, and
+# CONNECTIONS for Annulet's. The variable `redis` is `valkey` or `redis`, whichever ran.
 BEGIN { FS = "\t" }
 
 $1 == "memory" { kib[$2] = $3 }
@@ -12,18 +13,20 @@ $1 == "cell" {
     if (!(key in rounds)) order[++cells] = key
     n = ++rounds[key]
     ops[key, n] = $4; p50[key, n] = $5; p99[key, n] = $6; p999[key, n] = $7
-    errors[key] += $8
+    errors[key] += $8; connections[key] = $9
     if ($2 > many) many = $2
 }
 
 END {
-    printf "\n| callers | operation | per second | least-most | p50 ms | p99 ms | p99.9 ms |"
-    printf " errors |\n|---|---|---|---|---|---|---|---|\n"
+    printf "\n| callers | operation | connections | per second | least-most | p50 ms | p99 ms |"
+    printf " p99.9 ms | errors |\n|---|---|---|---|---|---|---|---|---|\n"
     for (i = 1; i <= cells; i++) row(order[i])
     printf "\n| target | measured | |\n|---|---|---|\n"
     ratio("annulet put quorum", "etcd put", 3)
-    ratio("annulet put quorum", "redis put always", 2)
-    ratio("annulet get one", "redis get", 0.6)
+    ratio("annulet put quorum", redis " put always", 2)
+    ratio("annulet put quorum", redis " put always pipelined")
+    ratio("annulet get one", redis " get", 0.6)
+    ratio("annulet get one", redis " get pipelined")
     ratio("annulet get quorum", "etcd get", 5)
     ratio("annulet put strong", "etcd put", 3)
     ratio("annulet put strong again", "etcd put", 3)
@@ -41,14 +44,20 @@ END {
 
 function row(key,   parts) {
     split(key, parts, SUBSEP)
-    printf "| %d | %s | %d | %s | %.3f | %.3f | %.3f | %d |\n", parts[1], parts[2],
-        median(ops, key), spread(ops, key), median(p50, key) / 1000, median(p99, key) / 1000,
-        median(p999, key) / 1000, errors[key]
+    printf "| %d | %s | %s | %d | %s | %.3f | %.3f | %s | %d |\n", parts[1], parts[2],
+        connections[key], median(ops, key), spread(ops, key), median(p50, key) / 1000,
+        median(p99, key) / 1000,
+        p999[key, 1] == "" ? "" : sprintf("%.3f", median(p999, key) / 1000), errors[key]
 }
 
+# Without a target, prints the ratio alone.
 function ratio(ours, theirs, target,   measured) {
     if (!((many SUBSEP ours) in rounds) || !((many SUBSEP theirs) in rounds)) return
     measured = median(ops, many SUBSEP ours) / median(ops, many SUBSEP theirs)
+    if (!target) {
+        printf "| %s, %d callers: relative to %s | %.2f x | |\n", ours, many, theirs, measured
+        return
+    }
     printf "| %s, %d callers: at least %s x %s | %.2f x | %s |\n", ours, many, target, theirs,
         measured, verdict(measured >= target)
 }

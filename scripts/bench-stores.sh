@@ -9,6 +9,10 @@
 # starts the servers, and stops them when it is stopped.
 pids=() annulet_pids=() etcd_pids=() redis_pids=()
 
+# Valkey if it is installed, otherwise Redis: the prefix of its programs, and its name in reports.
+redis_name=redis
+if command -v valkey-server >/dev/null; then redis_name=valkey; fi
+
 # Starts a process in the background, with its output in a file; `launched` is its id.
 launch() { # name command...
     local name=$1
@@ -117,7 +121,8 @@ start_redis() {
         role=()
         [[ $node -eq 0 ]] || role=(--replicaof 127.0.0.1 "${ports[0]}")
         mkdir "$work/redis$node"
-        launch "redis$node" redis-server --bind 127.0.0.1 --port 0 --tls-port "${ports[node]}" \
+        launch "redis$node" "$redis_name-server" --bind 127.0.0.1 --port 0 \
+            --tls-port "${ports[node]}" \
             --tls-cert-file "$certs/server.pem" --tls-key-file "$certs/server.key" \
             --tls-ca-cert-file "$certs/ca.pem" --tls-auth-clients yes --tls-replication yes \
             --tls-protocols TLSv1.3 --dir "$work/redis$node" --save "" \
@@ -144,6 +149,6 @@ redis_sync() { # always|everysec
 redis_command() { # port command...
     local port=$1
     shift
-    redis-cli --tls --cacert "$certs/ca.pem" --cert "$certs/client.pem" --key "$certs/client.key" \
-        -p "$port" "$@"
+    "$redis_name-cli" --tls --cacert "$certs/ca.pem" --cert "$certs/client.pem" \
+        --key "$certs/client.key" -p "$port" "$@"
 }
