@@ -1,0 +1,210 @@
+"""Runs every CLI command against real nodes, and records the names that appear in the results.
+
+The tour checks exit codes and effects too, so it also tests a CLI against another version's nodes.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import stored
+from harness import HERE, NODES, Build, Cluster, lay_out, substitute, wait_for
+
+GROUPS = {"bucket", "cert", "cluster", "node"}
+# The keys of these objects are data, not field names.
+MAPS = {"errors_by_kind", "first_errors"}
+
+
+def fields(value: Any, path: str = "") -> Iterator[str]:
+    """The paths of all fields of a JSON value, such as `members[].id`."""
+    if isinstance(value, list):
+        for item in value:
+            yield from fields(item, f"{path}[]")
+    elif isinstance(value, dict):
+        for name, item in value.items():
+            inner = f"{path}.{name}".lstrip(".")
+            yield inner
+            if name not in MAPS:
+                yield from fields(item, inner)
+
+
+class Tour:
+    def __init__(self, client: Build, server: Build, work: Path) -> None:
+        self.client, self.server, self.work = client, server, work
+        self.profile: Path | None = None
+        self.names: dict[str, set[str]] = {"json": set(), "metrics": set(), "routes": set()}
+
+    def record(self, command: str, printed: Any) -> None:
+        for path in (path for line in printed for path in fields(line)):
+            # Other commands embed a plan, in which some arrays are empty by chance.
+            embedded = path.removeprefix("plan.")
+            self.names["json"].add(f"{command if embedded == path else 'cluster plan'}: {embedded}")
+
+    def cli(self, line: str, *more: object, code: int | None = 0) -> Any:
+        """Runs a command, records its fields, and returns its last line of output."""
+        words = line.split()
+        done = self.client.run("--json", *words, *more, profile=self.profile, code=code)
+        printed = [json.loads(text) for text in done.stdout.splitlines()]
+        self.record(" ".join(words[: 2 if words[0] in GROUPS else 1]), printed)
+        errors = [text for text in done.stderr.splitlines() if text.startswith('{"error"')]
+        self.record("(stderr)", map(json.loads, errors))
+        return printed[-1] if printed else None
+
+    def run(self, routes: set[str]) -> dict[str, set[str]]:
+        """Runs the whole tour. `routes` are the HTTP paths to probe."""
+        self.certificates()
+        self.stored_cluster(routes)
+        root = self.work / "tour"
+        self.record("dev", lay_out(self.server, root, partitions=8))
+        with Cluster(self.server, root) as cluster:
+            self.profile = cluster.profile
+            self.record("serve", cluster.start(*NODES))
+            counters = self.client.script("workload.py", "statistics", cluster.profile)
+            self.names["statistics"] = set(counters.split())
+            self.buckets()
+            self.keys()
+            self.transfers()
+            self.loads()
+            self.membership(cluster)
+            self.outage(cluster)
+        return self.names
+
+    def certificates(self) -> None:
+        for line in ["ca", "peer p --host 127.0.0.1", "admin a", "client c"]:
+            self.cli(f"cert {line} --dir", self.work / "certs")
+
+    def stored_cluster(self, routes: set[str]) -> None:
+        """Only a stored cluster has hints that are old enough to be quarantined."""
+        stored.unpack(HERE / "data/069ecba", self.work / "stored")
+        with Cluster(self.server, self.work / "stored") as cluster:
+            self.profile = cluster.profile
+            # Node 1 rejects writes and closes idle connections, so that it has these metrics.
+            config = cluster.config(1)
+            substitute(config, r"disk_reserve_bytes = \d+", f"disk_reserve_bytes = {1 << 60}")
+            substitute(config, r"\[limits\]", "[limits]\nidle_ms = 1000")
+            cluster.start(1, 2)
+            with closing(cluster.connection(1)) as idle:
+                idle.connect()
+                for path in routes:
+                    self.names["routes"] |= set(probe(cluster, path))
+                wait_for("quarantine", lambda: self.hints("aside_listed"))
+                wait_for("metrics with labels", lambda: self.scrape(cluster))
+
+    def hints(self, field: str) -> bool:
+        return any(member[field] for member in self.cli("cluster hints")["members"])
+
+    def buckets(self) -> None:
+        self.cli("bucket create strong --mode strong")
+        self.cli("bucket create siblings --mode siblings")
+        self.cli("bucket create single --mode lww --replicas 1")
+        self.cli("bucket create brief --mode lww")
+        self.cli("bucket set brief --read one")
+        assert self.cli("bucket show brief")["read_level"] == "one"
+        self.cli("bucket delete brief --yes")
+        self.cli("bucket show brief", code=1)
+        listed = {bucket["name"] for bucket in self.cli("bucket list")["buckets"]}
+        assert listed == {"default", "strong", "siblings", "single"}
+
+    def keys(self) -> None:
+        version = self.cli("put a 1")["version"]
+        assert self.cli("get a")["version"] == version
+        assert self.cli("touch a --ttl 1h")["found"]
+        self.cli("mput b=2 c=3")
+        self.cli("mget b missing", code=1)
+        self.cli("delete c")
+        self.cli("exists c", code=1)
+        self.cli("scan")
+        version = self.cli("cas lock 1 --if-absent --bucket strong")["version"]
+        self.cli("cas lock 2 --bucket strong --if-version", version)
+        self.cli("cas lock 3 --bucket strong --if-version", version, code=1)
+        self.cli("put a 1 --bucket missing", code=2)
+
+    def transfers(self) -> None:
+        exported = self.work / "export.jsonl"
+        assert self.cli("export", exported)["entries"] == 2
+        with exported.open("a") as rows:
+            rows.write("not JSON\n")
+        assert self.cli("import --bucket siblings", exported, code=3)["stored"] == 2
+        # A key that cannot be a file name, and a file name that cannot be stored.
+        self.cli("put ../outside 1")
+        self.cli("export --format folder", self.work / "files", code=3)
+        with (self.work / "files/oversized").open("wb") as oversized:
+            oversized.truncate(17 << 20)
+        self.cli("import --bucket siblings", self.work / "files", code=3)
+
+    def loads(self) -> None:
+        self.cli("bench --workload put --seconds 0.1 --warmup 0 --keys 10 --timeout 30", code=None)
+        assert self.cli("check --bucket strong --seconds 200ms --timeout 30")["linearizable"]
+
+    def membership(self, cluster: Cluster) -> None:
+        for node in (4, 5):
+            cluster.configure_joiner(node)
+        cluster.start(4, 5)
+        first, fourth, fifth = (cluster.addresses[node] for node in (1, 4, 5))
+        self.cli("node join", fourth)
+        self.cli("node join", fifth)
+        plan = self.cli("cluster plan --join zone:100 --leave", first)
+        assert plan["transfers"]
+        assert plan["unused"]
+        # One rebalance serves all of these changes, since each rebalance takes seconds.
+        self.cli("node capacity", fourth, 2)
+        assert self.cli("cluster set --list-length 4")["done"]
+        self.cli("node replace", fifth, fourth)
+        assert self.cli("cluster apply --wait --capacity", f"{fourth}=1")["done"]
+        wait_for("node 5 to leave", lambda: len(self.cli("cluster status")["members"]) == 4)
+        cluster.kill(5)
+        assert self.cli("cluster status")["list_length"] == 4
+        assert self.cli("get b")["found"]
+
+    def outage(self, cluster: Cluster) -> None:
+        cluster.kill(4)
+        self.cli("mput", *(f"hinted-{n}=1" for n in range(64)))
+        wait_for("pending hints", lambda: self.hints("waiting"))
+        assert self.cli("node safe-to-stop", cluster.addresses[1], code=1)["reasons"]
+        self.cli("node leave", cluster.addresses[4])
+
+        def blocked() -> bool:
+            status = self.cli("cluster status")
+            return bool(status["moves"] and status["held_up"] and status["held_up"]["buckets"])
+
+        wait_for("a blocked rebalance", blocked)
+        cluster.kill(2, 3)
+        self.cli("mget a --timeout 200ms", code=3)
+        self.cli("mput a=1 --timeout 200ms", code=3)
+        assert self.cli("cluster status")["unavailable"]["changes"]
+        assert self.cli("cluster recover", code=2)["result"] == "possible"
+        recovered = self.cli("cluster recover --yes --accept-loss", cluster.addresses[4])
+        assert recovered["recovery"]["result"] == "done"
+
+    def scrape(self, cluster: Cluster) -> bool:
+        """Records the metrics. A metric with labels shows them only after its first event."""
+        self.cli("put a 1 --timeout 200ms", code=3)
+        text = cluster.request(1, "GET", "/metrics")[2].decode()
+        found = self.names["metrics"]
+        found |= {" ".join(pair) for pair in re.findall(r"(?m)^# TYPE (\S+) (\S+)$", text)}
+        for name, labels in re.findall(r"(?m)^(\w+)(?:\{(.*)\})? ", text):
+            found.add(name)
+            for label, value in re.findall(r'(\w+)="([^"]*)"', labels):
+                found.add(f"{name}{{{label}}}")
+                if label == "endpoint" and value != "unknown":
+                    found.add(f'{name}{{{label}="{value}"}}')
+        return all(any(f"{{{label}}}" in name for name in found) for label in ["kind", "why"])
+
+
+def probe(cluster: Cluster, path: str) -> Iterator[str]:
+    """The methods of a route, and the media type and JSON fields of its answer to GET."""
+    status, headers, _ = cluster.request(1, "OPTIONS", path)
+    if status == 404:
+        return
+    for method in headers["Allow"].replace(",", " ").split():
+        yield f"{method} {path}"
+        if method == "GET":
+            _, answer, body = cluster.request(1, method, path)
+            yield f"GET {path} {answer.get_content_type()}"
+            if answer.get_content_type() == "application/json":
+                yield from (f"GET {path}: {field}" for field in fields(json.loads(body)))
