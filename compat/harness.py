@@ -135,16 +135,16 @@ def execute(
     return done
 
 
-def lay_out(build: Build, root: Path, partitions: int = 256) -> list[Any]:
-    """Has `annulet dev` write the configuration of three empty nodes. Returns its output."""
-    command = build.command("--json", "dev", "--port", 0, "--dir", root)
+def lay_out(build: Build, root: Path, nodes: int = 3, partitions: int = 256) -> list[Any]:
+    """Has `annulet dev` write the configuration of empty nodes. Returns its output."""
+    command = build.command("--json", "dev", "--nodes", nodes, "--port", 0, "--dir", root)
     with running(command, root, build.env()) as dev:
         printed = await_output(dev, root, '"ready"')
         dev.send_signal(signal.SIGINT)
         dev.wait(PATIENCE)
     shutil.rmtree(root / "certs")
     (root / "view.cache").unlink(missing_ok=True)
-    for node in NODES:
+    for node in range(1, nodes + 1):
         shutil.rmtree(root / f"node-{node}/data")
         with (root / f"node-{node}/server.toml").open("a") as config:
             config.write(LIMITS)
@@ -176,7 +176,7 @@ class Cluster:
         self.build.run("cert", "ca", "--dir", self.root / "certs", "--cluster", cluster)
         self.build.run("cert", "admin", "admin", "--dir", self.root / "certs")
         old = re.findall(r'(?m)^address = "(.+)"$', members)
-        new = {address: self._prepare(node) for node, address in zip(NODES, old, strict=True)}
+        new = {address: self._prepare(node) for node, address in enumerate(old, 1)}
         for path in [*self.root.glob("*.toml"), *self.root.glob("node-*/server.toml")]:
             path.write_text(re.sub(r"127\.0\.0\.1:\d+", lambda at: new[at[0]], path.read_text()))
         return self

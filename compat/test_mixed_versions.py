@@ -12,7 +12,7 @@ import pytest
 
 import names
 import stored
-from harness import HERE, NODES, PATIENCE, Cluster, lay_out, running, wait_for
+from harness import HERE, NODES, PATIENCE, Cluster, lay_out, running, substitute, wait_for
 from workload import MODES, value_of
 
 pytestmark = pytest.mark.long
@@ -41,6 +41,28 @@ def test_every_cli_command(pair, tmp_path):
     found = names.tour(client, server, tmp_path)["json"]
     assert found
     assert found <= names.listed("json")
+
+
+def test_a_node_is_replaced_by_one_of_the_other_version(pair, tmp_path):
+    joiner, server = pair
+    entries = {f"key-{n}": value_of(f"key-{n}") for n in range(100)}
+    lay_out(server, tmp_path / "cluster", partitions=8)
+    with Cluster(server, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        with stored.connect(cluster.profile) as client:
+            for key, value in entries.items():
+                client.bucket("default").put(key, value, level="all")
+        cluster.configure_joiner(4)
+        cluster.start(4, build=joiner)
+        third, fourth = cluster.addresses[3], cluster.addresses[4]
+        joiner.run("node", "join", fourth, profile=cluster.profile)
+        joiner.run("node", "replace", "--wait", third, fourth, profile=cluster.profile)
+        # Three nodes remain, so the new one must now be a replica of every key.
+        cluster.kill(*NODES)
+        substitute(cluster.profile, r"(?m)^seeds = .*$", f'seeds = ["{fourth}"]')
+        with stored.connect(cluster.profile) as client:
+            found = client.bucket("default").multi_get(entries, level="one")
+        assert [entry.value for entry in found] == list(entries.values())
 
 
 class Load:

@@ -60,18 +60,19 @@ class Tour:
         self.certificates()
         self.stored_cluster(routes)
         root = self.work / "tour"
-        self.record("dev", lay_out(self.server, root, partitions=8))
+        self.record("dev", lay_out(self.server, root, nodes=4, partitions=8))
         with Cluster(self.server, root) as cluster:
             self.profile = cluster.profile
-            self.record("serve", cluster.start(*NODES))
+            self.record("serve", cluster.start(*NODES, 4))
             counters = self.client.script("workload.py", "statistics", cluster.profile)
             self.names["statistics"] = set(counters.split())
             self.buckets()
             self.keys()
             self.transfers()
             self.loads()
-            self.membership(cluster)
+            self.planning(cluster)
             self.outage(cluster)
+            self.membership(cluster)
         return self.names
 
     def certificates(self) -> None:
@@ -141,25 +142,22 @@ class Tour:
         self.cli("bench --workload put --seconds 0.1 --warmup 0 --keys 10 --timeout 30", code=None)
         assert self.cli("check --bucket strong --seconds 200ms --timeout 30")["linearizable"]
 
-    def membership(self, cluster: Cluster) -> None:
-        for node in (4, 5):
-            cluster.configure_joiner(node)
-        cluster.start(4, 5)
-        first, fourth, fifth = (cluster.addresses[node] for node in (1, 4, 5))
-        self.cli("node join", fourth)
-        self.cli("node join", fifth)
-        plan = self.cli("cluster plan --join zone:100 --leave", first)
+    def planning(self, cluster: Cluster) -> None:
+        self.cli("node join", cluster.addresses[4])
+        plan = self.cli("cluster plan --join zone:100 --leave", cluster.addresses[1])
         assert plan["transfers"]
         assert plan["unused"]
-        # One rebalance serves all of these changes, since each rebalance takes seconds.
-        self.cli("node capacity", fourth, 2)
+
+    def membership(self, cluster: Cluster) -> None:
+        """Runs last and waits for no rebalance, because each one takes seconds."""
+        first, second, third = (cluster.addresses[node] for node in NODES)
+        self.cli("node capacity", first, 2)
+        assert self.cli("cluster apply --capacity", f"{second}=3")["done"]
         assert self.cli("cluster set --list-length 4")["done"]
-        self.cli("node replace", fifth, fourth)
-        assert self.cli("cluster apply --wait --capacity", f"{fourth}=1")["done"]
-        wait_for("node 5 to leave", lambda: len(self.cli("cluster status")["members"]) == 4)
-        cluster.kill(5)
-        assert self.cli("cluster status")["list_length"] == 4
-        assert self.cli("get b")["found"]
+        self.cli("node replace", third, second)
+        members = {member["address"]: member for member in self.cli("cluster status")["members"]}
+        assert members[first]["capacity"] == 2
+        assert members[third]["membership"] == "leaving"
 
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)
