@@ -70,9 +70,8 @@ class Tour:
             self.keys()
             self.transfers()
             self.loads()
-            self.planning(cluster)
             self.outage(cluster)
-            self.membership(cluster)
+        self.membership()
         return self.names
 
     def certificates(self) -> None:
@@ -142,22 +141,28 @@ class Tour:
         self.cli("bench --workload put --seconds 0.1 --warmup 0 --keys 10 --timeout 30", code=None)
         assert self.cli("check --bucket strong --seconds 200ms --timeout 30")["linearizable"]
 
-    def planning(self, cluster: Cluster) -> None:
-        self.cli("node join", cluster.addresses[4])
-        plan = self.cli("cluster plan --join zone:100 --leave", cluster.addresses[1])
-        assert plan["transfers"]
-        assert plan["unused"]
+    def membership(self) -> None:
+        """Uses a cluster of its own and waits for no rebalance, because each one takes seconds."""
+        lay_out(self.server, self.work / "membership", nodes=4, partitions=8)
+        with Cluster(self.server, self.work / "membership") as cluster:
+            self.profile = cluster.profile
+            cluster.start(*NODES, 4)
+            first, second, third, fourth = cluster.addresses.values()
+            self.cli("node join", fourth)
+            plan = self.cli("cluster plan --join zone:100 --leave", first)
+            assert plan["transfers"]
+            assert plan["unused"]
+            self.cli("node capacity", first, 2)
+            assert self.cli("cluster apply --capacity", f"{second}=3")["done"]
+            assert self.cli("cluster set --list-length 4")["done"]
+            self.cli("node replace", third, fourth)
 
-    def membership(self, cluster: Cluster) -> None:
-        """Runs last and waits for no rebalance, because each one takes seconds."""
-        first, second, third = (cluster.addresses[node] for node in NODES)
-        self.cli("node capacity", first, 2)
-        assert self.cli("cluster apply --capacity", f"{second}=3")["done"]
-        assert self.cli("cluster set --list-length 4")["done"]
-        self.cli("node replace", third, second)
-        members = {member["address"]: member for member in self.cli("cluster status")["members"]}
-        assert members[first]["capacity"] == 2
-        assert members[third]["membership"] == "leaving"
+            def applied() -> bool:
+                members = self.cli("cluster status")["members"]
+                active = {m["address"]: m for m in members if m["membership"] == "active"}
+                return third not in active and active[second]["capacity"] == 3
+
+            wait_for("the changes to show", applied)
 
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)
@@ -175,9 +180,9 @@ class Tour:
         self.cli("mget a --timeout 200ms", code=3)
         self.cli("mput a=1 --timeout 200ms", code=3)
         assert self.cli("cluster status")["unavailable"]["changes"]
-        assert self.cli("cluster recover", code=2)["result"] == "possible"
-        recovered = self.cli("cluster recover --yes --accept-loss", cluster.addresses[4])
-        assert recovered["recovery"]["result"] == "done"
+        preview = self.cli("cluster recover --accept-loss", cluster.addresses[4], code=2)
+        assert preview["recovery"]["result"] == "possible"
+        assert self.cli("cluster recover --yes")["result"] == "done"
 
     def scrape(self, cluster: Cluster) -> bool:
         """Records the metrics. A metric with labels shows them only after its first event."""
