@@ -1,6 +1,5 @@
 //! How a command ends: its exit code, and what is said when it did not succeed.
 
-use crate::output;
 use annulet::{ErrorKind, OpId, Outcome};
 use serde_json::{Value, json};
 use std::fmt;
@@ -110,19 +109,18 @@ impl Failure {
         self.exit
     }
 
-    /// Tells the user, on standard error.
-    pub(crate) fn report(&self, json: bool) {
+    /// The text to print on standard error, or `None` if the failure is silent.
+    pub(crate) fn report(&self, json: bool) -> Option<String> {
         if self.message.is_empty() {
-            return;
+            return None;
         }
         if json {
-            output::note(&json!({ "error": self.to_json() }).to_string());
-            return;
+            return Some(json!({ "error": self.to_json() }).to_string());
         }
-        output::note(&format!("error: {self}"));
-        if let Some(advice) = &self.advice {
-            output::note(&format!("  to do: {advice}"));
-        }
+        Some(match &self.advice {
+            Some(advice) => format!("error: {self}\n  to do: {advice}"),
+            None => format!("error: {self}"),
+        })
     }
 
     pub(crate) fn to_json(&self) -> Value {

@@ -2,7 +2,7 @@
 //! each. Commands decide nothing about replicas; that is the client core's.
 //!
 //! # Layout
-//! - `args`: the command line; `commands`: one module each
+//! - `command_line`: the parser; `args`: shared flags; `commands`: one module each
 //! - `confirm`: asking before something is lost for good
 //! - `connect`: from flags and profile to a bucket in hand; `pages`: all that is in it
 //! - `failure`: exit codes and error messages; `output`: results
@@ -14,6 +14,7 @@
 
 mod args;
 mod clock;
+mod command_line;
 mod commands;
 mod confirm;
 mod connect;
@@ -29,7 +30,8 @@ mod signals;
 mod transfer;
 mod units;
 
-use crate::args::{Cli, Command, Common};
+use crate::args::Common;
+use crate::command_line::{Cli, Command};
 use crate::failure::{Exit, Failure};
 use clap::Parser;
 use std::process::ExitCode;
@@ -51,7 +53,7 @@ fn main() -> ExitCode {
     match run(cli) {
         Ok(exit) => exit.into(),
         Err(failure) => {
-            failure.report(common.json);
+            output::failure(&failure, common.json);
             failure.exit().into()
         }
     }
@@ -147,7 +149,7 @@ fn refused(error: &clap::Error) -> ExitCode {
         let text = error.render().to_string();
         let text = text.trim_start_matches("error: ").trim_end();
         let failure = Failure::usage(text);
-        failure.report(true);
+        output::failure(&failure, true);
         return failure.exit().into();
     }
     // Nothing is left to do if standard output or standard error is gone.

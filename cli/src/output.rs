@@ -36,6 +36,13 @@ pub(crate) fn note(text: &str) {
     writeln!(std::io::stderr().lock(), "{text}").ok();
 }
 
+/// Reports a failure on standard error.
+pub(crate) fn failure(failure: &Failure, json: bool) {
+    if let Some(report) = failure.report(json) {
+        note(&report);
+    }
+}
+
 /// Rows as columns that stand below each other; the first row is the heading.
 pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);

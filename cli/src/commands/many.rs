@@ -175,7 +175,7 @@ async fn put_chunk(
             Ok(entry) => entries.push(entry),
             Err(failure) => {
                 worst = worst.max(failure.exit());
-                failure.report(json);
+                output::failure(&failure, json);
             }
         }
     }

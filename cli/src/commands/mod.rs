@@ -10,6 +10,7 @@ pub(crate) mod dev;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod many;
+mod membership;
 pub(crate) mod node;
 pub(crate) mod scan;
 pub(crate) mod serve;

@@ -2,7 +2,7 @@
 
 use super::plan::{self, PlanArgs};
 use super::status;
-use crate::commands::node;
+use crate::commands::membership;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
@@ -140,7 +140,7 @@ fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
     let is_there = |node: &str| {
         view.members
             .iter()
-            .any(|member| node::is_named(member, node))
+            .any(|member| membership::is_named(member, node))
     };
     let stays = |node: &&String| is_there(node) || !could_be(node);
     let (leave, gone): (Vec<_>, Vec<_>) = args.leave.iter().partition(stays);
@@ -156,7 +156,7 @@ fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
 fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Failure> {
     let mut sets: Vec<(&Member, MemberChanges)> = Vec::new();
     let mut set = |node: &str, change: &dyn Fn(&mut MemberChanges)| {
-        let member = node::find(view, node)?;
+        let member = membership::find(view, node)?;
         match sets.iter_mut().find(|(other, _)| other.id == member.id) {
             Some((_, changes)) => change(changes),
             None => {
@@ -188,7 +188,7 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Fai
         });
     }
     for node in &args.leave {
-        let member = node::find(view, node)?;
+        let member = membership::find(view, node)?;
         steps.push(Step {
             server: Some(member.address.clone()),
             action: Action::Leave(member.id),

@@ -1,6 +1,6 @@
 //! `annulet cluster plan`: what would move, before anything does.
 
-use crate::commands::node;
+use crate::commands::membership;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
@@ -80,7 +80,7 @@ fn join(text: &str) -> Result<Join, String> {
 impl PlanArgs {
     /// What they say, in a cluster with this view.
     pub(super) fn changes(&self, view: &View) -> Result<Vec<RingChange>, Failure> {
-        let id = |node: &String| node::find(view, node).map(|member| member.id);
+        let id = |node: &String| membership::find(view, node).map(|member| member.id);
         let mut changes = Vec::new();
         for (node, capacity) in &self.capacity {
             changes.push(RingChange::Capacity(id(node)?, *capacity));

@@ -1,7 +1,7 @@
 //! `annulet node safe-to-stop`: whether a server can be stopped now.
 
-use super::find;
 use crate::args::Common;
+use crate::commands::membership::find;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;

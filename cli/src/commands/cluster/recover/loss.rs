@@ -1,7 +1,7 @@
 //! `annulet cluster recover --accept-loss NODE`: members are lost with all that only they had, and
 //! the others go on with what they have.
 
-use crate::commands::node;
+use crate::commands::membership;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::admin::{BucketLoss, Member, MemberState, View};
@@ -23,7 +23,7 @@ impl Loss {
         let view = client.newest_view().await?;
         let mut members: Vec<_> = nodes
             .iter()
-            .map(|node| node::find(&view, node).cloned())
+            .map(|node| membership::find(&view, node).cloned())
             .collect::<Result<_, _>>()?;
         members.sort_by_key(|member| member.id);
         members.dedup_by_key(|member| member.id);
@@ -62,7 +62,7 @@ impl Loss {
             match client.accept_loss(member.id).await {
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::Conflict && known() => {}
-                Err(error) if self.members.len() == 1 => return Err(node::not_made(error)),
+                Err(error) if self.members.len() == 1 => return Err(membership::not_made(error)),
                 Err(error) => return Err(Failure::from(error).advise(AGAIN)),
             }
             if !json {

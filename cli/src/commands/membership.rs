@@ -1,0 +1,43 @@
+//! Node lookup and membership errors, shared by `annulet cluster` and `annulet node`.
+
+use crate::failure::Failure;
+use annulet::admin::{Member, NodeId, View};
+use annulet::{Error, ErrorKind};
+
+/// Whether this is the id or address of the member.
+pub(super) fn is_named(member: &Member, node: &str) -> bool {
+    member.address == node || node.parse::<NodeId>().is_ok_and(|id| id == member.id)
+}
+
+/// The member of this id or address.
+pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure> {
+    let mut named = view.members.iter().filter(|member| is_named(member, node));
+    let found = named.next();
+    if let (Some(one), Some(other)) = (found, named.next()) {
+        let why = format!(
+            "servers {} and {} both have the address `{node}`",
+            one.id, other.id
+        );
+        return Err(Failure::usage(why).advise("one takes the other's place: name it by its id"));
+    }
+    found.ok_or_else(|| {
+        let known: Vec<_> = view.members.iter().map(|m| m.address.as_str()).collect();
+        let known = known.join(", ");
+        Failure::usage(format!(
+            "the cluster has no server `{node}`; it has {known}"
+        ))
+    })
+}
+
+/// Why a change of a server was not made, with what helps there.
+pub(super) fn not_made(error: Error) -> Failure {
+    let advice = match error.kind() {
+        ErrorKind::Conflict => "`annulet cluster status` shows how the servers are",
+        ErrorKind::Unavailable | ErrorKind::Timeout => {
+            "servers are changed with a majority of the keepers: `annulet cluster status` shows \
+             whether it answers, and whether the change was made all the same"
+        }
+        _ => return error.into(),
+    };
+    Failure::from(error).advise(advice)
+}
