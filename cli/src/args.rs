@@ -9,11 +9,12 @@ use std::time::Duration;
 /// What every command takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Common {
-    /// The cluster and who you are there; else $ANNULET_PROFILE, else .annulet/profile.toml here
-    /// or in a parent folder, else annulet/profile.toml in your configuration folder
+    /// Profile with the cluster's seeds and your certificate. Defaults to $ANNULET_PROFILE, then
+    /// .annulet/profile.toml in this directory or a parent, then annulet/profile.toml in your
+    /// configuration directory
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) profile: Option<PathBuf>,
-    /// Print results, and errors, as JSON
+    /// Print results and errors as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
 }
@@ -21,14 +22,14 @@ pub(crate) struct Common {
 /// What every command on data takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Target {
-    /// Bucket; else the profile's, else `default`
+    /// Bucket to use. Defaults to the profile's bucket, then `default`
     #[arg(long, value_name = "NAME")]
     pub(crate) bucket: Option<String>,
-    /// one, quorum, all, local_quorum, each_quorum, available, or as r=1,w=3; else the profile's,
-    /// else the bucket's
+    /// Consistency level: one, quorum, all, local_quorum, each_quorum, available, or replica counts
+    /// such as r=1,w=3. Defaults to the profile's level, then the bucket's
     #[arg(long, value_name = "LEVEL")]
     pub(crate) level: Option<Level>,
-    /// How long an operation may take: 500ms, 90s, a bare number is seconds
+    /// Timeout for each operation, such as 500ms or 90s; a bare number is seconds
     #[arg(long, value_name = "D", value_parser = units::duration)]
     pub(crate) timeout: Option<Duration>,
 }
@@ -38,8 +39,8 @@ pub(crate) struct Target {
 pub(crate) struct InSession {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Go on from the session in this file, and keep it there: nothing older is shown than what its
-    /// earlier commands wrote or saw. The file is made if it is not there
+    /// Session file, created if missing. Commands that share it get read-your-writes and monotonic
+    /// reads
     #[arg(long, value_name = "FILE")]
     pub(crate) session: Option<PathBuf>,
 }

@@ -28,53 +28,53 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Start a local cluster, with certificates and a profile
+    /// Start a local development cluster, with certificates and a profile
     Dev(DevArgs),
-    /// Run one server
+    /// Run a node
     Serve(ServeArgs),
     /// Store a value
     Put(PutArgs),
-    /// Print a value: its bytes and nothing else
+    /// Write a value's raw bytes to standard output
     Get(GetArgs),
     /// Delete a value
     Delete(DeleteArgs),
-    /// Store a value only if the key has none, or still the version that was read; strong buckets
+    /// Compare-and-set: store a value only if the key is absent or has a given version (strong
+    /// buckets)
     Cas(CasArgs),
-    /// Say whether a key has a value
+    /// Check whether a key exists
     Exists(ExistsArgs),
-    /// Give a value a new time to live, without storing it again
+    /// Change a value's TTL without rewriting the value
     Touch(TouchArgs),
-    /// Print the values of many keys
+    /// Print the values of multiple keys
     Mget(MgetArgs),
-    /// Store many values
+    /// Store multiple values
     Mput(MputArgs),
-    /// Print what is in a bucket
+    /// List the keys and values in a bucket
     Scan(ScanArgs),
-    /// Store the rows of a file, or the files of a folder
+    /// Import a CSV file, a JSON Lines file or a directory into a bucket
     Import(ImportArgs),
-    /// Write all that is in a bucket into a file or a folder
+    /// Export a bucket to a file or a directory
     Export(ExportArgs),
-    /// Make certificates
+    /// Create a CA and issue certificates
     #[command(subcommand)]
     Cert(CertCommand),
-    /// Look at the cluster, and change it as a whole
+    /// Show cluster status, plan and apply rebalances, and recover from lost nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Let a server leave or own more or less, and ask whether it can be stopped
+    /// Decommission, replace or resize a node, or check that it is safe to stop
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Look at buckets, make, change and delete them
+    /// List, create, change and delete buckets
     #[command(subcommand)]
     Bucket(BucketCommand),
     /// Measure throughput and latency
     Bench(BenchArgs),
-    /// Test a strong bucket: record a load, and check that one order explains all answers
+    /// Run a workload on a strong bucket and check that its history is linearizable
     Check(CheckArgs),
 }
 
-const AFTER_HELP: &str = "\
-To begin: `annulet dev` in one terminal, and in another one, in the same folder, \
-`annulet put KEY VALUE` and `annulet get KEY`.
+const AFTER_HELP: &str = "To get started, run `annulet dev` in one terminal. In a second terminal \
+    in the same directory, run `annulet put KEY VALUE` and `annulet get KEY`.
 
-Exit codes: 0 done, 1 not found or condition not met, 2 bad usage (a key or value over a limit \
-among it), 3 failed.";
+Exit codes: 0 success, 1 not found or condition not met, 2 invalid usage (including a key or value \
+over a limit), 3 failure.";

@@ -5,9 +5,13 @@ use std::io::{BufRead, Write};
 
 /// Whether they type this word.
 pub(crate) fn confirmed(word: &str) -> Result<bool, Failure> {
-    let failed = |error| Failure::failed(format!("the terminal cannot be read: {error}"));
+    let failed = |error| {
+        Failure::failed(format!(
+            "cannot read the confirmation from the terminal: {error}"
+        ))
+    };
     let mut err = std::io::stderr().lock();
-    write!(err, "type `{word}` to go on: ")
+    write!(err, "type `{word}` to continue: ")
         .and_then(|()| err.flush())
         .map_err(failed)?;
     let mut line = String::new();

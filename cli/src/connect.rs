@@ -61,8 +61,11 @@ pub(crate) async fn session_in(common: &Common, flags: &InSession) -> Result<Ses
         let steps = match token {
             Some(token) => session.client.session_from(&token).map_err(|error| {
                 let why = error.message();
-                Failure::usage(format!("cannot go on from {}: {why}", path.display()))
-                    .advise("name a file that is not there yet to begin a new session")
+                Failure::usage(format!(
+                    "cannot resume the session in {}: {why}",
+                    path.display()
+                ))
+                .advise("to start a new session, name a file that does not exist yet")
             })?,
             None => session.client.session(),
         };
@@ -92,8 +95,8 @@ impl Session {
         match self.client.find_bucket(&self.bucket_name).await? {
             Some(_) => Ok(()),
             None => Err(
-                Failure::usage(format!("no bucket is named {}", self.bucket_name))
-                    .advise("`annulet bucket list` lists them"),
+                Failure::usage(format!("bucket {} does not exist", self.bucket_name))
+                    .advise("run `annulet bucket list` to see the existing buckets"),
             ),
         }
     }
@@ -136,7 +139,7 @@ impl Session {
 /// Keeps a session for the next call.
 fn keep(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     files::replace(path, bytes, Access::Public).map_err(|error| {
-        let why = format!("the session cannot be kept in {}: {error}", path.display());
+        let why = format!("cannot save the session to {}: {error}", path.display());
         Failure::usage(why)
     })
 }

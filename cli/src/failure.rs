@@ -93,7 +93,7 @@ impl Failure {
     pub(crate) fn cut_off(mut self) -> Self {
         if self.exit == Exit::Done {
             self.exit = Exit::Failed;
-            self.message = "standard output was closed before everything was done".to_owned();
+            self.message = "standard output was closed before the command finished".to_owned();
         }
         self
     }
@@ -173,29 +173,28 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
     Some(match error.kind() {
         // A condition that held before may not hold after it, and others may have come since.
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded if op_id.is_some() => {
-            "the write may have been applied: read the key before you repeat it"
+            "the write may have been applied: read the key before you retry"
         }
-        ErrorKind::Conflict => "read the key again, then decide anew",
+        ErrorKind::Conflict => "read the key again and retry if the write still applies",
         ErrorKind::Unavailable => {
-            "`annulet cluster status` shows which servers are up; try again later, or, unless the \
-             bucket is strong, at a lower --level"
+            "check which nodes are up with `annulet cluster status`; retry later, or use a lower \
+             --level unless the bucket is strong"
         }
         ErrorKind::Timeout if error.outcome() == Some(Outcome::Unknown) => {
-            "the write may have been applied: repeat it, or read the key; --timeout gives it more \
-             time"
+            "the write may have been applied: retry it or read the key; raise --timeout to allow \
+             more time"
         }
-        ErrorKind::Timeout => "try again, or give it more time with --timeout",
+        ErrorKind::Timeout => "retry, or raise --timeout",
         ErrorKind::Overloaded if error.message().contains(DISK_FULL) => {
-            "`annulet cluster status` shows which servers are full: give them room on disk, or \
-             delete keys, which they still take"
+            "find the full nodes with `annulet cluster status`, then add disk space or delete keys \
+             (full nodes still accept deletes)"
         }
-        ErrorKind::Overloaded => "try again later, with fewer callers",
+        ErrorKind::Overloaded => "retry later with lower concurrency",
         ErrorKind::Unauthorized => {
-            "use a profile whose certificate has the role for this; `annulet cert` makes them"
+            "use a profile whose certificate has the required role; `annulet cert` issues \
+             certificates"
         }
-        ErrorKind::Internal => {
-            "this is a fault of Annulet's own; please report it to whoever you have it from"
-        }
+        ErrorKind::Internal => "this is a bug in Annulet; please report it",
         _ => return None,
     })
 }
@@ -245,7 +244,7 @@ mod tests {
             Failure::from(error).advice.unwrap()
         };
         let refused = "server 1: this server's disk is full: it takes deletes only";
-        assert!(advice(refused).contains("give them room on disk"));
-        assert!(advice("server 1: its queues are full").contains("fewer callers"));
+        assert!(advice(refused).contains("add disk space"));
+        assert!(advice("server 1: its queues are full").contains("lower concurrency"));
     }
 }

@@ -99,8 +99,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
 
 /// What is said where something would be overwritten.
 pub(crate) fn already_there(path: &Path) -> Failure {
-    Failure::usage(format!("{} is there already", path.display()))
-        .advise("choose another folder or name, or replace it with --force")
+    Failure::usage(format!("{} already exists", path.display()))
+        .advise("choose another directory or name, or overwrite it with --force")
 }
 
 const TEXT_BYTES_MAX: u64 = 16 << 20;

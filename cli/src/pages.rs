@@ -65,7 +65,7 @@ impl Pages {
         for pause in PAUSES {
             match self.scan.next_page().await {
                 Err(error) if error.is_retryable() => {
-                    say(&patience::again("asking for this page", &error, pause));
+                    say(&patience::again("this page", &error, pause));
                     tokio::time::sleep(pause).await;
                 }
                 done => return done,

@@ -14,5 +14,5 @@ pub(crate) const PAUSES: [Duration; 4] = [
 /// What is said before a pause.
 pub(crate) fn again(what: &str, why: &annulet::Error, pause: Duration) -> String {
     let pause = humantime::format_duration(pause);
-    format!("note: {why}; {what} again in {pause}")
+    format!("note: {why}; retrying {what} in {pause}")
 }

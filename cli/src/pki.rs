@@ -74,16 +74,16 @@ impl Authority {
     /// The authority of this certificate and key.
     pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, Failure> {
         let not_ours = |why: &str| {
-            Failure::usage(format!("this is not an Annulet authority: {why}"))
-                .advise("name the folder that `annulet cert ca` wrote with --dir")
+            Failure::usage(format!("not a valid Annulet CA: {why}"))
+                .advise("set --dir to the directory that `annulet cert ca` wrote")
         };
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())
             .map_err(|_| not_ours("its certificate is not PEM"))?;
         let (cluster, valid_until) =
-            read_authority(&pem).ok_or_else(|| not_ours("its certificate names no cluster"))?;
+            read_authority(&pem).ok_or_else(|| not_ours("its certificate has no cluster id"))?;
         let key = KeyPair::from_pem(key).map_err(|_| not_ours("its key cannot be read"))?;
         let issuer = Issuer::from_ca_cert_pem(certificate, key)
-            .map_err(|_| not_ours("its certificate cannot sign"))?;
+            .map_err(|_| not_ours("its certificate cannot be used for signing"))?;
         Ok(Self {
             cluster,
             issuer,
@@ -190,7 +190,7 @@ fn host_name(host: &str) -> Result<SanType, Failure> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '*');
     if host.is_empty() || host.len() > 253 || !host.chars().all(plain) {
         return Err(Failure::usage(format!(
-            "`{host}` is not a host name or IP address; leave out the port"
+            "`{host}` is not a host name or IP address; omit the port"
         )));
     }
     host.try_into().map(SanType::DnsName).map_err(unmade)
@@ -202,7 +202,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
     let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     if name.len() > NAME_BYTES_MAX || !starts_well || !name.chars().all(plain) {
         return Err(Failure::usage(format!(
-            "`{name}` cannot be a certificate's name: use 1 to {NAME_BYTES_MAX} letters, digits, \
+            "`{name}` is not a valid certificate name: use 1 to {NAME_BYTES_MAX} letters, digits, \
              dots, dashes and underscores, beginning with a letter or digit"
         )));
     }
@@ -210,7 +210,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
 }
 
 fn unmade(error: rcgen::Error) -> Failure {
-    Failure::failed(format!("cannot make the certificate: {error}"))
+    Failure::failed(format!("cannot create the certificate: {error}"))
 }
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -45,7 +45,7 @@ impl Progress {
         let rate = count as f64 / seconds;
         let what = self.what;
         self.bar
-            .set_message(format!("{count} {what}, {rate:.0} a second"));
+            .set_message(format!("{count} {what}, {rate:.0} per second"));
     }
 
     /// Says something above the bar. A program finds it in the summary.

@@ -9,7 +9,8 @@ use crate::failure::Failure;
 /// Random bytes, for a new id or as the seed of a generator.
 pub(crate) fn draw<const N: usize>() -> Result<[u8; N], Failure> {
     let mut bytes = [0; N];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Failure::failed(format!("the system gives no randomness: {error}")))?;
+    getrandom::fill(&mut bytes).map_err(|error| {
+        Failure::failed(format!("cannot get random bytes from the system: {error}"))
+    })?;
     Ok(bytes)
 }

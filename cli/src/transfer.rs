@@ -9,11 +9,11 @@ use std::path::Path;
 /// How keys and values are kept outside of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Comma-separated, the first line names the columns
+    /// Comma-separated values with a header row
     Csv,
-    /// One JSON object a line
+    /// JSON Lines: one JSON object per line
     Jsonl,
-    /// A file for each key, and a folder wherever a key has a slash
+    /// A directory with one file per key; slashes in a key form subdirectories
     Folder,
 }
 

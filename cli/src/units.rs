@@ -10,9 +10,11 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         Err(_) => humantime::parse_duration(text).ok(),
     };
     match parsed {
-        Some(Duration::ZERO) => Err("it must be longer than zero".to_owned()),
+        Some(Duration::ZERO) => Err("the duration must be longer than zero".to_owned()),
         Some(duration) => Ok(duration),
-        None => Err("write a duration as 500ms, 90s or 1h; a bare number is seconds".to_owned()),
+        None => {
+            Err("expected a duration such as 500ms, 90s or 1h; a bare number is seconds".to_owned())
+        }
     }
 }
 
@@ -22,7 +24,7 @@ pub(crate) fn ttl(text: &str) -> Result<Ttl, String> {
         "never" => Ok(Ttl::Never),
         _ => duration(text)
             .map(Ttl::After)
-            .map_err(|error| format!("{error}; `never` keeps the value for good")),
+            .map_err(|error| format!("{error}; use `never` for no expiry")),
     }
 }
 
@@ -40,7 +42,7 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
         _ => None,
     };
     let bytes = shift.and_then(|shift| number.parse::<usize>().ok()?.checked_mul(1 << shift));
-    bytes.ok_or_else(|| "write a size as 4096, 64KiB, 512MiB or 2GiB".to_owned())
+    bytes.ok_or_else(|| "expected a size such as 4096, 64KiB, 512MiB or 2GiB".to_owned())
 }
 
 #[cfg(test)]

@@ -14,69 +14,69 @@ use std::io::IsTerminal;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {
-    /// Make a bucket; needs a certificate of role admin
+    /// Create a bucket (requires an admin certificate)
     Create(CreateArgs),
-    /// Change what may change of a bucket; needs a certificate of role admin
+    /// Change a bucket's default TTL or consistency levels (requires an admin certificate)
     Set(SetArgs),
-    /// Delete a bucket and all that is in it, for good; asks at a terminal, and needs a certificate
-    /// of role admin
+    /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
+    /// an admin certificate)
     Delete {
-        /// Its name
+        /// Bucket name
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
     /// List the buckets
     List,
-    /// Show one bucket
+    /// Show a bucket's settings
     Show {
-        /// Its name
+        /// Bucket name
         name: String,
     },
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// Its name, 1 to 64 characters
+    /// Bucket name, 1 to 64 characters
     name: String,
-    /// What happens when two clients write one key at the same time: lww (the newest stays),
-    /// siblings (both stay) or strong (writes of a key have one order); never changes
+    /// How concurrent writes to a key are handled: lww (last write wins), siblings (all are kept)
+    /// or strong (linearizable). Cannot be changed later
     #[arg(long)]
     mode: Mode,
-    /// Owners of each key in each region, 1 to 7 [default: 3]; never changes
+    /// Replication factor in each region, 1 to 7. Cannot be changed later [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
-    /// How long values live whose writer does not say [default: for good]
+    /// Default TTL for writes that specify none [default: never]
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
-    /// When writes are acknowledged: group (on disk) or async (up to 10 ms before that); never
-    /// changes
+    /// When writes are acknowledged: group (after fsync) or async (up to 10 ms before fsync).
+    /// Cannot be changed later
     #[arg(long, default_value = "group")]
     durability: Durability,
-    /// What readers make of concurrent values by themselves, in a bucket of mode siblings: union,
-    /// max, counter or lww; never changes
+    /// How reads merge concurrent values in a siblings bucket: union, max, counter or lww. Cannot
+    /// be changed later
     #[arg(long)]
     merge: Option<Merge>,
-    /// Level of reads that name none [default: quorum]
+    /// Default consistency level for reads [default: quorum]
     #[arg(long, value_name = "LEVEL")]
     read: Option<Level>,
-    /// Level of writes that name none [default: quorum]
+    /// Default consistency level for writes [default: quorum]
     #[arg(long, value_name = "LEVEL")]
     write: Option<Level>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
-    /// Its name
+    /// Bucket name
     name: String,
-    /// How long values live whose writer does not say, from now on; `never`: for good
+    /// Default TTL for future writes that specify none; `never` means no expiry
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
-    /// Level of reads that name none
+    /// Default consistency level for reads
     #[arg(long, value_name = "LEVEL")]
     read: Option<Level>,
-    /// Level of writes that name none
+    /// Default consistency level for writes
     #[arg(long, value_name = "LEVEL")]
     write: Option<Level>,
 }
@@ -116,7 +116,7 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
 
 async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Failure> {
     if args.ttl.is_none() && args.read.is_none() && args.write.is_none() {
-        let why = "nothing to change: name --ttl, --read or --write";
+        let why = "nothing to change: specify --ttl, --read or --write";
         return Err(Failure::usage(why));
     }
     if find(client, &args.name).await?.is_none() {
@@ -138,19 +138,19 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
     // A script has nobody to ask, and means it.
     if !yes && !common.json && std::io::stdin().is_terminal() {
         output::note(&format!(
-            "bucket {name} is to be deleted FOR GOOD, with all that is in it"
+            "bucket {name} and all its data will be PERMANENTLY deleted"
         ));
         if !confirmed(name)? {
-            let why = "nothing was deleted, since nobody confirmed it";
-            return Err(Failure::usage(why).advise("name the bucket, or repeat it with --yes"));
+            let why = "nothing was deleted because the deletion was not confirmed";
+            return Err(
+                Failure::usage(why).advise("type the bucket name at the prompt, or pass --yes")
+            );
         }
     }
     client.delete_bucket(name).await.map_err(refused)?;
     match common.json {
         true => output::json(&json!({ "deleted": true, "name": name }))?,
-        false => output::line(&format!(
-            "bucket {name} is deleted, with all that was in it"
-        ))?,
+        false => output::line(&format!("bucket {name} is deleted, with all its data"))?,
     }
     Ok(Exit::Done)
 }
@@ -166,7 +166,8 @@ fn missing(name: &str, common: &Common) -> Result<Exit, Failure> {
         output::json(&json!({ "found": false, "name": name }))?;
     } else {
         output::note(&format!(
-            "not found: no bucket is named {name}; `annulet bucket list` lists them"
+            "not found: bucket {name} does not exist; run `annulet bucket list` to see the \
+             existing buckets"
         ));
     }
     Ok(Exit::NotFound)
@@ -175,12 +176,13 @@ fn missing(name: &str, common: &Common) -> Result<Exit, Failure> {
 /// Why a change was not made, with what helps for buckets.
 fn refused(error: annulet::Error) -> Failure {
     let advice = match error.kind() {
-        ErrorKind::Conflict => "`annulet bucket list` lists the buckets there are",
+        ErrorKind::Conflict => "run `annulet bucket list` to see the existing buckets",
         ErrorKind::Unavailable | ErrorKind::Timeout => {
-            "buckets are changed with a majority of the keepers: `annulet cluster status` shows \
-             which servers are up; then look with `annulet bucket list` what became of it"
+            "bucket changes need a majority of the metadata voters: check which nodes are up with \
+             `annulet cluster status`, then check whether the change was applied with `annulet \
+             bucket list`"
         }
-        ErrorKind::Unauthorized => "use a profile whose certificate has the role admin",
+        ErrorKind::Unauthorized => "use a profile with an admin certificate",
         _ => return error.into(),
     };
     Failure::from(error).advise(advice)

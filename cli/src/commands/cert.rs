@@ -14,23 +14,24 @@ use std::path::{Path, PathBuf};
 /// Certificates of a cluster
 #[derive(Subcommand, Debug)]
 pub(crate) enum CertCommand {
-    /// Make the cluster's authority: ca.pem, and ca.key, which stays with whoever issues
+    /// Create the cluster's CA: ca.pem, and the private key ca.key, which is needed only to issue
+    /// certificates
     Ca(CaArgs),
-    /// Make a server's certificate
+    /// Issue a node certificate
     Peer(PeerArgs),
-    /// Make a certificate that may change the ring and the buckets
+    /// Issue an admin certificate, which can also change nodes and buckets
     Admin(LeafArgs),
-    /// Make a certificate that may read and write data
+    /// Issue a client certificate, which can read and write data
     Client(LeafArgs),
 }
 
 /// Where the files go.
 #[derive(Args, Debug)]
 struct Files {
-    /// Folder of the authority and of the certificates it issues
+    /// Directory of the CA and the certificates that it issues
     #[arg(long, default_value = "certs", value_name = "DIR")]
     dir: PathBuf,
-    /// Replace files that are there
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }
@@ -39,10 +40,10 @@ struct Files {
 pub(crate) struct CaArgs {
     #[command(flatten)]
     files: Files,
-    /// Id of the cluster, 32 hexadecimal digits; a new one is drawn if it is not given
+    /// Cluster id, 32 hexadecimal digits. Random by default
     #[arg(long, value_name = "ID")]
     cluster: Option<ClusterId>,
-    /// Days until it ends
+    /// Days until the certificate expires
     #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
@@ -51,18 +52,18 @@ pub(crate) struct CaArgs {
 pub(crate) struct PeerArgs {
     #[command(flatten)]
     leaf: LeafArgs,
-    /// Host name or IP address that the server is reached by; repeat it for more
+    /// Host name or IP address of the node; can be repeated
     #[arg(long = "host", required = true, value_name = "HOST")]
     hosts: Vec<String>,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LeafArgs {
-    /// Name of the holder, and of the files: NAME.pem and NAME.key
+    /// Name of the certificate's holder. The files are NAME.pem and NAME.key
     name: String,
     #[command(flatten)]
     files: Files,
-    /// Days until it ends
+    /// Days until the certificate expires
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
@@ -95,7 +96,7 @@ fn leaf(args: &LeafArgs, role: Role, hosts: &[String], common: &Common) -> Resul
     let Files { dir, force } = &args.files;
     if args.name == "ca" {
         return Err(Failure::usage(
-            "`ca` is the authority's own name; choose another",
+            "the name `ca` is reserved for the CA; choose another",
         ));
     }
     let authority = load_authority(dir)?;
@@ -176,9 +177,10 @@ fn report(
 }
 
 /// Not to replace it: that cannot be undone.
-const AUTHORITY_THERE: &str = "go on with that authority, or choose another --dir; with --force \
-    its key is lost, and nobody gets a certificate of its cluster any more";
-const NO_AUTHORITY: &str = "make the authority first with `annulet cert ca`, or name its --dir";
+const AUTHORITY_THERE: &str = "use the existing CA, or choose another --dir; with --force its key \
+    is lost, and it can issue no more certificates for its cluster";
+const NO_AUTHORITY: &str =
+    "create the CA first with `annulet cert ca`, or set --dir to its directory";
 /// Servers and clients have the certificate alone.
-const NO_KEY: &str = "make certificates where the authority's key is kept, or name that folder \
-    with --dir";
+const NO_KEY: &str = "issue certificates on the machine that has the CA's key, or set --dir to the \
+    directory with ca.key";

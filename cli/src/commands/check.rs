@@ -23,44 +23,45 @@ use std::time::Duration;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct CheckArgs {
-    /// How long the load lasts
+    /// Duration of the workload
     #[arg(long, value_name = "D", default_value = "10s", value_parser = units::duration)]
     seconds: Duration,
-    /// Clients that work at the same time, each with connections of its own
+    /// Number of concurrent clients, each with its own connections
     #[arg(long, value_name = "N", default_value_t = 4)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=64))]
     clients: u64,
-    /// Keys that they share
+    /// Number of keys that the clients share
     #[arg(long, value_name = "N", default_value_t = 4)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
     keys: u64,
-    /// Most operations of all clients together, in bursts of 8 each or more over all that time
+    /// Maximum number of operations in total, spread over the duration in bursts of at least 8 per
+    /// client
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     operations: u64,
-    /// Write the history there, an operation a line
+    /// Write the history to this file, one operation per line
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Share the keys of this name with other programs on this machine, and check nothing yet: the
-    /// histories together are checked with --of. Take a new name each time, and give all programs
-    /// the same --seconds, --clients and --operations, so that their bursts meet
+    /// Share keys with other processes on this machine that use the same name, and only record the
+    /// history. Check the histories together with --of. Use a new name for each run, and give all
+    /// processes the same --seconds, --clients and --operations so that their bursts overlap
     #[arg(long, value_name = "NAME", requires = "history")]
     name: Option<String>,
-    /// Run nothing: check the operations in these files, as one history
+    /// Check the operations in these files as one history, without running a workload
     #[arg(long, value_name = "FILE", num_args = 1..)]
     #[arg(conflicts_with_all = ["history", "name", "seed"])]
     of: Vec<PathBuf>,
-    /// The same choices of operations again
+    /// Random seed, to repeat the same choice of operations
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     #[command(flatten)]
     target: Target,
 }
 
-const HELP: &str = "The bucket must be strong. The keys are new ones, deleted at the end. A line \
-    of a history has process, op (get, put, delete, cas), key, arg, result, start_ns, end_ns and \
-    outcome (ok, not_applied, unknown), so that other checkers can read it. Ends with 1 if no \
-    order of the operations explains all answers.";
+const HELP: &str = "The bucket must be strong. The workload uses new keys and deletes them at the \
+    end. Each line of a history has the fields process, op (get, put, delete, cas), key, arg, \
+    result, start_ns, end_ns and outcome (ok, not_applied, unknown), so other checkers can read \
+    it. Exits with 1 if the history is not linearizable.";
 
 pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failure> {
     if !args.of.is_empty() {
@@ -70,13 +71,13 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
     let name = match args.name.clone() {
         Some(name) if !name.is_empty() && name.len() <= NAME_BYTES_MAX => name,
         Some(_) => {
-            let why = format!("a name has 1 to {NAME_BYTES_MAX} bytes");
+            let why = format!("--name must be 1 to {NAME_BYTES_MAX} bytes long");
             return Err(Failure::usage(why));
         }
         None => format!("annulet-check-{drawn:016x}"),
     };
     if args.target.level.is_some() {
-        let why = "a strong bucket takes no level: every operation is one of a majority";
+        let why = "--level does not apply to a strong bucket: every operation uses a quorum";
         return Err(Failure::usage(why));
     }
     let destination = args.history.as_deref().map(Destination::open);
@@ -103,9 +104,9 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
     }
     let is_done = |operation: &Operation| matches!(operation.outcome, Outcome::Ok(_));
     if !history.iter().any(is_done) {
-        let why = format!("none of {} operations was done", history.len());
+        let why = format!("none of the {} operations succeeded", history.len());
         return Err(
-            Failure::failed(why).advise("`annulet cluster status` shows which servers are up")
+            Failure::failed(why).advise("check which nodes are up with `annulet cluster status`")
         );
     }
     if args.name.is_some() {
@@ -115,7 +116,7 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
     // On another thread, since it may take long: signals are heard meanwhile.
     let common = common.clone();
     let told = tokio::task::spawn_blocking(move || report(&history, &common));
-    let cut_short = |error| Failure::failed(format!("checking was cut short: {error}"));
+    let cut_short = |error| Failure::failed(format!("the history checker failed: {error}"));
     let exit = tokio::select! {
         signal = signals.next() => Err(stopped(signal, path)),
         told = told => told.map_err(cut_short)?,
@@ -129,7 +130,7 @@ fn stopped(signal: &str, path: Option<&Path>) -> Failure {
     let failure = Failure::failed(format!("stopped by {signal} before the check was finished"));
     match path {
         Some(path) => failure.advise(format!(
-            "`annulet check --of` checks what was recorded until then: it is in {}",
+            "the partial history is in {}; check it with `annulet check --of`",
             path.display()
         )),
         None => failure,
@@ -147,10 +148,10 @@ async fn check_strong(target: &Target, common: &Common) -> Result<(), Failure> {
     session.client.close().await;
     if mode != Some(Mode::Strong) {
         let why = format!(
-            "bucket {} is not strong, and promises no such order",
+            "bucket {} is not a strong bucket, so it does not guarantee linearizability",
             session.bucket_name
         );
-        let advice = "make one with `annulet bucket create NAME --mode strong`";
+        let advice = "create one with `annulet bucket create NAME --mode strong`";
         return Err(Failure::usage(why).advise(advice));
     }
     Ok(())
@@ -162,7 +163,10 @@ fn read(paths: &[PathBuf]) -> Result<Vec<Operation>, Failure> {
     for path in paths {
         let text = std::fs::read(path).map_err(|error| Failure::unreadable(path, &error))?;
         let part = lines::read(&text).map_err(|error| {
-            Failure::usage(format!("{} is no history: {error}", path.display()))
+            Failure::usage(format!(
+                "{} is not a valid history: {error}",
+                path.display()
+            ))
         })?;
         history.extend(part);
     }

@@ -15,21 +15,21 @@ use clap::Subcommand;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
-    /// Show the servers, whether they are up, their share of the data, and how far it is with what
-    /// moves
+    /// Show node status, data distribution and rebalance progress
     Status(status::StatusArgs),
-    /// Show what would move if servers left, came or were changed, before anything does; without
-    /// any flag, what is still to move now
+    /// Preview the rebalance that a change would cause, without applying it. Without flags, show
+    /// the moves that are still pending
     Plan(plan::PlanArgs),
-    /// Show the same and do it, one change after the other; needs a certificate of role admin
+    /// Show the rebalance plan and apply the changes one at a time (requires an admin certificate)
     Apply(apply::ApplyArgs),
-    /// Set what holds for the whole cluster: shows what would move and does it; needs a certificate
-    /// of role admin
+    /// Change a cluster-wide setting and show the resulting rebalance (requires an admin
+    /// certificate)
     Set(apply::SetArgs),
-    /// Show what servers keep for others that could not be reached, and what was set aside
+    /// Show each node's pending and quarantined hints
+    #[command(after_help = hints::HELP)]
     Hints,
-    /// Go on without a majority of the keepers, which is lost FOR GOOD; needs a certificate of role
-    /// admin
+    /// Recover from the PERMANENT loss of a majority of the metadata voters or of a partition's
+    /// replicas (requires an admin certificate)
     Recover(recover::RecoverArgs),
 }
 

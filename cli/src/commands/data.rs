@@ -19,16 +19,17 @@ use std::path::{Path, PathBuf};
 pub(crate) struct PutArgs {
     /// The key, 1 to 4096 bytes
     key: OsString,
-    /// The value; `-` takes it from standard input
+    /// The value; `-` reads it from standard input
     #[arg(allow_negative_numbers = true, required_unless_present = "file")]
     value: Option<OsString>,
-    /// Take the value from a file
+    /// Read the value from a file
     #[arg(long, value_name = "F", conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// How long the value lives: 90s, 1h, or `never`; else the bucket's
+    /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
-    /// What a read of the key gave, in a bucket of mode siblings: the write replaces what was seen
+    /// Context from an earlier read in a siblings bucket; the write replaces the values that were
+    /// read
     #[arg(long, value_name = "C")]
     context: Option<Context>,
     #[command(flatten)]
@@ -39,7 +40,7 @@ pub(crate) struct PutArgs {
 pub(crate) struct GetArgs {
     /// The key
     key: OsString,
-    /// In a strong bucket: what any one owner has, quick but perhaps old
+    /// In a strong bucket, read from a single replica: faster, but possibly stale
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
@@ -50,7 +51,8 @@ pub(crate) struct GetArgs {
 pub(crate) struct DeleteArgs {
     /// The key
     key: OsString,
-    /// What a read of the key gave, in a bucket of mode siblings: the write replaces what was seen
+    /// Context from an earlier read in a siblings bucket; the write replaces the values that were
+    /// read
     #[arg(long, value_name = "C")]
     context: Option<Context>,
     #[command(flatten)]
@@ -62,19 +64,19 @@ pub(crate) struct DeleteArgs {
 pub(crate) struct CasArgs {
     /// The key, 1 to 4096 bytes
     key: OsString,
-    /// The value; `-` takes it from standard input
+    /// The value; `-` reads it from standard input
     #[arg(allow_negative_numbers = true, required_unless_present = "file")]
     value: Option<OsString>,
-    /// Take the value from a file
+    /// Read the value from a file
     #[arg(long, value_name = "F", conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// Store it if the key has no value
+    /// Store the value only if the key does not exist
     #[arg(long, group = "condition")]
     if_absent: bool,
-    /// Store it in place of this version, which `get --json` shows
+    /// Store the value only if the key has this version, as shown by `get --json`
     #[arg(long, value_name = "V", group = "condition")]
     if_version: Option<String>,
-    /// How long the value lives: 90s, 1h, or `never`; else the bucket's
+    /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     #[command(flatten)]
@@ -93,7 +95,8 @@ pub(crate) struct ExistsArgs {
 pub(crate) struct TouchArgs {
     /// The key
     key: OsString,
-    /// How long the value lives from now on: 90s, 1h, or `never`; else the bucket's, if it has one
+    /// New TTL, counted from now, such as 90s or 1h, or `never`. Defaults to the bucket's TTL, if
+    /// it has one
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     #[command(flatten)]
@@ -205,7 +208,7 @@ pub(crate) async fn touch(args: TouchArgs, common: &Common) -> Result<Exit, Fail
     } else {
         match &touched {
             Some(touched) if touched.superseded => {
-                output::note("note: a newer value was there already; its expiry was left alone");
+                output::note("note: a newer value exists; its expiry was not changed");
             }
             Some(_) => {}
             None => note_not_found(&key),
@@ -222,7 +225,8 @@ pub(crate) fn bytes_of(text: OsString) -> Bytes {
 /// What is said of concurrent values that stand unmerged: none of them is the value.
 pub(crate) fn unmerged(entry: &Entry) -> String {
     format!(
-        "{} concurrent values: --json shows them; write one with the context that comes with them",
+        "{} concurrent values: use --json to see them, then write the resolved value with \
+         --context",
         entry.siblings.len()
     )
 }
@@ -255,7 +259,7 @@ fn report_written(written: &Written, common: &Common) -> Result<Exit, Failure> {
         output::json(&written_json(written))?;
     } else if written.superseded {
         // Done, and yet not what a reader will see: nobody would expect that.
-        output::note("note: a newer version of this key was there already, and stays");
+        output::note("note: a newer version of this key exists and supersedes this write");
     }
     Ok(Exit::Done)
 }
@@ -291,8 +295,7 @@ fn value_of(reader: impl Read, name: &str) -> Result<Bytes, Failure> {
         .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     if value.len() > VALUE_BYTES_MAX {
         return Err(Failure::usage(format!(
-            "{name} is longer than {VALUE_BYTES_MAX} bytes, the most that any cluster takes as one \
-             value"
+            "{name} is longer than {VALUE_BYTES_MAX} bytes, the maximum value size"
         ))
         .advise("split it over several keys"));
     }

@@ -20,7 +20,7 @@ use std::io::{BufRead, Read};
 
 #[derive(Args, Debug)]
 pub(crate) struct MgetArgs {
-    /// The keys; `-` takes them from standard input, one a line
+    /// The keys; `-` reads them from standard input, one per line
     #[arg(required = true)]
     keys: Vec<OsString>,
     #[command(flatten)]
@@ -30,18 +30,19 @@ pub(crate) struct MgetArgs {
 #[derive(Args, Debug)]
 #[command(after_help = MPUT_HELP)]
 pub(crate) struct MputArgs {
-    /// Pairs as KEY=VALUE, the key ends at the first `=`; `-` takes JSON lines from standard input
+    /// KEY=VALUE pairs, split at the first `=`; `-` reads JSON lines from standard input
     #[arg(required = true)]
     pairs: Vec<OsString>,
-    /// How long the values live: 90s, 1h, or `never`; else the bucket's
+    /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     #[command(flatten)]
     target: InSession,
 }
 
-const MPUT_HELP: &str = "A JSON line is {\"key\": \"k\", \"value\": \"text\"}; instead of value, \
-    value_base64 holds any bytes. A value that is not a string is stored as its JSON text.";
+const MPUT_HELP: &str = "Each JSON line has the form {\"key\": \"k\", \"value\": \"text\"}. For \
+    binary data, use value_base64 instead of value. A value that is not a string is stored as its \
+    JSON text.";
 
 pub(crate) async fn get(args: MgetArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session_in(common, &args.target).await?;
@@ -261,7 +262,11 @@ fn parse_line(line: &[u8], number: u64) -> Pair {
             .decode(encoded)
             .map_err(|error| broken(format!("value_base64: {error}")))?
             .into(),
-        _ => return Err(broken("one of value and value_base64 is needed".to_owned())),
+        _ => {
+            return Err(broken(
+                "exactly one of value and value_base64 is required".to_owned(),
+            ));
+        }
     };
     Ok((line.key.into(), value))
 }

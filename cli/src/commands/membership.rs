@@ -15,16 +15,18 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
     let found = named.next();
     if let (Some(one), Some(other)) = (found, named.next()) {
         let why = format!(
-            "servers {} and {} both have the address `{node}`",
+            "nodes {} and {} both have the address `{node}`",
             one.id, other.id
         );
-        return Err(Failure::usage(why).advise("one takes the other's place: name it by its id"));
+        return Err(
+            Failure::usage(why).advise("one is replacing the other; specify the node by its id")
+        );
     }
     found.ok_or_else(|| {
         let known: Vec<_> = view.members.iter().map(|m| m.address.as_str()).collect();
         let known = known.join(", ");
         Failure::usage(format!(
-            "the cluster has no server `{node}`; it has {known}"
+            "the cluster has no node `{node}`; its nodes are {known}"
         ))
     })
 }
@@ -32,10 +34,10 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
 /// Why a change of a server was not made, with what helps there.
 pub(super) fn not_made(error: Error) -> Failure {
     let advice = match error.kind() {
-        ErrorKind::Conflict => "`annulet cluster status` shows how the servers are",
+        ErrorKind::Conflict => "check the state of the nodes with `annulet cluster status`",
         ErrorKind::Unavailable | ErrorKind::Timeout => {
-            "servers are changed with a majority of the keepers: `annulet cluster status` shows \
-             whether it answers, and whether the change was made all the same"
+            "membership changes need a majority of the metadata voters: `annulet cluster status` \
+             shows whether they are reachable, and whether the change was applied anyway"
         }
         _ => return error.into(),
     };

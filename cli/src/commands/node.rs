@@ -15,50 +15,49 @@ use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum NodeCommand {
-    /// Wait until a server that was started with `annulet serve --join` has joined and owns its
-    /// share
+    /// Wait until a node started with `annulet serve --join` has joined and holds its share of the
+    /// data
     Join {
-        /// Its id or address
+        /// Node id or address
         node: String,
     },
-    /// Let a server leave whose place another one takes, which has joined; needs a certificate of
-    /// role admin. (`annulet serve --join ADDR --replace ID` does both)
+    /// Replace a node with one that has already joined (requires an admin certificate). `annulet
+    /// serve --join ADDR --replace ID` joins and replaces in one step
     Replace(ReplaceArgs),
-    /// Let a server leave: the others copy what it owns, then it is no member any more; needs a
-    /// certificate of role admin
+    /// Decommission a node: move its data to the other nodes, then remove it from the cluster
+    /// (requires an admin certificate)
     Leave(LeaveArgs),
-    /// Set a server's share of the data, relative to the others'; needs a certificate of role admin
+    /// Set a node's share of the data, relative to the other nodes (requires an admin certificate)
     Capacity {
-        /// Its id or address, as `annulet cluster status` shows them
+        /// Node id or address, as shown by `annulet cluster status`
         node: String,
-        /// Its capacity, from 1
+        /// New capacity, at least 1
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         capacity: u32,
     },
-    /// Say whether a server can be stopped now without anybody missing it; exit code 1 and the
-    /// reasons if not
+    /// Check whether a node is safe to stop now. If not, print the reasons and exit with 1
     SafeToStop {
-        /// Its id or address, as `annulet cluster status` shows them
+        /// Node id or address, as shown by `annulet cluster status`
         node: String,
     },
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct LeaveArgs {
-    /// Its id or address, as `annulet cluster status` shows them
+    /// Node id or address, as shown by `annulet cluster status`
     node: String,
-    /// Wait until it owns nothing any more and may be stopped
+    /// Wait until the node has left the cluster and can be stopped
     #[arg(long)]
     wait: bool,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ReplaceArgs {
-    /// The id or address of the server that leaves
+    /// Id or address of the node to decommission
     old: String,
-    /// The id or address of the one that takes its place
+    /// Id or address of the replacement node
     new: String,
-    /// Wait until the old one owns nothing any more and may be stopped
+    /// Wait until the old node has left the cluster and can be stopped
     #[arg(long)]
     wait: bool,
 }
@@ -91,9 +90,7 @@ async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Fail
         let view = client.view();
         let found = find(&view, node).ok();
         if found.is_none() && !std::mem::replace(&mut told, true) {
-            output::note(&format!(
-                "no server `{node}` has joined yet: waiting for it"
-            ));
+            output::note(&format!("waiting for node `{node}` to join"));
         }
         if let Some(member) = found {
             let progress = Progress::of(&view, &members);
@@ -122,7 +119,11 @@ async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result
     let view = newest(client).await?;
     let (old, new) = (find(&view, &args.old)?, find(&view, &args.new)?);
     if old.id == new.id || new.state.is_to_go() {
-        let why = format!("server {} cannot take the place of {}", new.id, old.id);
+        let why = format!(
+            "node {} cannot replace node {}: the replacement must be a different node that is \
+             neither leaving nor lost",
+            new.id, old.id
+        );
         return Err(Failure::usage(why));
     }
     let leave = LeaveArgs {
@@ -158,8 +159,8 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
 /// When a server is gone that is to leave, and who says what that waits for.
 fn leaving(id: NodeId) -> String {
     format!(
-        "server {id} goes once others have all that it has: `annulet cluster status` says what \
-         still moves, and `annulet node safe-to-stop {id}` what else it keeps"
+        "node {id} leaves once it has handed off all its data: `annulet cluster status` shows the \
+         rebalance progress, and `annulet node safe-to-stop {id}` shows what else it still holds"
     )
 }
 
@@ -226,7 +227,10 @@ mod tests {
         for kind in [ErrorKind::Timeout, ErrorKind::Unavailable] {
             let failure = refused(Error::new(kind, "why")).to_json();
             let advice = failure["advice"].as_str().unwrap();
-            assert!(advice.contains("a majority of the keepers"), "{advice}");
+            assert!(
+                advice.contains("a majority of the metadata voters"),
+                "{advice}"
+            );
         }
     }
 }

@@ -14,24 +14,24 @@ use serde_json::{Value, json};
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ScanArgs {
-    /// Leave the values out, which is far cheaper where they are long
+    /// List only the keys, which is much faster when values are large
     #[arg(long)]
     keys: bool,
-    /// End after so many entries, and say how to go on
+    /// Stop after this many entries and print a cursor to continue from
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Go on from here: the cursor that an earlier scan gave
+    /// Continue from the cursor of an earlier scan
     #[arg(long, value_name = "C")]
     cursor: Option<String>,
     #[command(flatten)]
     target: InSession,
 }
 
-const HELP: &str = "A scan is no snapshot: a key that is there throughout comes exactly once, one \
-    that is written or deleted meanwhile may come or not. With --json each line is a page: its \
-    entries, with values in base64 (a key that is not UTF-8 is in key_base64, and key is null), \
-    and the cursor of the next page. Where concurrent values stand unmerged, none of them is shown \
-    as the value: with --json it is null, and siblings has them.";
+const HELP: &str = "A scan is not a snapshot. A key that exists throughout appears exactly once; a \
+    key that is written or deleted meanwhile may or may not appear. With --json, each line is one \
+    page: its entries, with values in base64, and the cursor of the next page. A key that is not \
+    UTF-8 is in key_base64, and key is null. A key with unmerged concurrent values is shown \
+    without a value; with --json, value is null and siblings lists them.";
 
 pub(crate) async fn run(args: ScanArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session_in(common, &args.target).await?;
@@ -67,7 +67,7 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
             Ok(None) => break,
             Err(failure) => {
                 return Err(match pages.cursor() {
-                    Some(cursor) => failure.advise(format!("go on later with --cursor {cursor}")),
+                    Some(cursor) => failure.advise(format!("resume later with --cursor {cursor}")),
                     None => failure,
                 });
             }
@@ -75,8 +75,8 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
     }
     if unmerged > 0 {
         say(&format!(
-            "keys shown without a value, since concurrent ones stand there: {unmerged}; --json \
-             shows them"
+            "keys shown without a value because they have concurrent values: {unmerged}; use \
+             --json to see them"
         ));
     }
     if let Some(cursor) = pages.cursor() {

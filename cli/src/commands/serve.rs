@@ -16,62 +16,63 @@ use tracing_subscriber::EnvFilter;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServeArgs {
-    /// Take the settings from a TOML file instead of flags
+    /// Read the settings from a TOML file instead of flags
     #[arg(long, value_name = "FILE", conflicts_with_all = SETTINGS)]
     config: Option<PathBuf>,
-    /// Folder of this server's data
+    /// Data directory of this node
     #[arg(long, value_name = "DIR", required_unless_present = "config")]
     data: Option<PathBuf>,
     /// Host and port to listen on
     #[arg(long, value_name = "ADDR", required_unless_present = "config")]
     listen: Option<String>,
-    /// Host and port that clients and servers connect to, if it is another
+    /// Host and port that clients and other nodes connect to, if different from --listen
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// Be a member of a fixed list of members and buckets, the same on every server
+    /// Cluster file with a static list of nodes and buckets, identical on every node
     #[arg(long, value_name = "FILE", group = "membership")]
     cluster: Option<PathBuf>,
-    /// Join the cluster of a server that runs at this address; several are asked in turn. With data
-    /// of its own, the server is a member already and goes on
+    /// Join the cluster through the node at this address; multiple addresses are tried in order. A
+    /// node that already has data resumes as a member
     #[arg(long, value_name = "ADDR", value_delimiter = ',', group = "membership")]
     join: Vec<String>,
-    /// Begin a cluster, of which this is the first server, in the cluster that the certificate
-    /// names. With data of its own, the server goes on. Only ever for one server of a cluster
+    /// Start a new cluster with this node as its first member, using the cluster id in the
+    /// certificate. Use this on only one node of a cluster. A node that already has data resumes as
+    /// a member
     #[arg(long, group = "membership")]
     bootstrap: bool,
-    /// Take the place of this member, which leaves: it is to be taken out of service, or its data
+    /// Replace this node, which is then decommissioned. Use this to retire a node or when its data
     /// is lost
     #[arg(long, value_name = "ID", requires = "join")]
     replace: Option<NodeId>,
-    /// Share of the data, relative to the others', when it joins [default: 1]
+    /// Share of the data relative to the other nodes, set when the node joins [default: 1]
     #[arg(long, value_name = "N", conflicts_with = "cluster",
         value_parser = clap::value_parser!(u32).range(1..))]
     capacity: Option<u32>,
-    /// What fails together with it, as a rack, when it joins
+    /// Zone (failure domain, such as a rack), set when the node joins
     #[arg(long, value_name = "Z", conflicts_with = "cluster")]
     zone: Option<String>,
-    /// Its datacentre, when it joins
+    /// Region (site, such as a datacentre), set when the node joins
     #[arg(long, value_name = "R", conflicts_with = "cluster")]
     region: Option<String>,
-    /// Memory for what was used lately, as 512MiB [default: an eighth of the machine's]
+    /// Cache size, such as 512MiB [default: an eighth of the machine's memory]
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     cache: Option<usize>,
-    /// Certificate of the cluster's authority, PEM
+    /// CA certificate of the cluster (PEM)
     #[arg(long, value_name = "F", required_unless_present = "config")]
     ca: Option<PathBuf>,
-    /// This server's certificate, PEM
+    /// Certificate of this node (PEM)
     #[arg(long, value_name = "F", required_unless_present = "config")]
     cert: Option<PathBuf>,
-    /// The certificate's private key, PEM
+    /// Private key of the certificate (PEM)
     #[arg(long, value_name = "F", required_unless_present = "config")]
     key: Option<PathBuf>,
-    /// How the log on standard error is written
+    /// Format of the log on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     log_format: LogFormat,
-    /// What is logged: a level, or a filter as `info,annulet_server=debug`
+    /// Log level, or a filter such as `info,annulet_server=debug`
     #[arg(long, env = "RUST_LOG", default_value = "info", value_name = "FILTER")]
     log: String,
-    /// Stop when standard input ends: a parent that dies takes this server with it
+    /// Exit when standard input closes, so that the node stops when its parent process dies
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
 }
@@ -117,9 +118,9 @@ async fn asked_to_stop(mut signals: StopSignals, orphaned: Option<oneshot::Recei
     };
     let why = tokio::select! {
         signal = asked => signal,
-        () = at_end_of(orphaned) => "the end of standard input",
+        () = at_end_of(orphaned) => "end of standard input",
     };
-    tracing::info!("stopping at {why}");
+    tracing::info!("shutting down on {why}");
 }
 
 fn config(args: ServeArgs) -> Result<Config, Failure> {
@@ -127,14 +128,14 @@ fn config(args: ServeArgs) -> Result<Config, Failure> {
         return Config::read(path).map_err(Failure::usage);
     }
     let (Some(data), Some(listen)) = (args.data, args.listen) else {
-        return Err(Failure::usage("--data and --listen are needed"));
+        return Err(Failure::usage("--data and --listen are required"));
     };
     let (Some(ca), Some(cert), Some(key)) = (args.ca, args.cert, args.key) else {
-        return Err(Failure::usage("--ca, --cert and --key are needed"));
+        return Err(Failure::usage("--ca, --cert and --key are required"));
     };
     if args.cluster.is_none() && args.join.is_empty() && !args.bootstrap {
         return Err(Failure::usage(
-            "one of --join ADDR, --bootstrap and --cluster FILE is needed",
+            "one of --join ADDR, --bootstrap and --cluster FILE is required",
         ));
     }
     let mut config = Config::new(data, listen, TlsFiles { ca, cert, key });

@@ -97,7 +97,7 @@ pub(crate) fn write_json(entry: &ScanEntry, into: &mut Vec<u8>) -> Result<(), se
 
 /// Reads a line of JSON.
 pub(crate) fn read_json(line: &[u8]) -> Result<Record, String> {
-    let none = |why: &dyn fmt::Display| format!("not a record as export writes it: {why}");
+    let none = |why: &dyn fmt::Display| format!("not a record in the export format: {why}");
     // A list of the fields would be taken for an object.
     if !line.starts_with(b"{") {
         return Err(none(&"not a JSON object"));
@@ -142,7 +142,7 @@ pub(crate) fn read_csv(fields: [&[u8]; 5]) -> Result<Record, String> {
         digits => {
             let number = std::str::from_utf8(digits).ok();
             let number = number.and_then(|digits| digits.parse().ok());
-            Some(number.ok_or("expires_at_ms is no whole number of milliseconds")?)
+            Some(number.ok_or("expires_at_ms is not a whole number of milliseconds")?)
         }
     };
     Ok(Record {
@@ -183,8 +183,8 @@ fn bytes(name: &str, plain: Option<Bytes>, base64: Option<&[u8]>) -> Result<Byte
             .decode(encoded)
             .map(Bytes::from)
             .map_err(|error| format!("{name}_base64: {error}")),
-        (Some(_), Some(_)) => Err(format!("there are both {name} and {name}_base64")),
-        (None, None) => Err(format!("there is neither {name} nor {name}_base64")),
+        (Some(_), Some(_)) => Err(format!("both {name} and {name}_base64 are set")),
+        (None, None) => Err(format!("neither {name} nor {name}_base64 is set")),
     }
 }
 

@@ -119,7 +119,7 @@ impl StateFile {
     /// What a user who wants to go on is to do.
     pub(crate) fn how_to_go_on(&self) -> String {
         format!(
-            "the same command goes on where it stopped: {} remembers it",
+            "run the same command again to resume; progress is saved in {}",
             self.path.display()
         )
     }
@@ -151,7 +151,7 @@ pub(crate) fn of(
 /// Fails if writing the state would change what is imported or exported.
 pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     let refused = |why: String| {
-        let advice = "keep the state apart from what is imported or exported";
+        let advice = "give --resume a path outside the data that is imported or exported";
         Err(Failure::usage(why).advise(advice))
     };
     let Some(of_state) = place(state) else {
@@ -159,7 +159,10 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     };
     let taken = [new_path(&of_state), lock_path(&of_state), of_state.clone()];
     if place(path).is_some_and(|path| taken.contains(&path)) {
-        return refused(format!("{} is no place for the state", state.display()));
+        return refused(format!(
+            "the state file {} would overwrite the data file",
+            state.display()
+        ));
     }
     // A folder that is not there yet has nothing in it.
     let Ok(folder) = path.canonicalize() else {
@@ -167,7 +170,9 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     };
     if folder.is_dir() && of_state.starts_with(&folder) {
         let (state, path) = (state.display(), path.display());
-        return refused(format!("{state} is in the folder {path}"));
+        return refused(format!(
+            "the state file {state} is inside the directory {path}"
+        ));
     }
     Ok(())
 }
@@ -195,7 +200,7 @@ fn lock(path: &Path) -> Result<File, Failure> {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) => {
                 let why = format!("{} is in use by another process", path.display());
-                let advice = "wait until that one ends, or name another file for --resume";
+                let advice = "wait for that process to exit, or give --resume another file";
                 return Err(Failure::usage(why).advise(advice));
             }
             Err(TryLockError::Error(error)) => return Err(Failure::unwritable(&at, &error)),
@@ -229,22 +234,22 @@ fn read<P: DeserializeOwned>(path: &Path, of: &Map<String, Value>) -> Result<P, 
     let text = files::read_text(path)?;
     let none = |why: String| {
         Failure::usage(format!(
-            "{} is no state to go on from: {why}",
+            "{} is not a valid state file: {why}",
             path.display()
         ))
-        .advise("name another file for --resume, or remove this one to start over")
+        .advise("give --resume another file, or remove this one to start over")
     };
     let content: Content<Value> =
         serde_json::from_str(&text).map_err(|error| none(error.to_string()))?;
     if content.annulet_state != VERSION {
         return Err(none(format!(
-            "it is of version {}, and this program knows {VERSION}",
+            "it has format version {}, but this release supports version {VERSION}",
             content.annulet_state
         )));
     }
     let names = of.keys().chain(content.of.keys());
     let value = |map: &Map<String, Value>, name: &str| match map.get(name) {
-        None | Some(Value::Null) => String::from("nothing"),
+        None | Some(Value::Null) => String::from("unset"),
         Some(Value::String(text)) => text.clone(),
         Some(value) => value.to_string(),
     };
@@ -252,12 +257,10 @@ fn read<P: DeserializeOwned>(path: &Path, of: &Map<String, Value>) -> Result<P, 
         let (then, now) = (value(&content.of, name), value(of, name));
         if then != now {
             return Err(Failure::usage(format!(
-                "{} belongs to something else: {name} was {then} and is {now}",
+                "{} belongs to a different import or export: {name} was {then} and is {now}",
                 path.display()
             ))
-            .advise(
-                "give the command that the state belongs to, or remove the state to start over",
-            ));
+            .advise("run the original command, or remove the state file to start over"));
         }
     }
     // Only now: what something else has done is of another kind.
@@ -335,13 +338,13 @@ mod tests {
         save(&mut state, &[1]).unwrap();
         let refused = open(&path, "users").err().unwrap();
         assert_eq!(refused.exit(), Exit::Usage);
-        let expected = "belongs to something else: bucket was carts and is users";
+        let expected = "belongs to a different import or export: bucket was carts and is users";
         assert!(refused.to_string().contains(expected), "{refused}");
 
         let mut more = of("carts");
         more.insert("prefix".to_owned(), "p:".into());
         let refused = StateFile::open::<Vec<u64>>(&path, more).err().unwrap();
-        let expected = "prefix was nothing and is p:";
+        let expected = "prefix was unset and is p:";
         assert!(refused.to_string().contains(expected), "{refused}");
     }
 
@@ -358,7 +361,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             let refused = StateFile::open::<Vec<u64>>(&path, Map::new());
             let refused = refused.err().unwrap().to_string();
-            assert!(refused.contains("no state to go on from"), "{refused}");
+            assert!(refused.contains("not a valid state file"), "{refused}");
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
     }

@@ -131,7 +131,7 @@ fn nothing_is_replaced_without_force() {
         &["cert", "admin", "ann"],
     ] {
         let done = place.run(args).expect(2);
-        assert!(done.stderr.contains("is there already"), "{}", done.stderr);
+        assert!(done.stderr.contains("already exists"), "{}", done.stderr);
         assert!(done.stderr.contains("--force"), "{}", done.stderr);
     }
     assert_eq!(
@@ -158,7 +158,7 @@ fn nobody_is_told_to_replace_an_authority() {
     // As on a server: the key is kept elsewhere.
     std::fs::remove_file(place.path("certs/ca.key")).unwrap();
     let elsewhere = to_do(&["cert", "admin", "ann"]);
-    assert!(elsewhere.contains("where the authority's key is kept"));
+    assert!(elsewhere.contains("on the machine that has the CA's key"));
 }
 
 #[test]

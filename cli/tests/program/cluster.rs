@@ -682,7 +682,7 @@ fn a_folder_keeps_its_cluster_and_its_data() {
     let other = place
         .run(&["dev", "--dir", "here", "--nodes", "3"])
         .expect(2);
-    assert!(other.stderr.contains("a cluster of 1 servers"), "{other:?}");
+    assert!(other.stderr.contains("a cluster of 1 nodes"), "{other:?}");
     let dev = Dev::start_with(&["--dir", "here"], place);
     assert_eq!(dev.run(&["get", "k"]).expect(0).text(), "v");
     let place = dev.stop();
@@ -714,10 +714,7 @@ fn a_full_server_is_shown_and_the_advice_is_to_make_room() {
             .contains("0 of 1 servers up, 1 with a full disk")
     });
     let refused = dev.run(&["put", "k", "w"]).expect(3);
-    assert!(
-        refused.stderr.contains("give them room on disk"),
-        "{refused:?}"
-    );
+    assert!(refused.stderr.contains("add disk space"), "{refused:?}");
     assert_eq!(dev.run(&["get", "k"]).expect(0).text(), "v");
     dev.run(&["delete", "k"]).expect(0);
 }

@@ -224,7 +224,7 @@ fn a_session_is_kept_in_its_file_and_goes_on_from_there() {
     ] {
         let refused = run("note", args).expect(2);
         assert!(
-            refused.stderr.contains("cannot go on from note"),
+            refused.stderr.contains("cannot resume the session in note"),
             "{refused:?}"
         );
     }

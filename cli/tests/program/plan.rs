@@ -65,7 +65,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
     assert_eq!(both["zones"][0]["zones"], json!(3));
 
     for (args, why) in [
-        (&["--leave", "nowhere:1"][..], "has no server `nowhere:1`"),
+        (&["--leave", "nowhere:1"][..], "has no node `nowhere:1`"),
         (&["--leave", gone, "--leave", gone], "contradict"),
         (&["--join", "a:1:b:2"], "ZONE:CAPACITY"),
     ] {
@@ -133,7 +133,7 @@ fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do(
         .run(&["cluster", "apply", "--leave", "nowhere"])
         .expect(2);
     assert!(
-        refused.stderr.contains("has no server `nowhere`"),
+        refused.stderr.contains("has no node `nowhere`"),
         "{refused:?}"
     );
     // It has left, or the status names it otherwise: nobody should stop it for that.
@@ -164,7 +164,7 @@ fn a_server_that_moves_wait_for_is_named() {
         down.len() == 1 && status["waits_for"] == json!(down)
     });
     let text = dev.run(&["cluster", "status"]).expect(0);
-    let told = format!("({away}), which does not answer from here: ");
+    let told = format!("({away}), which is unreachable from this client: ");
     assert!(text.text().contains(&told), "{text:?}");
     // Whoever waits for the moves learns the same.
     let notes = dev.place.write("notes", "");
@@ -237,7 +237,7 @@ fn what_the_servers_refuse_stops_the_changes_and_says_what_was_not_done() {
     assert!(refused.text().contains("REFUSED: "), "{refused:?}");
     assert!(refused.text().ends_with("leaves: NOT tried"), "{refused:?}");
     assert!(
-        refused.stderr.contains("give the same command again"),
+        refused.stderr.contains("run the same command again"),
         "{refused:?}"
     );
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();

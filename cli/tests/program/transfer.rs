@@ -116,7 +116,10 @@ fn concurrent_values_are_exported_one_by_one_and_stand_side_by_side_again() {
     let mut lines: Vec<_> = shown.text().lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["other\tfigs", "user"]);
-    assert!(shown.stderr.contains("stand there: 1;"), "{shown:?}");
+    assert!(
+        shown.stderr.contains("have concurrent values: 1;"),
+        "{shown:?}"
+    );
 
     // A file holds one value.
     let folder = ["export", "--bucket", "carts", "carts/"];
@@ -167,7 +170,7 @@ fn servers_that_are_away_only_make_it_slower_until_patience_ends() {
     assert!(scanned.stderr.contains(&how), "{scanned:?}");
     for (done, state) in [(&exported, "export-state"), (&imported, "import-state")] {
         assert!(done.text().contains("stopped early"), "{done:?}");
-        let how = format!("{state} remembers it");
+        let how = format!("progress is saved in {state}");
         assert!(done.stderr.contains(&how), "{done:?}");
         assert!(dev.place.path(state).exists());
     }
@@ -179,7 +182,7 @@ fn servers_that_are_away_only_make_it_slower_until_patience_ends() {
     let mut patient = start(&["scan", "--keys"], "1s");
     let mut remarks = BufReader::new(patient.stderr.take().unwrap()).lines();
     let remark = remarks.next().unwrap().unwrap();
-    assert!(remark.contains("asking for this page again"), "{remark}");
+    assert!(remark.contains("retrying this page"), "{remark}");
     away("CONT");
     assert_eq!(Done::of(patient).expect(0).text().lines().count(), 3_000);
 }
@@ -244,7 +247,7 @@ fn refuses_another_purpose(dev: &Dev) {
         assert!(refused.stderr.contains(differs), "{refused:?}");
     }
     let refused = dev.run(&["export", "out.jsonl", "--resume", "in.jsonl"]);
-    assert!(refused.expect(2).stderr.contains("no state to go on from"));
+    assert!(refused.expect(2).stderr.contains("not a valid state file"));
 }
 
 /// 100,000 records with keys and values of all kinds of bytes.
@@ -504,7 +507,7 @@ fn hostile_keys(dev: &Dev) {
     assert_eq!(names(&dev.place.path("hostile")), ["files"]);
     let text = dev.run(&["export", "hostile/", "--force"]).expect(3);
     assert!(
-        text.stderr.contains("JSON Lines takes every key"),
+        text.stderr.contains("JSON Lines supports every key"),
         "{text:?}"
     );
     for key in keys {

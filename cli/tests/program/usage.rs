@@ -110,11 +110,14 @@ const REFUSED: &[(&[&str], &str)] = &[
     ),
     (
         &["cluster", "plan", "--capacity", "host:1=0"],
-        "a number from 1",
+        "a positive integer",
     ),
     (&["cluster", "plan", "--zone", "host:1"], "NODE=ZONE"),
-    (&["cluster", "plan", "--join", "rack:x"], "a number from 1"),
-    (&["cluster", "apply"], "nothing is to be changed"),
+    (
+        &["cluster", "plan", "--join", "rack:x"],
+        "a positive integer",
+    ),
+    (&["cluster", "apply"], "no changes specified"),
     (&["cluster", "set"], "--list-length"),
     (&["cluster", "set", "--list-length", "8"], "1..=7"),
     (
@@ -142,24 +145,30 @@ const REFUSED: &[(&[&str], &str)] = &[
     (&["export"], "PATH"),
     (&["export", "new.txt"], "--format"),
     (&["export", "new.csv", "--format", "xml"], "possible values"),
-    (&["export", "rows.csv"], "is there already"),
+    (&["export", "rows.csv"], "already exists"),
     (&["export", "full"], "is not empty"),
-    (&["export", "full", "--format", "csv"], "is a folder"),
+    (&["export", "full", "--format", "csv"], "is a directory"),
     (
         &["export", "rows.txt", "--format", "folder", "--force"],
-        "is not a folder",
+        "is not a directory",
     ),
     (&["export", "-", "--resume", "state"], "standard output"),
-    (&["export", "new.csv", "--resume", "new.csv"], "no place"),
+    (
+        &["export", "new.csv", "--resume", "new.csv"],
+        "would overwrite the data file",
+    ),
     (
         &["export", "full/new/", "--resume", "missing/s"],
         "no profile",
     ),
     (
         &["import", "full", "--resume", "full/s"],
-        "is in the folder",
+        "is inside the directory",
     ),
-    (&["import", "rows.csv", "--resume", "rows.csv"], "no place"),
+    (
+        &["import", "rows.csv", "--resume", "rows.csv"],
+        "would overwrite the data file",
+    ),
     (&["export", "-", "--format", "folder"], "standard output"),
     (&["cluster", "hint"], "unrecognized subcommand"),
     (&["import", "rows.txt", "--key", "id"], "--format"),
@@ -169,11 +178,11 @@ const REFUSED: &[(&[&str], &str)] = &[
     ),
     (
         &["import", ".", "--key", "id", "--format", "csv"],
-        "is a folder",
+        "is a directory",
     ),
     (
         &["import", "rows.csv", "--key", "di"],
-        "no column is named di; there are: id, name",
+        "no column is named di; the columns are: id, name",
     ),
     (
         &["import", "rows.csv", "--key", "id", "--value", "x"],

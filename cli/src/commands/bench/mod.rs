@@ -29,38 +29,38 @@ use std::time::Duration;
 
 #[derive(Args, Debug)]
 pub(crate) struct BenchArgs {
-    /// What to do
+    /// Workload to run
     #[arg(long, value_enum)]
     workload: Workload,
-    /// Callers, each with one operation at a time; shared out over the processes
+    /// Number of concurrent callers, divided among the processes; each runs one operation at a time
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=65536))]
     concurrency: u32,
-    /// Processes that call, each with a client of its own
+    /// Number of load-generating processes, each with its own client
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     processes: u32,
-    /// Operations a second in total (open loop); as many as the callers manage if not given
+    /// Total operations per second (open loop). By default, callers run as fast as they can
     #[arg(long, value_parser = rate, value_name = "N")]
     rate: Option<f64>,
-    /// How long to measure
+    /// Duration of the measurement
     #[arg(long, default_value_t = 10.0, value_parser = seconds, value_name = "S")]
     seconds: f64,
-    /// How long to run before measuring
+    /// Duration of the warm-up before the measurement
     #[arg(long, default_value_t = 1.0, value_parser = seconds_or_none, value_name = "S")]
     warmup: f64,
-    /// Length of the values, as 1024 or 4KiB
+    /// Value size, such as 1024 or 4KiB
     #[arg(long, default_value = "1024", value_parser = units::size, value_name = "N")]
     value_size: usize,
-    /// Keys that are loaded, and used
+    /// Number of keys to load and use
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     keys: u64,
-    /// Do not load the keys first: they are there from an earlier run
+    /// Skip loading and reuse the keys of an earlier run
     #[arg(long)]
     no_load: bool,
-    /// Seed of keys and values, to do the same again
+    /// Random seed for keys and values, to repeat a run
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// This process is one of several
+    /// Run as one worker of a multi-process benchmark
     #[arg(long, hide = true, value_parser = Place::parse)]
     worker: Option<Place>,
     #[command(flatten)]
@@ -79,19 +79,19 @@ impl BenchArgs {
     fn check(&self) -> Result<(), Failure> {
         if self.workload == Workload::YcsbE {
             return Err(Failure::usage(
-                "ycsb-e needs scans in the order of keys, which Annulet has not",
+                "ycsb-e needs scans in key order, which Annulet does not support",
             )
             .advise("use one of ycsb-a, ycsb-b, ycsb-c, ycsb-d, ycsb-f"));
         }
         if self.processes > self.concurrency {
             return Err(Failure::usage(format!(
-                "{} processes have less than one caller each; raise --concurrency",
+                "{} processes need at least one caller each; raise --concurrency",
                 self.processes
             )));
         }
         if self.value_size > VALUE_BYTES_MAX {
             return Err(Failure::usage(format!(
-                "no cluster takes values longer than {VALUE_BYTES_MAX} bytes"
+                "--value-size exceeds the maximum value size of {VALUE_BYTES_MAX} bytes"
             )));
         }
         Ok(())
@@ -196,7 +196,7 @@ async fn load(
 }
 
 fn check_loaded(results: Vec<annulet::Result<Written>>) -> Result<(), Failure> {
-    let advice = "the keys could not be loaded; nothing was measured";
+    let advice = "loading the keys failed, so nothing was measured; fix the cause and retry";
     let failed = results.into_iter().find_map(Result::err);
     failed.map_or(Ok(()), |error| Err(Failure::from(error).advise(advice)))
 }
@@ -279,19 +279,17 @@ fn text(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Result<()
     ))?;
     for (kind, count) in tally.errors() {
         let first = tally.reasons().get(kind).map_or("", String::as_str);
-        output::line(&format!(
-            "{count} errors: {kind}. One of the first: {first}"
-        ))?;
+        output::line(&format!("{count} errors: {kind}. Example: {first}"))?;
     }
     if tally.not_found > 0 {
         let count = tally.not_found;
         output::line(&format!(
-            "{count} reads found nothing: were the keys loaded?"
+            "{count} reads found nothing: check that the keys were loaded"
         ))?;
     }
     if tally.unstarted > 0 {
         output::line(&format!(
-            "{} operations never began: the rate is too high for the cluster, or for {} callers",
+            "{} operations never began: --rate is too high for the cluster or for {} callers",
             tally.unstarted, args.concurrency
         ))?;
     }
@@ -301,13 +299,13 @@ fn text(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Result<()
 fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse::<f64>().ok();
     rate.filter(|rate| (0.01..=10_000_000.0).contains(rate))
-        .ok_or_else(|| "write operations a second as a number above zero".to_owned())
+        .ok_or_else(|| "expected operations per second, from 0.01 to 10000000".to_owned())
 }
 
 fn seconds(text: &str) -> Result<f64, String> {
     let time = units::duration(text)?.as_secs_f64();
     if time > SECONDS_MAX {
-        return Err("a day is the longest".to_owned());
+        return Err("the duration must be at most one day".to_owned());
     }
     Ok(time)
 }

@@ -28,10 +28,10 @@ impl Place {
 
     /// Reads `INDEX/COUNT`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let (index, of) = text.split_once('/').ok_or("write it as INDEX/COUNT")?;
+        let (index, of) = text.split_once('/').ok_or("expected INDEX/COUNT")?;
         match (index.parse(), of.parse()) {
             (Ok(index), Ok(of)) if index < of => Ok(Self { index, of }),
-            _ => Err("write it as INDEX/COUNT".to_owned()),
+            _ => Err("expected INDEX/COUNT".to_owned()),
         }
     }
 
@@ -52,7 +52,7 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
     for worker in &mut workers {
         let line = worker.line(start_max(args.keys)).await?;
         if line.trim() != READY {
-            return Err(worker.lost(&format!("said `{}`", line.trim())));
+            return Err(worker.lost(&format!("unexpected output `{}`", line.trim())));
         }
     }
     for worker in &mut workers {
@@ -63,7 +63,7 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
     for worker in &mut workers {
         let line = worker.line(longest).await?;
         let packed: Packed = serde_json::from_str(&line)
-            .map_err(|error| worker.lost(&format!("gave no result: {error}")))?;
+            .map_err(|error| worker.lost(&format!("invalid result: {error}")))?;
         whole.merge(&packed.unpack()?);
     }
     Ok(whole)
@@ -130,8 +130,8 @@ impl Worker {
         let mut line = String::new();
         match timeout(within, self.lines.read_line(&mut line)).await {
             Ok(Ok(read)) if read > 0 => Ok(line),
-            Ok(_) => Err(self.lost("ended early; what it said stands above")),
-            Err(_) => Err(self.lost("does not answer")),
+            Ok(_) => Err(self.lost("exited early; see its output above")),
+            Err(_) => Err(self.lost("timed out")),
         }
     }
 
@@ -180,7 +180,7 @@ fn worker_arguments(args: &BenchArgs, common: &Common, place: Place) -> Vec<OsSt
 }
 
 const READY: &str = "ready";
-const ORPHANED: &str = "the process that started this worker is gone";
+const ORPHANED: &str = "the parent process of this worker has exited";
 /// Connecting takes some seconds at most.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// A thousand keys a second are few, also where all workers read at the same time.

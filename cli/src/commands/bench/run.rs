@@ -81,14 +81,14 @@ pub(super) async fn run(share: Share, session: Arc<Session>) -> Result<Tally, Fa
         callers.spawn(caller.run(pace.clone()));
     }
     while let Some(ended) = callers.join_next().await {
-        ended.map_err(|error| Failure::failed(format!("a caller was cut short: {error}")))?;
+        ended.map_err(|error| Failure::failed(format!("a caller task failed: {error}")))?;
     }
     let elapsed = clock::now().max(end) - from;
     if let Some(pacer) = pacer {
         // It ends by itself at the end of the time, which is over.
         pacer
             .join()
-            .map_err(|_| Failure::failed("the pacing thread was cut short"))?;
+            .map_err(|_| Failure::failed("the pacing thread panicked"))?;
     }
     let mut whole = Tally::new()?;
     for tally in tallies {

@@ -36,7 +36,7 @@ pub(super) struct Packed {
 impl Tally {
     pub(super) fn new() -> Result<Self, Failure> {
         let latency = Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS)
-            .map_err(|error| Failure::failed(format!("cannot make a histogram: {error}")))?;
+            .map_err(|error| Failure::failed(format!("cannot create a histogram: {error}")))?;
         Ok(Self {
             latency,
             errors: BTreeMap::new(),

@@ -7,23 +7,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Workload {
-    /// Reads, all keys alike
+    /// Reads only, uniform keys
     Get,
-    /// Writes, all keys alike
+    /// Writes only, uniform keys
     Put,
-    /// Half reads, half writes, all keys alike
+    /// 50% reads, 50% writes, uniform keys
     Mixed,
-    /// Half reads, half writes, a few keys much more often than the rest
+    /// 50% reads, 50% writes, Zipfian keys
     YcsbA,
-    /// 95 % reads, 5 % writes, a few keys much more often
+    /// 95% reads, 5% writes, Zipfian keys
     YcsbB,
-    /// Reads, a few keys much more often
+    /// Reads only, Zipfian keys
     YcsbC,
-    /// 95 % reads, mostly of what was written last, 5 % new keys
+    /// 95% reads, mostly of recent keys, 5% inserts
     YcsbD,
-    /// Scans in the order of keys: Annulet has none
+    /// Scans in key order (not supported)
     YcsbE,
-    /// Half reads, half read-then-write, a few keys much more often
+    /// 50% reads, 50% read-modify-write, Zipfian keys
     YcsbF,
 }
 

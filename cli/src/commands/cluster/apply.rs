@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     plan: PlanArgs,
-    /// Wait until nothing moves any more
+    /// Wait until the rebalance has finished
     #[arg(long)]
     wait: bool,
 }
@@ -23,11 +23,11 @@ pub(crate) struct ApplyArgs {
 /// What holds for the whole cluster.
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
-    /// How many servers own each partition, in each region that has so many; no bucket can have
-    /// more replicas
+    /// Maximum replication factor: the length of each partition's preference list, in each region
+    /// that has enough nodes
     #[arg(long, value_name = "N", value_parser = plan::list_length())]
     list_length: u8,
-    /// Wait until nothing moves any more
+    /// Wait until the rebalance has finished
     #[arg(long)]
     wait: bool,
 }
@@ -77,8 +77,9 @@ impl ApplyArgs {
     /// Refuses what cannot be done from here, before anybody is asked.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if !self.plan.join.is_empty() {
-            let why = "a server joins by itself, not by this command";
-            let to_do = "start it with `annulet serve --join ADDRESS`, the address of any server";
+            let why =
+                "`annulet cluster apply` cannot add a node: a node joins by itself when it starts";
+            let to_do = "start it with `annulet serve --join ADDRESS`, naming any running node";
             return Err(Failure::usage(why).advise(to_do));
         }
         let PlanArgs {
@@ -89,8 +90,8 @@ impl ApplyArgs {
             ..
         } = &self.plan;
         if leave.len() + capacity.len() + zone.len() == 0 && list_length.is_none() {
-            let why = "nothing is to be changed";
-            let to_do = "name changes by --leave, --capacity, --zone or --list-length";
+            let why = "no changes specified";
+            let to_do = "specify --leave, --capacity, --zone or --list-length";
             return Err(Failure::usage(why).advise(to_do));
         }
         Ok(())
@@ -246,13 +247,12 @@ async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure
     failed.map(|failure| failure.advise(AGAIN))
 }
 
-const AGAIN: &str = "when the reason is gone, give the same command again: it goes on with what \
-    was not done";
+const AGAIN: &str = "fix the cause and run the same command again to apply the remaining changes";
 
 fn described(step: &Step) -> String {
     let server = step.server.as_deref().unwrap_or_default();
     match &step.action {
-        Action::ListLength(length) => format!("each partition gets {length} owners"),
+        Action::ListLength(length) => format!("each partition gets {length} replicas"),
         Action::Set(_, changes) => {
             let capacity = changes.capacity.map(|c| format!("capacity {c}"));
             let zone = changes.zone.as_ref().map(|z| format!("zone `{z}`"));
@@ -266,7 +266,7 @@ fn described(step: &Step) -> String {
 fn became(step: &Step) -> String {
     match (&step.state, &step.action) {
         (State::Already, Action::Gone) => {
-            "there is no such server: it has left, or the name is wrong".into()
+            "there is no such server: it has already left, or the name is wrong".into()
         }
         (State::Already, _) => "so already".into(),
         (State::Done, _) => "done".into(),
@@ -390,7 +390,7 @@ mod tests {
             join: Vec::new(),
         };
         let expected = [
-            ("each partition gets 5 owners", "not_tried"),
+            ("each partition gets 5 replicas", "not_tried"),
             ("host-1:7400 gets capacity 3 and zone `b`", "not_tried"),
             ("host-2:7400 gets zone `a`", "already"),
             ("host-2:7400 leaves", "not_tried"),

@@ -152,7 +152,7 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
 fn described(view: &View, record: &HintAside) -> String {
     let bucket = match view.bucket(record.bucket) {
         Some(bucket) => bucket.name.clone(),
-        None => format!("number {} (no longer there)", record.bucket),
+        None => format!("number {} (deleted)", record.bucket),
     };
     let owners = record.owners.iter().map(|owner| place(view, *owner));
     let owners: Vec<String> = owners.collect();
@@ -183,10 +183,13 @@ fn date(since_epoch_ms: u64) -> String {
 /// Years of five digits cannot be written as a date.
 const YEAR_10_000_MS: u64 = 253_402_300_800_000;
 
-const ASIDE_TO_DO: &str = "to do: what is set aside was kept for so long that a delete of it may \
-    be forgotten by now. It goes by itself once all its owners are there and one of them has it: \
-    start or replace those that are away. If it stays then, no owner has it: put the value that \
-    you want, or delete the key.";
+pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST is its limit. SET \
+    ASIDE counts quarantined hints. WAITING counts pending hints by target node.";
+
+const ASIDE_TO_DO: &str = "to do: these hints are quarantined (set aside) because replaying them \
+    could resurrect deleted data. Restart or replace the nodes that are down; once all replicas of \
+    a key are up, its hint is delivered or dropped automatically. If a hint still remains, no \
+    replica has that write: put the value that you want, or delete the key.";
 
 #[cfg(test)]
 mod tests;

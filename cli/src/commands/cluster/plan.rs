@@ -17,19 +17,20 @@ use std::collections::BTreeMap;
 /// Changes of the ring: of members any number of each.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct PlanArgs {
-    /// A server that is to leave: its id or address
+    /// Node to decommission, by id or address
     #[arg(long, value_name = "NODE")]
     pub(super) leave: Vec<String>,
-    /// A server's share of the data, relative to the others'
+    /// New capacity of a node: its share of the data, relative to the other nodes
     #[arg(long, value_name = "NODE=N", value_parser = capacity)]
     pub(super) capacity: Vec<(String, u32)>,
-    /// What fails together with a server
+    /// New zone (failure domain) of a node
     #[arg(long, value_name = "NODE=ZONE", value_parser = zone)]
     pub(super) zone: Vec<(String, String)>,
-    /// A server that is to come
+    /// Node that would join the cluster
     #[arg(long, value_name = "ZONE:CAPACITY[:REGION]", value_parser = join)]
     pub(super) join: Vec<Join>,
-    /// How many servers own each partition, in each region that has so many
+    /// Maximum replication factor: the length of each partition's preference list, in each region
+    /// that has enough nodes
     #[arg(long, value_name = "N", value_parser = list_length())]
     pub(super) list_length: Option<u8>,
 }
@@ -48,15 +49,15 @@ pub(crate) struct Join {
 }
 
 fn capacity(text: &str) -> Result<(String, u32), String> {
-    let (node, number) = text.rsplit_once('=').ok_or("write NODE=N")?;
+    let (node, number) = text.rsplit_once('=').ok_or("expected NODE=N")?;
     match number.parse() {
         Ok(number) if number > 0 => Ok((node.to_owned(), number)),
-        _ => Err("a capacity is a number from 1; a server that should own nothing leaves".into()),
+        _ => Err("capacity must be a positive integer; to remove a node, use --leave".into()),
     }
 }
 
 fn zone(text: &str) -> Result<(String, String), String> {
-    let (node, zone) = text.split_once('=').ok_or("write NODE=ZONE")?;
+    let (node, zone) = text.split_once('=').ok_or("expected NODE=ZONE")?;
     Ok((node.to_owned(), zone.to_owned()))
 }
 
@@ -65,7 +66,7 @@ fn join(text: &str) -> Result<Join, String> {
     let (zone, number, region) = match parts[..] {
         [zone, number] => (zone, number, None),
         [zone, number, region] => (zone, number, Some(region.to_owned())),
-        _ => return Err("write ZONE:CAPACITY or ZONE:CAPACITY:REGION".into()),
+        _ => return Err("expected ZONE:CAPACITY or ZONE:CAPACITY:REGION".into()),
     };
     match number.parse() {
         Ok(capacity) if capacity > 0 => Ok(Join {
@@ -73,7 +74,7 @@ fn join(text: &str) -> Result<Join, String> {
             capacity,
             region,
         }),
-        _ => Err("a capacity is a number from 1".into()),
+        _ => Err("capacity must be a positive integer".into()),
     }
 }
 
@@ -112,7 +113,7 @@ fn newcomer(view: &View, join: &Join) -> Result<JoiningNode, Failure> {
         (None, _) => {
             let regions = regions.join(", ");
             return Err(Failure::usage(format!(
-                "the cluster has several regions: {regions}; write --join ZONE:CAPACITY:REGION"
+                "the cluster has several regions: {regions}; use --join ZONE:CAPACITY:REGION"
             )));
         }
     };
@@ -220,11 +221,22 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
     })
 }
 
+/// The cause as a JSON value. Scripts may compare these strings, so they must not change.
 fn why_idle(cause: UnusableCause) -> &'static str {
     match cause {
         UnusableCause::InEveryList => "it is an owner of every partition already",
         UnusableCause::ZoneInEveryList => {
             "its zone has a copy of every partition already, and copies are kept in different zones"
+        }
+    }
+}
+
+/// The cause as text for people.
+fn describe_idle(cause: UnusableCause) -> &'static str {
+    match cause {
+        UnusableCause::InEveryList => "it already has a replica of every partition",
+        UnusableCause::ZoneInEveryList => {
+            "its zone already has a replica of every partition, and replicas go to different zones"
         }
     }
 }
@@ -284,25 +296,25 @@ fn summary(forecast: &RebalancePlan) -> Vec<String> {
     )];
     if forecast.under_way > 0 {
         lines.push(format!(
-            "{} partitions are on the move already",
+            "{} partitions are already moving",
             forecast.under_way
         ));
     }
     if forecast.dropped > 0 {
         let dropped = forecast.dropped;
         lines.push(format!(
-            "{dropped} copies go, and nobody gets them: partitions get fewer owners"
+            "{dropped} copies are dropped: partitions will have fewer replicas"
         ));
     }
     if forecast.reordered > 0 {
         let reordered = forecast.reordered;
         lines.push(format!(
-            "{reordered} partitions change only the order of their owners"
+            "{reordered} partitions change only the order of their replicas"
         ));
     }
     if forecast.partitions != forecast.partitions_before {
         lines.push(format!(
-            "the ring is cut into {} partitions instead of {}, which moves nothing",
+            "the ring is split into {} partitions instead of {}, which moves no data",
             forecast.partitions, forecast.partitions_before
         ));
     }
@@ -368,7 +380,7 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             "unused: {:.1} % of the capacity of {}: {}",
             f64::from(idle.ppm) / 1e4,
             place(view, idle.holder),
-            why_idle(idle.cause)
+            describe_idle(idle.cause)
         )
     });
     let zones = forecast.zones.iter().map(move |zones| {
@@ -377,13 +389,13 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             region => format!(" of region {region}"),
         };
         match zones.shared {
-            0 => format!("zones{region}: all copies of a partition are in different zones"),
-            _ if zones.zones == 1 && !names_zones => format!(
-                "zones{region}: no server names its zone, so nobody knows what fails together"
-            ),
+            0 => format!("zones{region}: all replicas of each partition are in different zones"),
+            _ if zones.zones == 1 && !names_zones => {
+                format!("zones{region}: no node has a zone, so placement ignores failure domains")
+            }
             shared => format!(
-                "zones{region}: {shared} partitions have two copies or more in one zone ({} now); \
-                 zones: {}, copies of each partition: {}",
+                "zones{region}: {shared} partitions have two or more replicas in one zone ({} \
+                 now); zones: {}, replicas per partition: {}",
                 zones.shared_before, zones.zones, zones.owners
             ),
         }
@@ -442,7 +454,7 @@ mod tests {
     fn shorter_lists_are_not_taken_for_fewer_servers() {
         let shorter = [RingChange::ListLength(3)];
         let forecast = RebalancePlan::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
-        let expected = "256 copies go, and nobody gets them: partitions get fewer owners";
+        let expected = "256 copies are dropped: partitions will have fewer replicas";
         assert_eq!(summary(&forecast)[1], expected);
     }
 

@@ -18,12 +18,12 @@ use std::io::IsTerminal;
 
 #[derive(Args, Debug)]
 pub(crate) struct RecoverArgs {
-    /// Do not ask: those that do not answer are lost for good
+    /// Do not ask for confirmation: treat unreachable nodes as permanently lost
     #[arg(long)]
     yes: bool,
-    /// Give up this server too, by its id or address, with ALL that only it had: partitions of
-    /// which it leaves no majority of the owners go on with what the others have. May be given
-    /// several times, and also while the keepers are there
+    /// Mark this node (id or address) as permanently lost. THIS CAN LOSE DATA and cannot be undone:
+    /// partitions left without a majority of their replicas are rebuilt from the survivors, or
+    /// recreated empty. Can be repeated, and also works while the metadata voters have a quorum
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     accept_loss: Vec<String>,
 }
@@ -58,8 +58,9 @@ pub(super) async fn run(
         if common.json {
             output::json(&whole(&plan, &view, loss.as_ref(), "possible"))?;
         }
-        let why = "nothing was changed, since nobody confirmed that they are lost for good";
-        return Err(Failure::usage(why).advise("if they are, repeat it with --yes"));
+        let why = "nothing was changed because the permanent loss of the nodes was not confirmed";
+        return Err(Failure::usage(why)
+            .advise("if the nodes are permanently lost, run the command again with --yes"));
     }
     let reply = match recovers {
         true => client.recover().await?,
@@ -107,23 +108,25 @@ fn ended(reply: &RecoverReply) -> Result<Exit, Failure> {
     match &reply.outcome {
         RecoverOutcome::Done(ForcedReconfiguration { epoch, .. }) => {
             output::line(&format!(
-                "recovered: epoch {} begins generation {}; let those that are lost leave by \
-                 `annulet node leave`",
+                "recovered: epoch {} begins generation {}; remove the lost nodes with `annulet \
+                 node leave`",
                 epoch.number, epoch.generation
             ))?;
             Ok(Exit::Done)
         }
         RecoverOutcome::Unsettled(_) => Err(failed(
             ErrorKind::Unavailable,
-            "the chain is begun anew, and too few of its new keepers hold that yet",
+            "the metadata log was restarted, but too few of the new voters have stored it yet",
         )
-        .advise("`annulet cluster status` shows the epoch; the servers go on trying")),
-        RecoverOutcome::Interrupted(why) => Err(failed(ErrorKind::Unavailable, why)
-            .advise("some servers decide nothing any more until a recovery is over: repeat it")),
+        .advise("the nodes keep retrying; check the epoch with `annulet cluster status`")),
+        RecoverOutcome::Interrupted(why) => Err(failed(ErrorKind::Unavailable, why).advise(
+            "run the command again: some nodes are fenced and decide no changes until a \
+             recovery finishes",
+        )),
         RecoverOutcome::Refused(why) => Err(failed(ErrorKind::Conflict, why)
-            .advise("nothing was changed; `annulet cluster status` shows which servers are up")),
+            .advise("nothing was changed; check which nodes are up with `annulet cluster status`")),
         RecoverOutcome::Possible(_) | RecoverOutcome::Unknown => Err(Failure::failed(
-            "the server says what this version does not know: it is newer",
+            "the node's reply is from a newer release; upgrade the CLI",
         )),
     }
 }
@@ -164,9 +167,11 @@ fn note(found: &MemberFound) -> String {
         MemberFound {
             newest: None, why, ..
         } => format!("NO ANSWER: {why}"),
-        MemberFound { forks: true, .. } => "NOT ON THE CHAIN of the newest epoch".into(),
+        MemberFound { forks: true, .. } => {
+            "NOT ON THE CHAIN: its metadata log has diverged from the newest one".into()
+        }
         MemberFound { sealed, .. } if *sealed > generation => {
-            format!("sealed for generation {sealed} by a recovery that is not over")
+            format!("sealed for generation {sealed}: fenced by an unfinished recovery")
         }
         MemberFound { .. } => "-".into(),
     }
@@ -191,12 +196,12 @@ fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Re
         .count();
     let next: Vec<_> = anew.keepers.iter().map(|id| address(view, *id)).collect();
     output::line(&format!(
-        "{there} of {all} servers answer, and {keepers} of {} keepers.",
+        "{there} of {all} nodes and {keepers} of {} metadata voters are reachable.",
         reply.keepers.len()
     ))?;
     output::line(&format!(
-        "To be done: go on from epoch {} with epoch {} of generation {}, and decide what follows \
-         at {}.",
+        "To be done: continue the metadata log from epoch {} with epoch {} of generation {}. New \
+         voters: {}.",
         reply.newest.number,
         anew.epoch.number,
         anew.epoch.generation,
@@ -204,9 +209,9 @@ fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Re
     ))?;
     if there < all {
         output::line(&format!(
-            "The {} that do not answer are TAKEN TO BE LOST FOR GOOD. Changes of buckets and \
-             members that only they know are given up, and one of them that comes back and knows \
-             such a change stops. If they are only cut off, restore the network instead.",
+            "The {} unreachable nodes will be treated as PERMANENTLY LOST. Bucket and membership \
+             changes that only they know are discarded, and a node that returns with such a change \
+             exits. If they are only cut off, restore the network instead.",
             all - there
         ))?;
     }
@@ -233,7 +238,10 @@ fn to_json(reply: &RecoverReply, view: &View) -> Value {
             "why": found.why,
         })
     });
-    let anew = |anew: &ForcedReconfiguration| json!({ "epoch": point(&anew.epoch), "keepers": ids(&anew.keepers) });
+    let anew = |anew: &ForcedReconfiguration| {
+        let keepers = ids(&anew.keepers);
+        json!({ "epoch": point(&anew.epoch), "keepers": keepers })
+    };
     let (result, next, why) = match &reply.outcome {
         RecoverOutcome::Possible(next) => ("possible", Some(anew(next)), None),
         RecoverOutcome::Done(next) => ("done", Some(anew(next)), None),

@@ -18,7 +18,7 @@ use unavailable::Unavailable;
 
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
-    /// Show it again and again, with so many seconds in between (2 unless said), until interrupted
+    /// Refresh the status at this interval (2 seconds by default) until interrupted
     #[arg(
         long,
         value_name = "SECONDS",
@@ -334,9 +334,9 @@ fn waiting(id: NodeId, address: &str, moves: usize) -> String {
         more => format!("{more} moves need"),
     };
     format!(
-        "{moves} server {id} ({address}), which does not answer from here: unless the other \
-         servers reach it, start it again, or, if it is lost, let it leave by `annulet node leave \
-         {id}`"
+        "{moves} server {id} ({address}), which is unreachable from this client: if the other \
+         nodes cannot reach it either, restart it; if it is permanently lost, run `annulet node \
+         leave {id}`"
     )
 }
 
@@ -351,23 +351,25 @@ fn damaged(members: &[MemberStatus]) -> BTreeSet<NodeId> {
 fn unreadable(member: &Member) -> String {
     let Member { id, address, .. } = member;
     let to_do = match member.state.is_to_go() {
-        false => format!("let it leave by `annulet node leave {id}`"),
-        true => "stop it when nothing else moves: then it is said here what is lost with it, and \
-                 how to go on"
-            .into(),
+        false => format!("decommission it with `annulet node leave {id}`"),
+        true => {
+            "stop it once nothing else is moving; the status then shows what would be lost and how \
+             to continue"
+                .into()
+        }
     };
     format!(
-        "DAMAGED: server {id} ({address}) cannot read a part of what moves, and the move waits \
-         for that. Look after its disk, and if this is still so in an hour, {to_do}"
+        "DAMAGED: server {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
+         the move is still blocked in an hour, {to_do}"
     )
 }
 
 /// Why a server is still a member that owns nothing any more and does not answer.
 fn not_handed_over(id: NodeId, address: &str) -> String {
     format!(
-        "server {id} ({address}) is to leave and owns nothing any more, but does not answer from \
-         here: start it again, since it may have something that it has not handed over; after ten \
-         minutes nobody waits for that"
+        "server {id} ({address}) is being decommissioned and holds no partitions, but is \
+         unreachable from this client: restart it, because it may still have data to hand off; \
+         after ten minutes it is removed anyway"
     )
 }
 
@@ -392,7 +394,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
     }
     if progress.reordered_left > 0 {
         let lists = counted(progress.reordered_left, "partition");
-        parts.push(format!("the order of owners in {lists}"));
+        parts.push(format!("the order of replicas in {lists}"));
     }
     if progress.dropped_left > 0 {
         let dropped = progress.dropped_left;
@@ -400,7 +402,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
     }
     if parts.is_empty() {
         parts.push(String::from(
-            "nothing more, when what is compared now agrees",
+            "nothing more, unless the final comparison finds differences",
         ));
     }
     format!("to move: {}", parts.join(", "))
@@ -478,16 +480,16 @@ mod tests {
         assert!(said(MemberState::Active).ends_with(leave));
         let leaves = said(MemberState::Leaving);
         assert!(
-            leaves.contains("stop it when nothing else moves"),
+            leaves.contains("stop it once nothing else is moving"),
             "{leaves}"
         );
     }
 
     #[test]
     fn it_is_said_how_many_moves_need_whom_and_what_to_do() {
-        let advice = "server 0000000000000003 (kv-3:7400), which does not answer from here: \
-                      unless the other servers reach it, start it again, or, if it is lost, let it \
-                      leave by `annulet node leave 0000000000000003`";
+        let advice = "server 0000000000000003 (kv-3:7400), which is unreachable from this client: \
+                      if the other nodes cannot reach it either, restart it; if it is permanently \
+                      lost, run `annulet node leave 0000000000000003`";
         for (moves, need) in [(1, "1 move needs"), (12, "12 moves need")] {
             let said = waiting(NodeId(3), "kv-3:7400", moves);
             assert_eq!(said, format!("{need} {advice}"));

@@ -60,7 +60,7 @@ impl Server {
             .map_err(|error| failed(error.to_string()))?;
         let pid = child
             .id()
-            .ok_or_else(|| failed("it has ended already".to_owned()))?;
+            .ok_or_else(|| failed("the process has already exited".to_owned()))?;
         let lifeline = child.stdin.take();
         let watcher = tokio::spawn(watch(child, number, events));
         Ok(Self {

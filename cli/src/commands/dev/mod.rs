@@ -21,10 +21,10 @@ use tokio::time::{sleep, timeout};
 
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// Servers of a new cluster [default: 3]
+    /// Number of nodes in a new cluster [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: Option<u16>,
-    /// Folder of the cluster; what is there is started again
+    /// Directory of the cluster; an existing cluster in it is restarted
     #[arg(
         long,
         default_value = ".annulet",
@@ -32,11 +32,11 @@ pub(crate) struct DevArgs {
         conflicts_with = "ephemeral"
     )]
     dir: PathBuf,
-    /// First of the ports, one a server; 0 takes free ones [default: 7400, or those of the last
-    /// time]
+    /// First of the consecutive ports, one per node; 0 picks free ports [default: 7400, or the
+    /// ports of the previous run]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// Keep everything in a temporary folder, removed at the end
+    /// Use a temporary directory that is removed on exit
     #[arg(long)]
     ephemeral: bool,
 }
@@ -142,9 +142,9 @@ impl Cluster {
                 None => {
                     let seconds = START_MAX.as_secs();
                     return Err(Failure::failed(format!(
-                        "the servers do not listen after {seconds} s"
+                        "the nodes are not listening after {seconds} s"
                     ))
-                    .advise("is the machine very busy? their logs are in node-*/server.log"));
+                    .advise("check the machine's load and the logs in node-*/server.log"));
                 }
             }
         }
@@ -191,8 +191,8 @@ impl Cluster {
                 },
             }
         }
-        Err(Failure::failed("all servers have ended")
-            .advise("their logs are in node-*/server.log; `annulet dev` starts them again"))
+        Err(Failure::failed("all nodes have exited")
+            .advise("check the logs in node-*/server.log; run `annulet dev` to restart the nodes"))
     }
 
     /// Stops all servers at the same time: each may have requests to finish. Where this is given up
@@ -208,7 +208,7 @@ impl Cluster {
 
 fn not_started(server: &Server, status: Option<ExitStatus>) -> Failure {
     Failure::failed(format!(
-        "node {} did not start ({}); the end of its log:{}",
+        "node {} did not start ({}); last lines of its log:{}",
         server.number,
         ending(status),
         server.last_words()
@@ -232,14 +232,14 @@ async fn wait_until_all_answer(profile: &Path) -> Result<(), Failure> {
                         return;
                     }
                 }
-                Err(error) => tracing::debug!("not yet: {error}"),
+                Err(error) => tracing::debug!("cluster not ready: {error}"),
             }
             sleep(ASK_AGAIN).await;
         }
     };
     timeout(START_MAX, all_up).await.map_err(|_| {
-        Failure::failed("the servers listen, but do not all answer")
-            .advise("their logs are in node-*/server.log")
+        Failure::failed("the nodes are listening, but not all of them respond")
+            .advise("check the logs in node-*/server.log")
     })
 }
 
@@ -262,7 +262,7 @@ fn tell_ended(server: &Server, status: Option<ExitStatus>) {
 
 fn ending(status: Option<ExitStatus>) -> String {
     status.map_or_else(
-        || "it is not known how".to_owned(),
+        || "exit status unknown".to_owned(),
         |status| status.to_string(),
     )
 }
@@ -271,7 +271,7 @@ fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
     tempfile::Builder::new()
         .prefix("annulet-dev-")
         .tempdir()
-        .map_err(|error| Failure::failed(format!("cannot make a temporary folder: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot create a temporary directory: {error}")))
 }
 
 /// Starting includes opening the store, which may have a log to replay.

@@ -28,7 +28,8 @@ fn consecutive(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
     let ports: Vec<u16> = (first..=u16::MAX).take(count).collect();
     if ports.len() < count {
         return Err(Failure::usage(format!(
-            "there are no {count} ports from {first} on; choose a lower --port"
+            "{count} consecutive ports starting at {first} would exceed 65535; choose a lower \
+             --port"
         )));
     }
     all_free(ports)
@@ -37,7 +38,7 @@ fn consecutive(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
 fn all_free(ports: Vec<u16>) -> Result<Vec<u16>, Failure> {
     match ports.iter().find(|port| !is_free(**port)) {
         Some(port) => Err(Failure::failed(format!("port {port} is in use"))
-            .advise("choose others with --port; --port 0 takes free ones")),
+            .advise("choose other ports with --port; --port 0 picks free ones")),
         None => Ok(ports),
     }
 }
@@ -52,7 +53,7 @@ fn any(count: usize) -> Result<Vec<u16>, Failure> {
             .map(|listener| Ok(listener.local_addr()?.port()));
         ports.collect()
     });
-    ports.map_err(|error| Failure::failed(format!("the system gives no free ports: {error}")))
+    ports.map_err(|error| Failure::failed(format!("cannot find free ports: {error}")))
 }
 
 const DEFAULT_FIRST: u16 = 7400;

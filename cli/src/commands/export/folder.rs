@@ -66,7 +66,7 @@ impl FolderSink {
     pub(super) fn write(&mut self, entry: &ScanEntry) -> Result<(), Trouble> {
         if entry.siblings.len() > 1 {
             let values = entry.siblings.len();
-            let why = format!("it has {values} concurrent values, and a file holds one");
+            let why = format!("it has {values} concurrent values, but a file can hold only one");
             return Err(Trouble::LeftOut(why));
         }
         let mut components = components(&entry.key).map_err(Trouble::LeftOut)?;
@@ -179,7 +179,7 @@ fn trouble(error: Errno) -> Trouble {
     match error {
         Errno::EXIST => Trouble::LeftOut(SAME_THERE.to_owned()),
         Errno::NAMETOOLONG | Errno::INVAL | Errno::ILSEQ => Trouble::LeftOut(format!(
-            "this disk takes no such name: {}",
+            "the file system does not allow this name: {}",
             io::Error::from(error)
         )),
         error => Trouble::Failed(error.into()),
@@ -189,7 +189,7 @@ fn trouble(error: Errno) -> Trouble {
 /// The parts of a key between slashes, if it can be the path of a file in a folder.
 fn components(key: &[u8]) -> Result<Vec<&OsStr>, String> {
     if key.contains(&0) {
-        return Err(String::from("no path can have a zero byte"));
+        return Err(String::from("a path cannot contain a zero byte"));
     }
     let components = key.split(|byte| *byte == b'/');
     components
@@ -197,9 +197,9 @@ fn components(key: &[u8]) -> Result<Vec<&OsStr>, String> {
             b"" => Err(String::from(
                 "a path cannot begin or end with a slash, or have two in a row",
             )),
-            b"." | b".." => Err(String::from("`.` and `..` in a path lead elsewhere")),
+            b"." | b".." => Err(String::from("a path cannot have `.` or `..` components")),
             long if long.len() > COMPONENT_BYTES_MAX => Err(format!(
-                "no part of a path can be longer than {COMPONENT_BYTES_MAX} bytes"
+                "a path component cannot be longer than {COMPONENT_BYTES_MAX} bytes"
             )),
             component => Ok(OsStr::from_bytes(component)),
         })
@@ -226,10 +226,11 @@ const PROBE: &str = ".annulet-case";
 /// What every usual file system takes.
 const COMPONENT_BYTES_MAX: usize = 255;
 
-const FILE_THERE: &str = "a part of its path is not a folder: another key has a file there";
-const FOLDER_THERE: &str = "there is a folder of this name: other keys go on where it ends";
-const SAME_THERE: &str = "there is something of this name: other keys go on where it ends, or this \
-    disk does not tell upper from lower case";
+const FILE_THERE: &str = "a component of its path is not a directory: another key has a file there";
+const FOLDER_THERE: &str =
+    "a directory with this name exists: the key is a path prefix of other keys";
+const SAME_THERE: &str = "this name already exists: the key is a path prefix of other keys, or the \
+    file system is case-insensitive";
 
 #[cfg(test)]
 mod tests;

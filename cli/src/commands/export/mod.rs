@@ -23,16 +23,18 @@ use std::path::PathBuf;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ExportArgs {
-    /// A file that ends in .jsonl or .csv, a folder (it is there, or ends in a slash), or `-` for
+    /// Destination: a .jsonl or .csv file, a directory (existing, or ending in a slash), or `-` for
     /// standard output
     path: PathBuf,
-    /// The format; else as the path ends, and JSON Lines on standard output
+    /// Output format. Defaults to the format that the path implies, or JSON Lines on standard
+    /// output
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// Remember in this file how far it is, and go on from there if the file is there
+    /// Save progress in this state file, and resume from it if it exists
     #[arg(long, value_name = "STATE")]
     resume: Option<PathBuf>,
-    /// Replace a file, or write into a folder, that is there already; with --resume only the latter
+    /// Overwrite an existing file, or write into a non-empty directory. With --resume, a non-empty
+    /// file is not overwritten
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -40,19 +42,20 @@ pub(crate) struct ExportArgs {
 }
 
 const HELP: &str = "\
-An export is no snapshot: a key that is there throughout comes exactly once, one that is written \
-or deleted meanwhile may come or not. `annulet import` reads what this writes.
-A majority of the owners is asked also where reads of the bucket ask one, unless --level says so.
+An export is not a snapshot. A key that exists throughout appears exactly once; a key that is \
+written or deleted meanwhile may or may not appear. `annulet import` reads the output.
+Unless --level is given, the export reads from a quorum even if the default level is `one` or \
+`available`.
 
-JSON Lines: an object a record, with key, value and, where it expires, expires_at_ms; what is not \
-UTF-8 is in key_base64 and value_base64 instead.
-CSV: the columns key,value,key_base64,value_base64,expires_at_ms; only what is not UTF-8 is in the \
-columns of base64.
-Folder: a file for each key, with subfolders where a key has slashes. Times to live are not kept, \
-and a key that can have no path of its own, as on a disk that takes `a` for `A`, or has several \
-concurrent values, is left out, which ends in exit code 3; JSON Lines takes every key.
-Concurrent values of a key come one by one, each with its own expiry, and stand side by side again \
-once they are imported.";
+JSON Lines: one object per record, with key, value and, if it expires, expires_at_ms. Data that is \
+not UTF-8 is in key_base64 or value_base64 instead.
+CSV: the columns are key,value,key_base64,value_base64,expires_at_ms. The base64 columns are used \
+only for data that is not UTF-8.
+Directory (--format folder): one file per key; slashes in a key form subdirectories. TTLs are not \
+preserved. A key is left out, and the exit code is 3, if it has concurrent values or cannot have \
+its own path, as on a case-insensitive file system. JSON Lines supports every key.
+Concurrent values of a key are exported as separate records, each with its own expiry, and become \
+siblings again when imported.";
 
 /// What a state remembers.
 #[derive(Serialize, Deserialize)]
@@ -91,12 +94,14 @@ fn destination(args: &ExportArgs) -> Result<Destination, Failure> {
     };
     if destination.is_standard_output() {
         if args.resume.is_some() {
-            return Err(Failure::usage("standard output cannot be gone on with")
-                .advise("export to a file, or leave out --resume"));
+            return Err(Failure::usage("cannot resume an export to standard output")
+                .advise("export to a file, or omit --resume"));
         }
         if destination.format == Format::Folder {
-            return Err(Failure::usage("standard output is no folder")
-                .advise("name a folder, or choose --format jsonl"));
+            return Err(
+                Failure::usage("cannot write --format folder to standard output")
+                    .advise("specify a directory, or use --format jsonl"),
+            );
         }
     }
     if let Some(state) = &args.resume {
@@ -121,7 +126,7 @@ fn format_of(args: &ExportArgs) -> Result<Format, Failure> {
                 "{} does not end in .jsonl, .csv or a slash",
                 path.display()
             ))
-            .advise("say what it is to be with --format jsonl, --format csv or --format folder")
+            .advise("specify --format jsonl, --format csv or --format folder")
         }),
     }
 }

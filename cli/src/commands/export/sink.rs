@@ -64,25 +64,25 @@ impl Destination {
         }
         match (path.metadata(), self.format) {
             (Ok(about), Format::Csv | Format::Jsonl) if about.is_dir() => {
-                Err(Failure::usage(format!("{} is a folder", path.display()))
-                    .advise("name a file, or choose --format folder"))
+                Err(Failure::usage(format!("{} is a directory", path.display()))
+                    .advise("specify a file, or use --format folder"))
             }
             (Ok(about), Format::Folder) if !about.is_dir() => Err(Failure::usage(format!(
-                "{} is not a folder",
+                "{} is not a directory",
                 path.display()
             ))
-            .advise("name a folder, or choose --format jsonl")),
+            .advise("specify a directory, or use --format jsonl")),
             // It could not stay until the new one is whole.
             (Ok(about), Format::Csv | Format::Jsonl)
                 if self.force && self.resumable && about.len() > 0 =>
             {
                 Err(Failure::usage(format!(
-                    "there is no state to go on from, and {} would be emptied first",
+                    "there is no state file to resume from, and {} would be emptied first",
                     path.display()
                 ))
                 .advise(
-                    "name another file, or leave out --resume: then the old one stays until the \
-                     new one is whole",
+                    "export to another file, or omit --resume to keep the old file until the new \
+                     one is complete",
                 ))
             }
             (Ok(_), _) if self.force => Ok(()),
@@ -95,10 +95,10 @@ impl Destination {
                 match first {
                     None => Ok(()),
                     Some(_) => Err(Failure::usage(format!(
-                        "the folder {} is not empty",
+                        "the directory {} is not empty",
                         path.display()
                     ))
-                    .advise("choose another folder, or write into it with --force")),
+                    .advise("choose another directory, or write into it with --force")),
                 }
             }
             (Err(_), _) => Ok(()),
@@ -209,7 +209,7 @@ impl Sink {
             // A file that is mounted by itself cannot be renamed over.
             .or_else(|_| std::fs::copy(new, &old).and_then(|_| std::fs::remove_file(new)))
             .map_err(|error| {
-                let to_do = format!("take {}, which has all that was exported", new.display());
+                let to_do = format!("use {}, which contains the complete export", new.display());
                 Failure::unwritable(&old, &error).advise(to_do)
             })
     }
@@ -291,7 +291,7 @@ fn create_beside(old: &Path) -> Result<Option<File>, Failure> {
         };
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             let why = format!("another export is about to replace {}", old.display());
-            let advice = "wait until that one ends, or name another file";
+            let advice = "wait for that export to finish, or export to another file";
             return Err(Failure::usage(why).advise(advice));
         }
         // Else that one has ended just now, and this is the file that it has put in place.
@@ -335,10 +335,10 @@ fn reopen(path: &Path, length: u64) -> Result<File, Failure> {
 
 fn changed(path: &Path) -> Failure {
     Failure::usage(format!(
-        "{} is not as the export that was stopped left it",
+        "{} was truncated or removed after the export stopped",
         path.display()
     ))
-    .advise("remove it and the state to start over")
+    .advise("remove it and the state file to start over")
 }
 
 const BUFFER_BYTES_KEPT: usize = 16 << 20;

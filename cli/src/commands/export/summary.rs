@@ -129,10 +129,10 @@ impl Summary {
         } = self;
         let before = match self.entries_before {
             0 => String::new(),
-            before => format!("; {before} of them before"),
+            before => format!("; {before} of them in earlier runs"),
         };
         let stopped = match self.stopped {
-            true => "; stopped early, so it is not whole",
+            true => "; stopped early, so the export is incomplete",
             false => "",
         };
         format!(
@@ -151,4 +151,4 @@ impl Summary {
 }
 
 const LEFT_OUT_TO_DO: &str =
-    "  to do: JSON Lines takes every key: export to a path that ends in .jsonl";
+    "  to do: export to a .jsonl file instead; JSON Lines supports every key";

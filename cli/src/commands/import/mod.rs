@@ -34,28 +34,29 @@ use tokio::sync::mpsc;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ImportArgs {
-    /// The file or folder
+    /// File or directory to import
     path: PathBuf,
-    /// Its format; else as its name ends
+    /// Input format. Defaults to the format that the path implies
     #[arg(long, value_enum)]
     format: Option<Format>,
-    /// Column, or field, that holds the key; else the file is read as `annulet export` writes it
+    /// Column or field that holds the key. By default, the file must be in the format of `annulet
+    /// export`
     #[arg(long, value_name = "COLUMN")]
     key: Option<String>,
-    /// Column, or field, that holds the value; else the value is the whole row as JSON
+    /// Column or field that holds the value. By default, the value is the whole row as JSON
     #[arg(long, value_name = "COLUMN", requires = "key")]
     value: Option<String>,
-    /// What is put in front of every key
+    /// Prefix to add to every key
     #[arg(long, default_value = "", value_name = "P")]
     prefix: String,
     /// Stop at the first row that cannot be stored
     #[arg(long)]
     strict: bool,
-    /// How long the values live: 90s, 1h, or `never`; else as the rows of an export say, else as
-    /// the bucket says
+    /// TTL, such as 90s or 1h, or `never`. Defaults to each record's expiry for an exported file,
+    /// and to the bucket's TTL otherwise
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
-    /// Remember in this file how far it is, and go on from there if the file is there
+    /// Save progress in this state file, and resume from it if it exists
     #[arg(long, value_name = "STATE")]
     resume: Option<PathBuf>,
     #[command(flatten)]
@@ -63,11 +64,12 @@ pub(crate) struct ImportArgs {
 }
 
 const HELP: &str = "\
-A file that `annulet export` wrote needs no --key. Its records keep their expiry: those that have \
-none never expire, those that have expired already are skipped and counted.
-Of a folder, every file below it is a value, under its path in the folder. Links are not followed.
-With --resume nothing is left out: rows that failed since servers could not be reached are stored \
-by the next run, and so are all rows after the first of them.";
+A file written by `annulet export` needs no --key. Its records keep their expiry: records without \
+one never expire, and expired records are skipped and counted.
+For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
+links are not followed.
+With --resume, the next run restarts at the first row that failed because nodes were unreachable, \
+so no such row is skipped.";
 
 pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failure> {
     if let Some(state) = &args.resume {
@@ -105,7 +107,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let mut ended = import.all(chunks, &mut signals).await;
     if ended.is_ok() && !import.summary.stopped {
         // What was not read must not be taken for what is not there.
-        let cut_short = |error| Failure::failed(format!("reading was cut short: {error}"));
+        let cut_short = |error| Failure::failed(format!("reading the input failed: {error}"));
         ended = reader.await.map_err(cut_short);
     }
     import.progress.finish();
@@ -130,8 +132,8 @@ impl Source {
         let format = format_of(args)?;
         if format == Format::Folder {
             if args.key.is_some() {
-                return Err(Failure::usage("--key is for the rows of a file").advise(
-                    "a file of a folder is stored under its path; --prefix goes in front",
+                return Err(Failure::usage("--key applies only to the rows of a file").advise(
+                    "omit --key: each file in a directory is stored under its path, after --prefix",
                 ));
             }
             let rows = Rows::folder(path, &args.prefix)
@@ -148,8 +150,8 @@ impl Source {
             .metadata()
             .map_err(|error| Failure::unreadable(path, &error))?;
         if about.is_dir() {
-            return Err(Failure::usage(format!("{} is a folder", path.display()))
-                .advise("name a file, or choose --format folder"));
+            return Err(Failure::usage(format!("{} is a directory", path.display()))
+                .advise("specify a file, or use --format folder"));
         }
         let rows = match format {
             Format::Csv => Rows::csv(file, args.shape())
@@ -185,7 +187,7 @@ fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
         None if path.is_dir() => Ok(Format::Folder),
         None => Format::of_name(path).ok_or_else(|| {
             Failure::usage(format!("{} does not end in .csv or .jsonl", path.display()))
-                .advise("say what it is with --format csv or --format jsonl")
+                .advise("specify --format csv or --format jsonl")
         }),
     }
 }

@@ -195,7 +195,7 @@ fn prefixed(prefix: &str, key: &[u8]) -> Bytes {
 
 const TOO_LONG: &str = "the row is longer than 128 MiB";
 /// What is said where a file is not as `export` writes it.
-const NAME_THE_KEY: &str = "name the one that holds the key with --key";
+const NAME_THE_KEY: &str = "specify the key's column or field with --key";
 
 #[cfg(test)]
 mod tests;

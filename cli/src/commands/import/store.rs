@@ -68,7 +68,7 @@ pub(super) async fn store(
         let Some(why) = failed else {
             break;
         };
-        let what = format!("trying {} rows", repeat.len());
+        let what = format!("{} rows", repeat.len());
         say(&patience::again(&what, why, pause));
         tokio::time::sleep(pause).await;
         let repeated = put((rows, &repeat), to, true).await;

@@ -224,7 +224,7 @@ impl Summary {
             text += &format!(", {expired} expired already");
         }
         if self.before.rows > 0 {
-            text += &format!("; {} of the rows before", self.before.rows);
+            text += &format!("; {} of the rows in earlier runs", self.before.rows);
         }
         if self.stopped {
             text += "; stopped early";

@@ -36,13 +36,14 @@ impl Loss {
     pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
         let addresses: Vec<_> = self.members.iter().map(|m| m.address.as_str()).collect();
         output::line(&format!(
-            "To be given up FOR GOOD, with all that nobody else has: {}.",
+            "These nodes will be marked as PERMANENTLY LOST, with all data that only they hold: \
+             {}.",
             addresses.join(", ")
         ))?;
         if self.buckets.is_empty() {
             output::line(
-                "A majority of the owners of everything is left: nothing is lost that was \
-                 acknowledged at a quorum.",
+                "Every partition keeps a majority of its replicas: no write acknowledged by a \
+                 quorum is lost.",
             )?;
         }
         for loss in &self.buckets {
@@ -67,7 +68,7 @@ impl Loss {
             }
             if !json {
                 output::line(&format!(
-                    "{}: given up; the others go on without what only it had",
+                    "{}: given up; the cluster continues without the data that only this node held",
                     member.address
                 ))?;
             }
@@ -87,7 +88,8 @@ impl Loss {
     }
 }
 
-const AGAIN: &str = "what was given up before stays so; the same command goes on with the rest";
+const AGAIN: &str =
+    "nodes already marked as lost remain so; run the same command again for the rest";
 
 pub(in crate::commands::cluster) fn to_json(loss: &BucketLoss) -> Value {
     json!({
@@ -109,15 +111,15 @@ pub(in crate::commands::cluster) fn described(loss: &BucketLoss, partitions: u32
     } = loss;
     let all_gone = match without_owner.len() {
         0 => String::new(),
-        count => format!("; in {count} of them NOBODY is left"),
+        count => format!("; {count} of them have NO REPLICA left"),
     };
     let mut named: Vec<_> = lost.iter().take(NAMED).map(u32::to_string).collect();
     if lost.len() > NAMED {
         named.push("...".into());
     }
     format!(
-        "bucket {bucket} (replicas {replicas}): in {} of {partitions} partitions ({}) no majority \
-         of the owners is left{all_gone}",
+        "bucket {bucket} (replicas {replicas}): {} of {partitions} partitions ({}) have lost a \
+         majority of their replicas{all_gone}",
         lost.len(),
         named.join(", ")
     )

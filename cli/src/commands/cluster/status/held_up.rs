@@ -69,8 +69,8 @@ impl HeldUp {
         let mut lines = Vec::new();
         if !self.buckets.is_empty() {
             lines.push(format!(
-                "HELD UP: a server is to leave, and of some of what it owned too little is left \
-                 without {}, which does not answer from here:",
+                "HELD UP: a decommission is blocked because some partitions have too few replicas \
+                 without {} (unreachable from this client):",
                 ids(&self.waits_for()).join(",")
             ));
             let buckets = self.buckets.iter();
@@ -79,19 +79,24 @@ impl HeldUp {
         let to_go = ids(&self.to_go).join(",");
         if self.shared > 0 {
             lines.push(format!(
-                "HELD UP: in {} of {partitions} partitions several owners are to leave and do not \
-                 answer from here, and each waits for the others: {to_go}",
+                "HELD UP: in {} of {partitions} partitions, several replicas are on unreachable \
+                 nodes that are being decommissioned and wait for each other: {to_go}",
                 self.shared
             ));
         }
-        lines.push("  It goes on when the other servers reach that.".into());
+        lines.push(
+            "  The rebalance resumes when these nodes are reachable from the rest of the cluster."
+                .into(),
+        );
         if !self.to_stay.is_empty() {
             let to_stay = ids(&self.to_stay).join(",");
-            lines.push(format!("  Start it again, since it is to stay: {to_stay}"));
+            lines.push(format!(
+                "  Restart these nodes, which are not being decommissioned: {to_stay}"
+            ));
         }
         if !self.to_go.is_empty() {
             lines.push(format!(
-                "  If it is lost for good: `annulet cluster recover --accept-loss {to_go}`"
+                "  If permanently lost, run: `annulet cluster recover --accept-loss {to_go}`"
             ));
         }
         lines
@@ -172,7 +177,7 @@ mod tests {
         let said = held_up.lines(4).join("\n");
         assert!(said.starts_with("HELD UP: in 3 of 4 partitions"), "{said}");
         assert!(said.contains(&command), "{said}");
-        let start = format!("Start it again, since it is to stay: {restarts}");
+        let start = format!("Restart these nodes, which are not being decommissioned: {restarts}");
         assert!(said.contains(&start), "{said}");
         held_up.to_go.clear();
         let said = held_up.lines(4).join("\n");

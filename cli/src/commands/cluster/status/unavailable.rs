@@ -77,9 +77,9 @@ impl<'a> Unavailable<'a> {
         let mut lines: Vec<_> = self.buckets.iter().map(|alike| alike.line(view)).collect();
         if !self.keepers.is_empty() {
             lines.push(format!(
-                "UNAVAILABLE: buckets and servers cannot be changed, and moves stand still, since \
-                 {} of {} keepers do not answer from here. Start them again: {}. Only if they are \
-                 lost for good, go on without them by `annulet cluster recover`",
+                "UNAVAILABLE: buckets and servers cannot be changed, and rebalancing is paused, \
+                 because {} of {} metadata voters are unreachable from this client. Restart them: \
+                 {}. Only if they are permanently lost, run `annulet cluster recover`",
                 self.keepers.len(),
                 view.tip.keepers.len(),
                 self.keepers.join(", ")
@@ -118,7 +118,8 @@ impl Alike<'_> {
         let named = self.names[..self.names.len().min(NAMED)].join(", ");
         format!(
             "UNAVAILABLE: {partitions} of {all} partitions have no quorum{clients} in buckets of \
-             {} replicas ({named}{more}), since too many of their owners do not answer from here",
+             {} replicas ({named}{more}), because too many of their replicas are unreachable from \
+             this client",
             self.asked.replicas
         )
     }

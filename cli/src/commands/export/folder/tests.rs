@@ -72,11 +72,11 @@ fn a_key_that_leads_elsewhere_is_left_out() {
     let mut rig = Rig::new(true);
     let outside = rig.around.path().join("escaped");
     for (key, expected) in [
-        ("../beside", "lead elsewhere"),
-        ("a/../../beside", "lead elsewhere"),
-        ("..", "lead elsewhere"),
-        (".", "lead elsewhere"),
-        ("./a", "lead elsewhere"),
+        ("../beside", "`.` or `..` components"),
+        ("a/../../beside", "`.` or `..` components"),
+        ("..", "`.` or `..` components"),
+        (".", "`.` or `..` components"),
+        ("./a", "`.` or `..` components"),
         ("", "slash"),
         ("/", "slash"),
         ("a//b", "slash"),
@@ -98,8 +98,8 @@ fn links_are_not_followed_whoever_laid_them() {
     symlink(rig.around.path(), rig.path("folder")).unwrap();
     symlink(&beside, rig.path("file")).unwrap();
     symlink(rig.around.path().join("nowhere"), rig.path("dangling")).unwrap();
-    rig.left_out(b"folder/beside", "not a folder");
-    rig.left_out(b"folder/new/deep", "not a folder");
+    rig.left_out(b"folder/beside", "not a directory");
+    rig.left_out(b"folder/new/deep", "not a directory");
     for key in ["file", "dangling", "folder"] {
         rig.write(key.as_bytes(), b"mine");
         let about = rig.path(key).symlink_metadata().unwrap();
@@ -114,10 +114,10 @@ fn a_key_that_clashes_with_another_is_left_out() {
     for replace in [false, true] {
         let mut rig = Rig::new(replace);
         rig.write(b"a", b"file");
-        rig.left_out(b"a/b", "not a folder");
-        rig.left_out(b"a/b/c", "not a folder");
+        rig.left_out(b"a/b", "not a directory");
+        rig.left_out(b"a/b/c", "not a directory");
         rig.write(b"d/e", b"file");
-        rig.left_out(b"d", "other keys go on where it ends");
+        rig.left_out(b"d", "a path prefix of other keys");
         assert_eq!(std::fs::read(rig.path("a")).unwrap(), b"file");
         assert_eq!(std::fs::read(rig.path("d/e")).unwrap(), b"file");
     }
@@ -133,8 +133,8 @@ fn a_key_is_left_out_if_the_disk_takes_its_name_for_that_of_another() {
     // Such a disk finds them by these names too, and does not let them be made.
     std::fs::hard_link(rig.path("A"), rig.path("a")).ok();
     std::fs::create_dir(rig.path("b")).ok();
-    rig.left_out(b"a", "upper from lower case");
-    rig.left_out(b"b/d", "upper from lower case");
+    rig.left_out(b"a", "case-insensitive");
+    rig.left_out(b"b/d", "case-insensitive");
     assert_eq!(std::fs::read(rig.path("A")).unwrap(), b"mine");
     rig.write(b"B/d", b"mine");
     rig.write(b"old", b"new");
@@ -145,7 +145,7 @@ fn a_key_is_left_out_if_the_disk_takes_its_name_for_that_of_another() {
 fn what_is_there_is_replaced_only_if_it_may_be() {
     let mut rig = Rig::new(false);
     rig.write(b"a", b"long and old");
-    rig.left_out(b"a", "something of this name");
+    rig.left_out(b"a", "this name already exists");
     assert_eq!(std::fs::read(rig.path("a")).unwrap(), b"long and old");
     let mut rig = Rig::new(true);
     rig.write(b"a", b"long and old");

@@ -72,7 +72,7 @@ impl FolderRows {
         let on_disk = self.root.join(OsStr::from_bytes(&path));
         let about = match on_disk.symlink_metadata() {
             Ok(about) => about,
-            Err(error) => return broken(format!("cannot be looked at: {error}")),
+            Err(error) => return broken(format!("cannot read its metadata: {error}")),
         };
         if self.is_done(&path, about.is_dir()) {
             return None;
@@ -126,12 +126,11 @@ impl FolderRows {
             return Err(String::from("it is a symbolic link, which is not followed"));
         }
         if !about.is_file() {
-            return Err(String::from("it is neither a file nor a folder"));
+            return Err(String::from("it is neither a regular file nor a directory"));
         }
         let too_long = || {
             Err(format!(
-                "it is longer than {VALUE_BYTES_MAX} bytes, the most that any cluster takes as one \
-                 value"
+                "it is longer than {VALUE_BYTES_MAX} bytes, the maximum value size"
             ))
         };
         if about.len() > VALUE_BYTES_MAX as u64 {
@@ -147,7 +146,7 @@ impl FolderRows {
             .open(path)
             .map_err(unreadable)?;
         if !file.metadata().map_err(unreadable)?.is_file() {
-            return Err(String::from("it is no longer a file"));
+            return Err(String::from("it is no longer a regular file"));
         }
         let mut value = Vec::new();
         file.take(VALUE_BYTES_MAX as u64 + 1)
@@ -174,7 +173,7 @@ fn list(folder: &Path) -> Result<std::vec::IntoIter<OsString>, String> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {
         if names.len() == NAMES_MAX {
-            return Err(format!("there are more than {NAMES_MAX} names in it"));
+            return Err(format!("the directory has more than {NAMES_MAX} entries"));
         }
         names.push(entry.map_err(unreadable)?.file_name().into_vec());
     }

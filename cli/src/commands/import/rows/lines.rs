@@ -59,7 +59,7 @@ impl JsonRows {
         let (key, value) = match &self.shape.fields {
             Fields::Exported => {
                 let record = record::read_json(text)
-                    .map_err(|why| broken(format!("{why}; of another file, {NAME_THE_KEY}")))?;
+                    .map_err(|why| broken(format!("{why}; for other files, {NAME_THE_KEY}")))?;
                 return Ok(record.into_row(self.line, prefix));
             }
             Fields::Named { key, value } => named(text, key, value.as_deref()).map_err(broken)?,
@@ -80,12 +80,12 @@ fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes),
         serde_json::from_slice(text).map_err(|error| format!("not a JSON object: {error}"))?;
     let field = |name: &str| match fields.get(name) {
         Some(field) => Ok(field.get()),
-        None => Err(format!("there is no field {name}")),
+        None => Err(format!("field {name} is missing")),
     };
     let found = match field(key)? {
         string if string.starts_with('"') => unquoted(key, string)?,
         number if number.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => number.to_owned(),
-        _ => return Err(format!("field {key} is no text or number")),
+        _ => return Err(format!("field {key} is not a string or a number")),
     };
     if found.is_empty() {
         return Err(format!("field {key} is empty"));

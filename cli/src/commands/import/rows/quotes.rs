@@ -52,7 +52,8 @@ impl<R: Read> Read for Closed<R> {
             .iter()
             .fold(self.at, |at, byte| at.after(*byte));
         if read == 0 && !into.is_empty() && self.at == At::Quoted {
-            let why = "the file ends inside a quote: it was cut short, and this row is not stored";
+            let why =
+                "the file ends inside a quoted field: it is truncated, and this row is not stored";
             return Err(io::Error::other(why));
         }
         Ok(read)

@@ -28,7 +28,7 @@ impl Read for Source {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         if self.of_row.load(Ordering::Relaxed) > ROW_BYTES_MAX {
             return Err(io::Error::other(format!(
-                "{TOO_LONG}; is a quote not closed?"
+                "{TOO_LONG}; check for an unclosed quote"
             )));
         }
         let read = self.file.read(into)?;

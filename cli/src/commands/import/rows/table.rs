@@ -41,7 +41,7 @@ impl Columns {
                 (Some(at), None) => Ok(at),
                 (Some(_), Some(_)) => Err(format!("two columns are named {name}")),
                 (None, _) => Err(format!(
-                    "no column is named {name}; there are: {}",
+                    "no column is named {name}; the columns are: {}",
                     names.join(", ")
                 )),
             }
@@ -66,7 +66,8 @@ impl Columns {
                 Some(Some(_)) => return Err(format!("two columns are named {name}")),
                 None => {
                     return Err(format!(
-                        "column {name} is none that export writes; of another file, {NAME_THE_KEY}"
+                        "column {name} is not part of the export format; for other files, \
+                         {NAME_THE_KEY}"
                     ));
                 }
             }
@@ -74,8 +75,8 @@ impl Columns {
         let [key, value, key_base64, value_base64, _] = places;
         if key.or(key_base64).is_none() || value.or(value_base64).is_none() {
             return Err(format!(
-                "there must be columns of keys and of values as export writes them: {}; of another \
-                 file, {NAME_THE_KEY}",
+                "a key or value column of the export format ({}) is missing; for other files, \
+                 {NAME_THE_KEY}",
                 FIELDS.join(", ")
             ));
         }
@@ -90,10 +91,10 @@ impl CsvRows {
         let mut reader = csv::ReaderBuilder::new().from_reader(Closed::new(source));
         let header = reader
             .headers()
-            .map_err(|error| format!("the line of column names cannot be read: {error}"))?;
+            .map_err(|error| format!("cannot read the header row: {error}"))?;
         let names: Vec<String> = header.iter().map(str::to_owned).collect();
         if names.is_empty() {
-            return Err("it is empty; its first line must name the columns".to_owned());
+            return Err("the file is empty; its first line must name the columns".to_owned());
         }
         Ok(Self {
             reader,
@@ -151,7 +152,7 @@ impl CsvRows {
             let text = std::str::from_utf8(field).map_err(|_| {
                 Broken::row(
                     line,
-                    format!("column {column} is not UTF-8, which JSON needs"),
+                    format!("column {column} is not UTF-8, which JSON requires"),
                 )
             })?;
             object.insert(column.clone(), text.into());
@@ -165,10 +166,7 @@ fn broken_csv(error: &csv::Error, started: u64) -> Broken {
     match error.kind() {
         csv::ErrorKind::UnequalLengths {
             expected_len, len, ..
-        } => Broken::row(
-            line,
-            format!("{len} fields where there are {expected_len} columns"),
-        ),
+        } => Broken::row(line, format!("expected {expected_len} fields, found {len}")),
         csv::ErrorKind::Io(error) => Broken::rest(line, error.to_string()),
         _ => Broken::rest(line, error.to_string()),
     }

@@ -76,8 +76,8 @@ fn broken_rows_of_a_table_are_told_by_line_and_the_rest_is_read() {
         csv(table, "id", Some("name")).unwrap(),
         [
             "2 p:1=a",
-            "3! 1 fields where there are 2 columns",
-            "4! 3 fields where there are 2 columns",
+            "3! expected 2 fields, found 1",
+            "4! expected 2 fields, found 3",
             "5! column id is empty",
             "6 p:5=e",
         ]
@@ -88,7 +88,7 @@ fn broken_rows_of_a_table_are_told_by_line_and_the_rest_is_read() {
 fn a_table_without_the_columns_asked_for_is_refused() {
     let refused = |table: &str, value| csv(table, "id", value).unwrap_err();
     assert!(refused("", None).contains("empty"));
-    assert!(refused("a,b\n", None).contains("no column is named id; there are: a, b"));
+    assert!(refused("a,b\n", None).contains("no column is named id; the columns are: a, b"));
     assert!(refused("id,b\n", Some("c")).contains("no column is named c"));
     assert!(refused("id,id\n", Some("id")).contains("two columns are named id"));
     assert!(refused("id,a,a\n", None).contains("two columns are named a"));
@@ -105,7 +105,7 @@ fn a_row_that_is_not_text_is_stored_by_column_only() {
     assert_eq!(rows(Some("name"))[1], "3 p:2=b");
     assert_eq!(
         rows(None)[0],
-        "2! column name is not UTF-8, which JSON needs"
+        "2! column name is not UTF-8, which JSON requires"
     );
     assert_eq!(rows(None).len(), 2);
 }
@@ -134,7 +134,7 @@ fn a_quote_that_is_never_closed_does_not_fill_the_memory() {
     let endless = start.chain(io::repeat(b'x'));
     let rows = read_until_last(Rows::csv(endless, shape("id", None)).unwrap());
     assert_eq!(rows.len(), 2, "{rows:?}");
-    assert!(rows[1].contains("is a quote not closed?"), "{rows:?}");
+    assert!(rows[1].contains("check for an unclosed quote"), "{rows:?}");
 }
 
 fn read_until_last(mut rows: Rows) -> Vec<String> {
@@ -186,16 +186,16 @@ fn broken_lines_of_json_are_told_and_the_rest_is_read() {
     for (at, expected) in [
         (0, "1! not a JSON object"),
         (1, "2! not a JSON object"),
-        (2, "3! there is no field id"),
+        (2, "3! field id is missing"),
         (3, "4! field id is empty"),
-        (4, "5! field id is no text or number"),
+        (4, "5! field id is not a string or a number"),
         (5, "6 p:b="),
     ] {
         assert!(read[at].starts_with(expected), "{}", read[at]);
     }
     assert_eq!(
         jsonl("{\"id\": \"a\"}", Some("v")),
-        ["1! there is no field v"]
+        ["1! field v is missing"]
     );
 }
 
@@ -231,11 +231,11 @@ fn a_table_that_export_wrote_needs_no_names() {
             "2 p:k=a, b never",
             "3 p:key= until 7",
             "4 p:k=v never",
-            "5! there is neither key nor key_base64",
-            "6! there are both key and key_base64",
+            "5! neither key nor key_base64 is set",
+            "6! both key and key_base64 are set",
             "7! value_base64: Invalid symbol 63, offset 0.",
-            "8! expires_at_ms is no whole number of milliseconds",
-            "9! 2 fields where there are 5 columns",
+            "8! expires_at_ms is not a whole number of milliseconds",
+            "9! expected 5 fields, found 2",
         ]
     );
     let own = exported_csv(b"value,key\nv,k\n\xff,\xfe\n").unwrap();
@@ -248,7 +248,7 @@ fn a_table_that_export_did_not_write_is_refused_with_what_to_do() {
         let why = exported_csv(table.as_bytes()).unwrap_err();
         assert!(why.contains(expected), "{why}");
     };
-    check("id,name\n", "column id is none that export writes");
+    check("id,name\n", "column id is not part of the export format");
     check("id,name\n", "--key");
     check("key\n", "--key");
     check("value,expires_at_ms\n", "--key");

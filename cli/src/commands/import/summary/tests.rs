@@ -83,7 +83,7 @@ fn a_later_run_counts_on() {
         (&object["broken"], &object["problems"]),
         (&json!(1), &json!([]))
     );
-    assert!(second.to_text().contains("3 of the rows before"));
+    assert!(second.to_text().contains("3 of the rows in earlier runs"));
 }
 
 #[test]

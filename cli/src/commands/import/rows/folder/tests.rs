@@ -98,7 +98,7 @@ fn what_is_no_plain_file_is_told_and_not_followed() {
         "link-to-file! it is a symbolic link",
         "link-to-folder! it is a symbolic link",
         "long! it is longer than 67108864 bytes",
-        "pipe! it is neither a file nor a folder",
+        "pipe! it is neither a regular file nor a directory",
         "z=3",
     ];
     assert_eq!(rows.len(), expected.len(), "{rows:?}");
