@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Starts a cluster of three servers on this machine, stores real data in it, takes one server away
-# and brings it back. Every claim is checked; the script fails at the first that does not hold.
+# Starts a three-node cluster on this machine, stores real data in it, kills one node
+# and restarts it. Each result is checked, and the script fails at the first wrong one.
 #
 #   make demo            build, run, stop everything at the end
 #   KEEP=1 make demo     leave the cluster running
-#   ANNULET=FILE examples/demo.sh    use another build of the program
+#   ANNULET=FILE examples/demo.sh    use another build of the CLI
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 annulet=${ANNULET:-${CARGO_TARGET_DIR:-$root/target}/release/annulet}
 if [[ ! -x $annulet ]]; then
-    echo "demo: $annulet is not there: run \`make demo\`, or set ANNULET to the program" >&2
+    echo "demo: $annulet does not exist: run \`make demo\`, or set ANNULET to the binary" >&2
     exit 1
 fi
 
@@ -32,7 +32,7 @@ cleanup() {
         wait "$process" 2>/dev/null || true
     done
     if [[ $code -ne 0 && $code -lt 128 ]]; then
-        echo "demo: failed; what the cluster said:" >&2
+        echo "demo: failed; cluster output:" >&2
         cat "$work/dev.err" "$work/server.err" >&2 2>/dev/null || true
     fi
     rm -rf "$work"
@@ -70,10 +70,10 @@ wait_for_line() { # file-descriptor beginning
         [[ $line != "$2"* ]] || return 0
         lines+=("$line")
     done
-    fail "no line \`$2\` came"
+    fail "expected a line starting with \`$2\`, but got none"
 }
 
-headline "1. Start three servers, each a process with its own data on disk, all talk TLS"
+headline "1. Start three nodes: separate processes with their own data directories, using TLS"
 mkfifo "$work/dev.out"
 : >"$work/server.err"
 "$annulet" dev --nodes 3 --port 0 --ephemeral >"$work/dev.out" 2>"$work/dev.err" &
@@ -92,9 +92,9 @@ for node in "${lines[@]}"; do
     pids+=("${pid%% *}")
     addresses+=("${node#*address=}")
 done
-took "all three answer"
+took "all three nodes are up"
 
-headline "2. Store a table: the 3,376 airports of the United States, a key each"
+headline "2. Import a CSV file: 3,376 US airports, one key per row"
 "$annulet" import "$root/examples/data/airports.csv" --key iata --prefix airport: | show
 say "annulet get airport:SFO"
 {
@@ -116,15 +116,15 @@ for file in "${files[@]}"; do
     total=$((total + $(wc -c <"$root/$file")))
 done
 "$annulet" put file:8-megabytes --file "$work/8-megabytes"
-took "stored ${#files[@]} files of $total bytes together, and one of 8,000,000"
+took "stored ${#files[@]} files totalling $total bytes, and one file of 8,000,000 bytes"
 step=$(now_ms)
 for file in "${files[@]}"; do
-    "$annulet" get "file:$file" | cmp - "$root/$file" || fail "$file came back different"
+    "$annulet" get "file:$file" | cmp - "$root/$file" || fail "$file differs after reading it back"
 done
 "$annulet" get file:8-megabytes | cmp - "$work/8-megabytes" || fail "the large file differs"
-took "read all of them back: every byte is the same"
+took "read all of them back: every byte matches"
 
-headline "4. Choose how many of the three replicas must answer, per request"
+headline "4. Choose a consistency level per request: how many of the three replicas must answer"
 for level in one quorum all r=1,w=3; do
     step=$(now_ms)
     "$annulet" put level:demo "written at $level" --level "$level"
@@ -133,27 +133,27 @@ for level in one quorum all r=1,w=3; do
     took "put and get at $level"
 done
 
-headline "5. Kill one server (SIGKILL, no warning) and go on"
+headline "5. Kill one node with SIGKILL and keep working"
 kill -KILL "${pids[1]}"
 say "killed node 2, process ${pids[1]}"
 pairs=()
 keys=()
 for number in {1..20}; do
-    pairs+=("during:$number=written while node 2 was away, $number")
+    pairs+=("during:$number=written while node 2 was down, $number")
     keys+=("during:$number")
 done
 "$annulet" mput --level quorum "${pairs[@]}" >/dev/null
 read_back=$("$annulet" mget --level quorum "${keys[@]}" | wc -l)
 [[ $read_back -eq 20 ]] || fail "only $read_back of 20 keys were read at quorum"
-took "20 writes and 20 reads at quorum: all done"
-say "At level all the missing replica matters, and the error says so:"
+took "20 writes and 20 reads at quorum succeeded"
+say "Level all needs every replica, so this write fails:"
 say "annulet put k v --level all"
 code=0
 "$annulet" put k v --level all --timeout 1s 2>"$work/refused" || code=$?
 show <"$work/refused"
-[[ $code -eq 3 ]] || fail "a write at level all ended with exit code $code, not 3"
+[[ $code -eq 3 ]] || fail "a write at level all exited with code $code, not 3"
 "$annulet" cluster status | show
-say "What node 2 misses is kept for it by the others:"
+say "The other nodes store hints for the writes that node 2 misses:"
 say "annulet cluster hints"
 "$annulet" cluster hints | show
 
@@ -165,10 +165,10 @@ start_node_2() {
     second=$!
     exec 4<"$work/server.out"
     wait_for_line 4 "listening"
-    took "node 2 serves again, process $second, on the data it had"
+    took "node 2 restarted on its existing data directory, process $second"
 }
 
-headline "6. Bring it back"
+headline "6. Restart the node"
 start_node_2
 
 # Counts what node 2 has of the keys: with the others paused, only it can answer.
@@ -180,20 +180,20 @@ known_to_node_2() {
     paused=()
 }
 
-headline "7. It is given what it missed"
+headline "7. Hinted handoff delivers the missed writes"
 step=$(now_ms)
 for round in {1..100}; do
     kept_for_it=$("$annulet" cluster hints --json | tr ',' '\n' | grep -c '"owner":' || true)
     [[ $kept_for_it -ne 0 ]] || break
-    [[ $round -lt 100 ]] || fail "what was kept for node 2 was not handed over"
+    [[ $round -lt 100 ]] || fail "the hints for node 2 were not delivered"
     sleep 0.1
 done
-took "the others have handed over what they kept, and nobody has read any of it"
+took "all hints were delivered, with no read needed to trigger it"
 known_to_node_2
-say "asked alone (the other two are paused), node 2 knows $known of the 20 new keys"
-[[ $known -eq 20 ]] || fail "node 2 was not given everything"
+say "with the other two nodes paused, node 2 has $known of the 20 new keys"
+[[ $known -eq 20 ]] || fail "node 2 is missing keys after hinted handoff"
 
-headline "8. Node 2 hangs, the writer dies, node 2 dies: reads repair what nobody could keep for it"
+headline "8. Read repair: node 2 hangs, and it and the writer are killed before hints are stored"
 paused=("$second")
 kill -STOP "$second"
 pairs=()
@@ -216,19 +216,19 @@ while kill -0 "$second" 2>/dev/null; do sleep 0.01; done
 paused=()
 read_back=$("$annulet" mget --level quorum "${keys[@]}" | wc -l)
 [[ $read_back -eq 20 ]] || fail "only $read_back of 20 acknowledged keys were read at quorum"
-took "20 writes acknowledged by two of three servers, their writer and the third one killed"
+took "20 writes acknowledged by two of three nodes; the writer and node 2 were killed"
 start_node_2
 known_to_node_2
-say "asked alone, node 2 knows $known of these 20 keys"
+say "with the other two nodes paused, node 2 has $known of these 20 keys"
 # A read answers once its level is met; what a replica lacks is written to it meanwhile, and goes
 # on while this one program reads the keys a second time.
 for round in {1..10}; do
     step=$(now_ms)
     read_back=$("$annulet" mget --level all "${keys[@]}" "${keys[@]}" | wc -l)
     [[ $read_back -eq 40 ]] || fail "only $read_back of 40 reads at level all were answered"
-    took "read all 20 twice at level all: every replica is asked, and what one lacks goes to it"
+    took "read all 20 twice at level all: this queries every replica and repairs stale ones"
     known_to_node_2
-    say "asked alone again, node 2 knows $known of them"
+    say "with the other two nodes paused again, node 2 has $known of them"
     [[ $known -ne 20 ]] || break
     [[ $round -lt 10 ]] || fail "node 2 was not repaired"
 done
@@ -237,7 +237,7 @@ done
 
 headline "Done in $((($(now_ms) - began) / 1000)) s"
 if [[ ${KEEP:-} != 1 ]]; then
-    say "The cluster listened on ${addresses[*]} and stops now."
+    say "The cluster listened on ${addresses[*]} and is shutting down."
     say "KEEP=1 make demo leaves it running; \`$annulet dev\` starts one of your own. Then try:"
 else
     kept=1
