@@ -2,16 +2,15 @@
 //!
 //! # Layout
 //! Documentation lists methods in the order of these modules.
-//! - `basic`: one key; `many`: many keys at once; `scanning`: all of them
-//! - `siblings`, `strong`, `update`: what only buckets of these modes have; `touch`: new times to
-//!   live
-//! - `each`: calls of other languages that go together; `got`: what these languages are handed
-//! - this file: what all of them are made of
+//! - `basic`: one key; `multi`: many keys; `scanning`: all keys
+//! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
+//! - `siblings`, `strong`, `update`: calls of one bucket mode; `touch`: TTL renewal
+//! - this file: the steps that these share
 
 mod basic;
-mod each;
-mod got;
-mod many;
+mod multi;
+mod raw_entry;
+pub(crate) mod route;
 mod scanning;
 mod siblings;
 mod strong;
@@ -38,7 +37,7 @@ use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-pub use got::Got;
+pub use raw_entry::RawEntry;
 pub use siblings::Merging;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,8 +111,7 @@ impl Bucket {
         key: Bytes,
         options: &ReadOptions,
     ) -> Result<Option<Entry>> {
-        let get = self.try_get(key, options);
-        self.counted_read(get.await)
+        Ok(self.submit_one(options, key).await?.map(Entry::from))
     }
 
     /// What not every bucket needs is boxed, here and below: a future is as large as the largest
@@ -310,15 +308,13 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn write(
+    pub(crate) fn write(
         &self,
         key: Bytes,
         value: Option<Bytes>,
         options: &WriteOptions,
-    ) -> Result<Written> {
-        let always = Condition::Always;
-        let done = self.try_write(key, value, always, options).await;
-        self.counted_write(done)
+    ) -> impl Future<Output = Result<Written>> + Send {
+        self.submit_one(options, (key, value))
     }
 
     /// Counts a write, and its error.

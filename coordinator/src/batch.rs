@@ -1,11 +1,18 @@
-//! Operations of one kind that go together: one for each key of a multi-call, or of calls that were
-//! begun at one moment.
+//! Batches: the operations of many keys, run as one.
 //!
-//! Each decides for itself, exactly as it would alone. What they share is what an operation costs
-//! besides deciding: one cell, one result, one timer. So a part is told only what concerns it, and
-//! what all are asked (when to wake, whether any answer is outstanding) is kept up to date and not
-//! asked of each again.
+//! Each key has its own coordinator, a *part*, which decides exactly as it would alone. The parts share
+//! the overhead of an operation: one cell, one timer and one completion. A part receives only the
+//! events that concern it. Totals such as the next wake-up are maintained incrementally, so no event
+//! has to visit every part.
+//!
+//! Each result goes to the batch's [`Tell`] as soon as it is known. The batch completes with the last.
+//!
+//! # Layout
+//! - [`read`]: gets that also share their messages
+//! - [`write`](mod@write): puts and deletes that also share their messages
 
+#[cfg(test)]
+mod collected;
 pub mod read;
 pub mod write;
 
@@ -27,7 +34,7 @@ pub trait Parts: Coordinator {
     fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
 }
 
-/// See the module.
+/// Coordinators of one type, driven as one.
 #[derive(Debug)]
 pub struct Batch<C: Coordinator> {
     parts: Vec<Part<C>>,
@@ -42,7 +49,7 @@ pub struct Batch<C: Coordinator> {
     unfinished: usize,
     /// When the first part is to be woken, or a moment before that.
     wake_ms: Option<u64>,
-    /// The results were handed over.
+    /// The batch has reported its completion.
     is_told: bool,
 }
 
@@ -69,49 +76,17 @@ impl<C: Coordinator> Part<C> {
     }
 }
 
-/// Is told the result of a part, by the part's number.
+/// Receives the result of each part, with the part's number.
 pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send>;
 
-/// Where the results of the parts go.
-enum Results<T> {
-    /// So many wait until all are there. Room is made for them when the first one comes: most
-    /// operations of a busy client only wait, and are to take little of the processor's caches.
-    Kept(usize, Vec<Option<Result<T>>>),
-    /// Each is told once it is there; `None`: nobody is told any more.
-    Told(Option<Tell<T>>),
-}
+/// The receiver of the results. It is dropped as soon as no more results can come, which is how
+/// its owner learns of a cancellation.
+struct Results<T>(Option<Tell<T>>);
 
 impl<T> Results<T> {
     fn note(&mut self, number: usize, result: Result<T>) {
-        match self {
-            Self::Kept(count, results) => {
-                if results.is_empty() {
-                    results.resize_with(*count, || None);
-                }
-                results[number] = Some(result);
-            }
-            Self::Told(Some(tell)) => tell(number, result),
-            Self::Told(None) => {}
-        }
-    }
-
-    /// Those that were kept.
-    fn take(&mut self) -> Vec<Result<T>> {
-        self.let_go();
-        match self {
-            Self::Kept(_, results) => {
-                // All are there, and stay in their memory.
-                let results = std::mem::take(results).into_iter();
-                results.map_while(|result| result).collect()
-            }
-            Self::Told(_) => Vec::new(),
-        }
-    }
-
-    /// Lets go of whoever is told, who learns by it that nothing more comes.
-    fn let_go(&mut self) {
-        if let Self::Told(tell) = self {
-            *tell = None;
+        if let Some(tell) = &mut self.0 {
+            tell(number, result);
         }
     }
 }
@@ -123,12 +98,14 @@ impl<T> fmt::Debug for Results<T> {
 }
 
 impl<C: Coordinator> Batch<C> {
-    /// These, at most [`PARTS_MAX`] and at least one: their results come in this order, and an
-    /// error is one. They are boxed by whoever makes them, since they are large and handed on a few
-    /// times.
-    pub fn new(machines: impl ExactSizeIterator<Item = Result<Box<C>>>) -> Self {
+    /// A batch of 1 to [`PARTS_MAX`] parts. An error becomes the result of its part. Callers box
+    /// the coordinators because they are large and are moved several times.
+    pub fn new(
+        machines: impl ExactSizeIterator<Item = Result<Box<C>>>,
+        tell: Tell<C::Done>,
+    ) -> Self {
         debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
-        let mut many = Self::vacant(machines.len());
+        let mut many = Self::vacant(machines.len(), tell);
         for (number, machine) in machines.enumerate() {
             match machine {
                 Ok(machine) => {
@@ -144,7 +121,7 @@ impl<C: Coordinator> Batch<C> {
 
     /// So many parts that have no operation yet. Each is either [put](Self::put) one, or
     /// [given](Self::give) its result.
-    pub(super) fn vacant(count: usize) -> Self {
+    pub(super) fn vacant(count: usize, tell: Tell<C::Done>) -> Self {
         let part = |_| Part {
             machine: None,
             is_busy: false,
@@ -155,21 +132,13 @@ impl<C: Coordinator> Batch<C> {
         Self {
             parts: (0..count).map(part).collect(),
             refused: Vec::new(),
-            results: Results::Kept(count, Vec::new()),
+            results: Results(Some(tell)),
             open: count,
             busy: 0,
             unfinished: 0,
             wake_ms: None,
             is_told: false,
         }
-    }
-
-    /// The same, whose results do not wait for each other: each is told once it is there, and none
-    /// is left for the end.
-    #[must_use]
-    pub fn telling(mut self, tell: Tell<C::Done>) -> Self {
-        self.results = Results::Told(Some(tell));
-        self
     }
 
     /// Gives a part that has none its operation, which counts once it is [called](Self::call).
@@ -183,7 +152,7 @@ impl<C: Coordinator> Batch<C> {
         &mut self,
         number: usize,
         result: Result<C::Done>,
-        effects: &mut Effects<Vec<Result<C::Done>>>,
+        effects: &mut Effects<()>,
     ) {
         self.parts[number].has_result = true;
         self.results.note(number, result);
@@ -207,17 +176,18 @@ impl<C: Coordinator> Batch<C> {
         core: &mut Core,
         now: Now,
         number: usize,
-        effects: &mut Effects<Vec<Result<C::Done>>>,
+        effects: &mut Effects<()>,
     ) {
         if self.parts[number].is_due(now) {
             self.call(number, effects, |part| part.handle_timer(core, now));
         }
     }
 
-    /// Hands the results over, once all are there.
-    fn complete(&mut self, effects: &mut Effects<Vec<Result<C::Done>>>) {
+    /// Completes the batch once every part has its result.
+    fn complete(&mut self, effects: &mut Effects<()>) {
         if self.has_all() && !std::mem::replace(&mut self.is_told, true) {
-            effects.push(Effect::Complete(Ok(self.results.take())));
+            self.results.0 = None;
+            effects.push(Effect::Complete(Ok(())));
         }
     }
 
@@ -225,7 +195,7 @@ impl<C: Coordinator> Batch<C> {
     pub(super) fn call(
         &mut self,
         number: usize,
-        effects: &mut Effects<Vec<Result<C::Done>>>,
+        effects: &mut Effects<()>,
         call: impl FnOnce(&mut C) -> Effects<C::Done>,
     ) {
         let Some(part) = self.parts.get_mut(number) else {
@@ -276,7 +246,7 @@ impl<C: Coordinator> Batch<C> {
         &mut self,
         concerns: impl Fn(&Part<C>) -> bool,
         mut call: impl FnMut(&mut C) -> Effects<C::Done>,
-    ) -> Effects<Vec<Result<C::Done>>> {
+    ) -> Effects<()> {
         let mut effects = Effects::new();
         for number in 0..self.parts.len() {
             if concerns(&self.parts[number]) {
@@ -302,7 +272,7 @@ fn own(attempt: Attempt) -> (usize, Attempt) {
 }
 
 impl<C: Coordinator> Coordinator for Batch<C> {
-    type Done = Vec<Result<C::Done>>;
+    type Done = ();
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
         let mut effects = self.call_each(|_| true, |part| part.start(core, now));
@@ -402,7 +372,7 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         }
         self.wake_ms = None;
         // Messages under way keep this until they are answered, which may take long.
-        self.results.let_go();
+        self.results.0 = None;
         questions
     }
 }

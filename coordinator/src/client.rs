@@ -300,10 +300,8 @@ pub struct Core {
     pub retries: RetryBudget,
     /// When reads ask another replica.
     pub hedging: Hedging,
-    /// When keys that are read at one moment do not share their messages.
-    pub apart: BatchBackoff,
-    /// The same of keys that are written.
-    pub writes_apart: BatchBackoff,
+    /// Buckets whose batched gets currently send one message per key.
+    pub batch_backoff: BatchBackoff,
     /// Ballots of rounds in strong buckets.
     pub proposer: Proposer,
     /// How often some things were done.
@@ -354,8 +352,7 @@ impl Core {
             peers: Peers::default(),
             retries: RetryBudget::default(),
             hedging: Hedging::default(),
-            apart: BatchBackoff::default(),
-            writes_apart: BatchBackoff::default(),
+            batch_backoff: BatchBackoff::default(),
             proposer: Proposer::new(incarnation),
             counts: Counts::default(),
             check_one_in: CHECK_ONE_IN,
@@ -405,9 +402,8 @@ impl Core {
         let distances = &self.distances;
         self.peers.retain(|node| distances.contains_key(&node));
         self.clock.retain(|node| distances.contains_key(&node));
-        for apart in [&mut self.apart, &mut self.writes_apart] {
-            apart.retain(|bucket| view.bucket(bucket).is_some());
-        }
+        let exists = |bucket| view.bucket(bucket).is_some();
+        self.batch_backoff.retain(exists);
         self.view = view;
     }
 

@@ -129,7 +129,7 @@ pub struct Options {
     /// Every other server and client is of a later version: it says more than the others know.
     pub two_versions: bool,
     /// Gets outside of sessions go together with gets of other keys.
-    pub gathers: bool,
+    pub batches: bool,
 }
 
 /// A rule broken on purpose.

@@ -3,7 +3,7 @@
 use crate::parcel::Parcel;
 use crate::port::Port;
 use crate::values::{Show, shown};
-use annulet::facade::{self, Get, Got, Put, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{self, Get, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions};
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -303,7 +303,9 @@ impl Bucket {
         stale: bool,
     ) {
         let options = reading(level.as_ref(), timeout_ms, stale);
-        let get = self.bucket.multi_get::<Got>(unpacked_keys(keys), options);
+        let get = self
+            .bucket
+            .multi_get::<RawEntry>(unpacked_keys(keys), options);
         self.port.begin(id, get);
     }
 

@@ -56,7 +56,7 @@ impl Show for annulet::Entry {
     }
 }
 
-impl Show for facade::Got {
+impl Show for facade::RawEntry {
     /// As its entry.
     fn show(self, parcel: &mut Parcel) {
         match self {

@@ -1,5 +1,5 @@
-//! Runs coordinators: each operation is a cell that answers, timers and views come to, and that
-//! says what it wants done.
+//! Runs coordinators on the client's runtime. Each operation lives in a cell that passes responses,
+//! timer expiries and views to its coordinator, and turns the coordinator's effects into actions.
 
 use crate::driver::shared::Shared;
 use crate::net::host::Host;

@@ -1,22 +1,24 @@
-//! What an event loop begins in one turn. Gets of one bucket with the same options go as one
-//! operation, and so do puts: that costs each of them far less. Nobody is to notice otherwise:
+//! Automatic batching of the calls that an event loop starts in one iteration.
 //!
-//! - each is told its own result, once that is there, and is given up without the others
-//! - writes are stamped in the order in which they were begun
-//! - no call begins later than another one that is neither a get nor a put, such as `close`
+//! Gets of one bucket with the same options are submitted together, and so are puts, which makes each
+//! much cheaper. Callers see no other difference:
+//!
+//! - each call gets its own result as soon as it is known, and can be cancelled by itself
+//! - writes get their timestamps in the order of the calls
+//! - no get or put is moved past a later call of another kind, such as `close`
 
 use super::bucket::Bucket;
 use super::options::{ReadOptions, WriteOptions};
 use super::runtime::{Begun, Call, Done, begin, begin_together};
-use crate::bucket;
+use crate::bucket::RawEntry;
+use crate::bucket::route::{Kind, Sink};
 use crate::options::{self, Entry, Written};
+use annulet_coordinator::Result;
 use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::batch::write::VALUE_BYTES_MAX;
-use annulet_coordinator::{Error, Result};
 use bytes::Bytes;
-use futures_util::future::{abortable, join_all};
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use std::future::{pending, ready};
+use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -61,13 +63,10 @@ impl Get {
     /// As [`begin`].
     pub fn begin(self, done: impl FnOnce(Result<Option<Entry>>) + Send + 'static) -> Result<Call> {
         match self.options {
-            Ok(options) if !options.stale && self.bucket.goes_together() => {
-                let (bucket, gets) = (self.bucket, Gets(options));
-                begin_together(
-                    |turn, tell| turn.add_get(bucket, gets, (self.key, tell)),
-                    done,
-                )
-            }
+            Ok(options) if self.bucket.can_batch(&options) => begin_together(
+                |batch, tell| batch.add_get(self.bucket, options, (self.key, tell)),
+                |entry: Result<Option<RawEntry>>| done(entry.map(|entry| entry.map(Entry::from))),
+            ),
             _ => begin(self.alone(), done),
         }
     }
@@ -111,18 +110,21 @@ impl Put {
     /// As [`begin`].
     pub fn begin(self, done: impl FnOnce(Result<Written>) + Send + 'static) -> Result<Call> {
         // A longer value would keep the others waiting for its checksum.
-        let may_join = self.value.len() <= VALUE_BYTES_MAX && self.bucket.goes_together();
+        let is_short = self.value.len() <= VALUE_BYTES_MAX;
         match self.options {
-            Ok(options) if may_join && options.context.is_none() => {
-                let (bucket, puts, asked) = (self.bucket, Puts(options), (self.key, self.value));
-                begin_together(|turn, tell| turn.add_put(bucket, puts, (asked, tell)), done)
+            Ok(options) if is_short && self.bucket.can_batch(&options) => {
+                let (bucket, request) = (self.bucket, (self.key, Some(self.value)));
+                begin_together(
+                    |batch, tell| batch.add_put(bucket, options, (request, tell)),
+                    done,
+                )
             }
             _ => begin(self.alone(), done),
         }
     }
 }
 
-/// Operations that were begun and do not run yet.
+/// The calls of one event-loop iteration that have not been submitted yet.
 #[derive(Default)]
 pub(super) struct AutoBatch {
     /// In the order in which they are to run.
@@ -176,77 +178,21 @@ impl AutoBatch {
     }
 }
 
-/// Whom to tell the result of a call.
+/// The callback of a call.
 pub(super) type Tell<T> = Box<dyn FnOnce(Result<T>) + Send>;
-/// What a call of a group asks, and who.
-type Member<K> = (<K as Kind>::Asked, Tell<<K as Kind>::Result>);
-/// The same, who is told when this is dropped.
-type Caller<K> = Done<<K as Kind>::Result, Tell<<K as Kind>::Result>>;
+/// A request and its callback.
+type Member<K> = (<K as Kind>::Request, Tell<<K as Kind>::Output>);
+/// A callback that runs when this is dropped, with or without a result.
+type Caller<T> = Done<T, Tell<T>>;
+type Gets = options::ReadOptions;
+type Puts = options::WriteOptions;
 
-/// A kind of calls that go together, with the options that they share.
-trait Kind: PartialEq + Send + Sync + 'static {
-    /// What each of them has of its own.
-    type Asked: Send;
-    type Result: Send + 'static;
-
-    /// One of them by itself.
-    fn one(
-        &self,
-        bucket: &bucket::Bucket,
-        asked: Self::Asked,
-    ) -> impl Future<Output = Result<Self::Result>> + Send;
-
-    /// See [`bucket::Bucket::get_each`].
-    fn each(
-        &self,
-        bucket: &bucket::Bucket,
-        asked: Vec<Self::Asked>,
-        tell: impl FnMut(usize, Result<Self::Result>) + Send + 'static,
-        given_up: impl Stream<Item = usize> + Send,
-    ) -> impl Future<Output = ()> + Send;
-}
-
-#[derive(PartialEq)]
-struct Gets(options::ReadOptions);
-
-impl Kind for Gets {
-    type Asked = Bytes;
-    type Result = Option<Entry>;
-
-    async fn one(&self, bucket: &bucket::Bucket, key: Bytes) -> Result<Option<Entry>> {
-        Box::pin(bucket.get_bytes(key, &self.0)).await
-    }
-
-    async fn each(
-        &self,
-        bucket: &bucket::Bucket,
-        keys: Vec<Bytes>,
-        tell: impl FnMut(usize, Result<Option<Entry>>) + Send + 'static,
-        given_up: impl Stream<Item = usize> + Send,
-    ) {
-        Box::pin(bucket.get_each(keys, &self.0, tell, given_up)).await;
-    }
-}
-
-#[derive(PartialEq)]
-struct Puts(options::WriteOptions);
-
-impl Kind for Puts {
-    type Asked = (Bytes, Bytes);
-    type Result = Written;
-
-    async fn one(&self, bucket: &bucket::Bucket, (key, value): (Bytes, Bytes)) -> Result<Written> {
-        Box::pin(bucket.write(key, Some(value), &self.0)).await
-    }
-
-    async fn each(
-        &self,
-        bucket: &bucket::Bucket,
-        entries: Vec<(Bytes, Bytes)>,
-        tell: impl FnMut(usize, Result<Written>) + Send + 'static,
-        given_up: impl Stream<Item = usize> + Send,
-    ) {
-        Box::pin(bucket.put_each(entries, &self.0, tell, given_up)).await;
+/// The sink of an automatic batch: each result goes to its own caller at once.
+impl<T: Send + 'static> Sink<T> for Vec<Option<Caller<T>>> {
+    fn accept(&mut self, index: usize, result: Result<T>) {
+        if let Some(mut caller) = self[index].take() {
+            caller.note(result);
+        }
     }
 }
 
@@ -255,11 +201,11 @@ struct Group<K: Kind> {
     bucket: Bucket,
     kind: K,
     /// Of each its place among all that have joined, too.
-    members: Vec<(usize, K::Asked, Caller<K>)>,
+    members: Vec<(usize, K::Request, Caller<K::Output>)>,
     given_up: Arc<GivenUp>,
 }
 
-impl<K: Kind> Group<K> {
+impl<K: Kind + PartialEq + 'static> Group<K> {
     fn new(bucket: Bucket, kind: K) -> Self {
         Self {
             bucket,
@@ -293,49 +239,12 @@ impl<K: Kind> Group<K> {
         let given_up = self.given_up.places();
         let given_up = given_up.filter_map(|place| ready(places.binary_search(&place).ok()));
         let members = self.members.into_iter();
-        let members = members.map(|(_, asked, caller)| (asked, caller));
-        // It runs in the process that has begun it.
-        let Ok(bucket) = self.bucket.ours() else {
-            return;
-        };
-        // Meanwhile another bucket may have got its name.
-        if members.len() <= 1 || !bucket.goes_together() {
-            return apart(&self.kind, bucket, members, given_up).await;
+        let members = members.map(|(_, request, caller)| (request, Some(caller)));
+        let (requests, callers): (Vec<_>, Vec<_>) = members.unzip();
+        // The group runs in the process that started it, so this does not fail.
+        if let Ok(bucket) = self.bucket.ours() {
+            Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, given_up)).await;
         }
-        let members = members.map(|(asked, caller)| (asked, Some(caller)));
-        let (asked, mut callers): (Vec<_>, Vec<_>) = members.unzip();
-        let tell = move |at: usize, result| {
-            if let Some(mut caller) = callers[at].take() {
-                caller.note(result);
-            }
-        };
-        self.kind.each(bucket, asked, tell, given_up).await;
-    }
-}
-
-/// Lets each of these calls go by itself.
-async fn apart<K: Kind>(
-    kind: &K,
-    bucket: &bucket::Bucket,
-    members: impl Iterator<Item = (K::Asked, Caller<K>)>,
-    given_up: impl Stream<Item = usize>,
-) {
-    let calls = members.map(|(asked, mut caller)| {
-        let (call, abort) = abortable(kind.one(bucket, asked));
-        let call = async move {
-            caller.note(call.await.unwrap_or_else(|_| Err(Error::given_up())));
-        };
-        (call, abort)
-    });
-    let (calls, aborts): (Vec<_>, Vec<_>) = calls.unzip();
-    let give_up = given_up.for_each(|at| {
-        aborts[at].abort();
-        ready(())
-    });
-    tokio::select! {
-        biased;
-        _ = join_all(calls) => {}
-        () = give_up.then(|()| pending()) => {}
     }
 }
 

@@ -4,7 +4,8 @@ use super::auto_batch::{Get, Put};
 use super::client::Owned;
 use super::options::{ReadOptions, ScanOptions, WriteOptions};
 use super::steps::{Merging, Scan, Update};
-use crate::bucket::{self, Got};
+use crate::bucket::route::Kind;
+use crate::bucket::{self, RawEntry};
 use crate::options::{self, Entry, Written};
 use annulet_coordinator::OpId;
 use annulet_coordinator::strong::Resolved;
@@ -43,9 +44,9 @@ impl Bucket {
         used(&self.owned)
     }
 
-    /// Whether its calls may go as one operation.
-    pub(super) fn goes_together(&self) -> bool {
-        self.ours().is_ok_and(bucket::Bucket::goes_together)
+    /// Whether calls of this kind may share messages.
+    pub(super) fn can_batch(&self, kind: &impl Kind) -> bool {
+        self.ours().is_ok_and(|bucket| bucket.can_batch(kind))
     }
 
     /// Whether both are one handle.
@@ -235,11 +236,11 @@ impl Bucket {
         async move { Box::pin(owned.get()?.resolve(key, &op_id?)).await }
     }
 
-    /// See [`crate::Bucket::multi_get_with`]. Each value is an [`Entry`], or stays a [`Got`].
+    /// See [`crate::Bucket::multi_get_with`]. Each value is an [`Entry`], or stays a [`RawEntry`].
     ///
     /// # Errors
     /// Only of the options: each key has a result of its own.
-    pub fn multi_get<T: From<Got> + Send>(
+    pub fn multi_get<T: From<RawEntry> + Send>(
         &self,
         keys: Vec<Bytes>,
         options: ReadOptions<'_>,

@@ -16,7 +16,7 @@
 //!   all clients of a process share; [`Get`], [`Put`]: the first of them for calls that go
 //!   together; [`Completions`]: results on their way to another language's thread, many with one
 //!   wake-up
-//! - [`Got`]: a value of a multi-get, for a language that has no use for an entry of Rust's
+//! - [`RawEntry`]: a value of a multi-get, for a language that has no use for an entry of Rust's
 //! - [`VALUE_BYTES_MAX`]: no longer value needs to be copied, since no cluster takes it
 //! - errors: [`crate::Error`], whose kind, message, outcome and name of a write are plain already
 
@@ -30,7 +30,7 @@ mod process;
 mod runtime;
 mod steps;
 
-pub use crate::bucket::Got;
+pub use crate::bucket::RawEntry;
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
 pub use auto_batch::{Get, Put};

@@ -1,14 +1,13 @@
 //! Gets of many keys of a last-write-wins bucket, with one message to each server.
 //!
-//! Nearly always the owners that a get asks first answer soon, and agree. That case needs no state
-//! machine: such a key has its result at once. Whenever anything else happens to a key (owners
-//! differ, refuse, fail or are slow) it gets the [`ReadOperation`] that it would have had alone,
-//! which is told what was asked and answered so far, and goes on from there. So whom to ask next,
-//! what to repair and when to give up is decided in one place.
+//! Nearly always, the replicas that a get asks first reply promptly and agree. Such a key needs no
+//! state machine and gets its result at once. If replicas differ, refuse, fail or are slow, the key
+//! gets the [`ReadOperation`] that it would have had alone, primed with the requests and replies so
+//! far. Retries, hedging, read repair and timeouts are therefore decided in one place.
 //!
 //! # Layout
-//! - this file: what becomes of answers, and of time that passes
-//! - `ask`: who is asked for which keys
+//! - this file: replies and timers
+//! - `ask`: which server is asked for which keys
 
 mod ask;
 
@@ -21,7 +20,7 @@ use crate::{Attempt, Coordinator, Effect, Effects, Response};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Answer, RefusalKind};
+use annulet_protocol::message::Answer;
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::view::View;
 use ask::{Purpose, Question, Route};
@@ -30,17 +29,14 @@ use smallvec::SmallVec;
 use std::iter;
 use std::sync::Arc;
 
-/// Most keys of one gathering.
+/// Most keys of one batch.
 pub const KEYS_MAX: usize = 256;
 /// What names its own messages where those of a key have the key's place.
 const OWN: u16 = (PARTS_MAX - 1) as u16;
 /// Where values have more bytes than this on average, keys are better asked for one by one.
 const MEAN_BYTES_MAX: usize = 4 << 10;
 
-/// The result of each key, in order.
-type Done = Vec<Result<ReadDone>>;
-
-/// See the module.
+/// A batch of gets that share their messages.
 #[derive(Debug)]
 pub struct BatchRead {
     /// Of no key. Its operation is that of the first one.
@@ -80,7 +76,7 @@ enum State {
 impl BatchRead {
     /// Gets of these keys, 1 to [`KEYS_MAX`], for which `start` was made by [`Core::begin_reads`].
     /// A key that cannot be has that as its result.
-    pub fn new(start: OpContext, keys: Vec<Bytes>) -> Self {
+    pub fn new(start: OpContext, keys: Vec<Bytes>, tell: Tell<ReadDone>) -> Self {
         debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
         let bucket = start.bucket().number;
         let key = |key: Bytes| Key {
@@ -91,7 +87,7 @@ impl BatchRead {
             state: State::Open(Vec::new()),
         };
         Self {
-            parts: Batch::vacant(keys.len()),
+            parts: Batch::vacant(keys.len(), tell),
             keys: keys.into_iter().map(key).collect(),
             routes: Vec::new(),
             questions: Vec::new(),
@@ -100,15 +96,8 @@ impl BatchRead {
         }
     }
 
-    /// The same, whose results do not wait for each other: see [`Batch::telling`].
-    #[must_use]
-    pub fn telling(mut self, tell: Tell<ReadDone>) -> Self {
-        self.parts = self.parts.telling(tell);
-        self
-    }
-
     /// Gives a key its result.
-    fn give(&mut self, place: usize, result: Result<ReadDone>, effects: &mut Effects<Done>) {
+    fn give(&mut self, place: usize, result: Result<ReadDone>, effects: &mut Effects<()>) {
         self.keys[place].state = State::Over;
         self.parts.give(place, result, effects);
     }
@@ -120,7 +109,7 @@ impl BatchRead {
     }
 
     /// Begins the get of a key that nobody was asked for.
-    fn begin(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<Done>) {
+    fn begin(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
         match self.read(place) {
             Ok(read) => {
                 self.keys[place].state = State::Alone;
@@ -133,7 +122,7 @@ impl BatchRead {
     }
 
     /// Lets a key go on by itself, unless it does or is over.
-    fn leave(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<Done>) {
+    fn leave(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
         let State::Open(answers) = &mut self.keys[place].state else {
             return;
         };
@@ -173,12 +162,12 @@ impl BatchRead {
         now: Now,
         (place, nth): (usize, usize),
         (epoch, response): (Option<u64>, Response),
-        effects: &mut Effects<Done>,
+        effects: &mut Effects<()>,
     ) {
         // What is asked anew is hedged, and goes to another owner if need be; a fetch would not.
-        let asks_anew = response.as_ref().is_ok_and(|answer| {
-            is_unsupported(answer) || nth == 0 && lacks_value(answer, core.judged_ms(now))
-        });
+        let asks_anew = response
+            .as_ref()
+            .is_ok_and(|answer| nth == 0 && lacks_value(answer, core.judged_ms(now)));
         let key = &mut self.keys[place];
         if let (State::Open(earlier), Ok(answer), false) = (&mut key.state, &response, asks_anew) {
             let lacks_some = earlier.len() + 1 < key.questions.len();
@@ -217,7 +206,7 @@ impl BatchRead {
         now: Now,
         place: usize,
         answer: Option<Answer>,
-        effects: &mut Effects<Done>,
+        effects: &mut Effects<()>,
     ) {
         let (head, value) = match answer {
             Some(Answer::Found(record)) => (Some(record.head), Some(record.value)),
@@ -242,7 +231,7 @@ impl BatchRead {
         core: &mut Core,
         now: Now,
         (place, response): (usize, Response),
-        effects: &mut Effects<Done>,
+        effects: &mut Effects<()>,
     ) {
         let State::Checked(shown) = &self.keys[place].state else {
             return;
@@ -262,7 +251,7 @@ impl BatchRead {
 
     /// Lets the keys of a question go on by themselves that waits for too long: all of them once
     /// its server may have stopped, before that as many as may be hedged.
-    fn hasten(&mut self, core: &mut Core, now: Now, number: usize, effects: &mut Effects<Done>) {
+    fn hasten(&mut self, core: &mut Core, now: Now, number: usize, effects: &mut Effects<()>) {
         let question = &mut self.questions[number];
         let is_overdue = now.mono_ms >= question.overdue_ms().min(self.start.deadline_ms);
         question.hedge_after_ms = None;
@@ -281,7 +270,7 @@ impl BatchRead {
     }
 
     /// Once every key has its result, answers that would have made one are of no use any more.
-    fn settle(&mut self, mut effects: Effects<Done>) -> Effects<Done> {
+    fn settle(&mut self, mut effects: Effects<()>) -> Effects<()> {
         if self.parts.has_all() {
             let given_up = self.give_up(|purpose| purpose != Purpose::Check);
             let cancel = |(node, attempt)| Effect::Cancel(node, attempt);
@@ -355,11 +344,6 @@ fn agree<'a>(
     })
 }
 
-/// Whether a server is of a version that takes one key at a time.
-pub(super) fn is_unsupported(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Unsupported)
-}
-
 /// Whether an answer is of a value that was too long to come with it.
 fn lacks_value(answer: &Answer, now_ms: u64) -> bool {
     matches!(answer, Answer::FoundHead(head) if head.is_live(now_ms))
@@ -376,11 +360,11 @@ fn are_long(answers: &[Answer], now_ms: u64) -> bool {
 }
 
 impl Coordinator for BatchRead {
-    type Done = Done;
+    type Done = ();
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = Effects::new();
-        if core.apart.take(self.start.bucket().number) {
+        if core.batch_backoff.take(self.start.bucket().number) {
             for place in 0..self.keys.len() {
                 if self.is_possible(place, &mut effects) {
                     self.begin(core, now, place, &mut effects);
@@ -401,7 +385,7 @@ impl Coordinator for BatchRead {
         from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
-    ) -> Effects<Done> {
+    ) -> Effects<()> {
         let Some(number) = self.open(from) else {
             let effects = self.parts.handle_response(core, now, from, epoch, response);
             return self.settle(effects);
@@ -414,9 +398,8 @@ impl Coordinator for BatchRead {
             return effects;
         }
         let (answers, others) = each(response, keys.len());
-        let are_long = purpose == Purpose::Values && are_long(&answers, core.judged_ms(now));
-        if are_long || others.as_ref().is_ok_and(is_unsupported) {
-            core.apart.note(self.start.bucket().number);
+        if purpose == Purpose::Values && are_long(&answers, core.judged_ms(now)) {
+            core.batch_backoff.note(self.start.bucket().number);
         }
         let responses = answers.into_iter().map(Ok).chain(iter::repeat(others));
         for (key, response) in keys.iter().copied().zip(responses) {
@@ -449,12 +432,12 @@ impl Coordinator for BatchRead {
         }
     }
 
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Done> {
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<()> {
         let effects = self.parts.handle_view(core, now, view);
         self.settle(effects)
     }
 
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = Effects::new();
         let is_over = now.mono_ms >= self.start.deadline_ms;
         for number in 0..self.questions.len() {
@@ -501,7 +484,7 @@ impl Coordinator for BatchRead {
 
 impl Parts for BatchRead {
     /// A question is given up with the last of its keys.
-    fn cancel_part(&mut self, place: usize) -> Effects<Done> {
+    fn cancel_part(&mut self, place: usize) -> Effects<()> {
         if !self.parts.is_open(place) {
             return Effects::new();
         }

@@ -1,5 +1,6 @@
 //! Operations that go together, beside the same ones by themselves.
 
+use super::collected::Collected;
 use super::*;
 use crate::SendFailure;
 use crate::lww::write::WriteOperation;
@@ -64,7 +65,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 struct Both<C: Coordinator> {
     now: Now,
     core: Core,
-    many: Batch<C>,
+    many: Collected<Batch<C>, C::Done>,
     told: Option<Vec<Result<C::Done>>>,
     other: Core,
     alone: Vec<C>,
@@ -76,11 +77,12 @@ struct Both<C: Coordinator> {
 
 impl<C: Coordinator> Both<C>
 where
-    C::Done: Clone + PartialEq + Debug,
+    C::Done: Clone + PartialEq + Debug + Send + 'static,
 {
     fn start(machines: impl Fn(&mut Core) -> Vec<C>) -> Self {
         let (mut core, mut other) = (core(), core());
-        let many = Batch::new(machines(&mut core).into_iter().map(Box::new).map(Ok));
+        let parts = machines(&mut core).into_iter().map(Box::new).map(Ok);
+        let many = Collected::new(|tell| Batch::new(parts, tell));
         let alone = machines(&mut other);
         let mut both = Self {
             now: NOW,
@@ -247,7 +249,7 @@ where
 fn check<C>(machines: impl Fn(&mut Core) -> Vec<C>, events: Vec<Event>)
 where
     C: Coordinator,
-    C::Done: Clone + PartialEq + Debug,
+    C::Done: Clone + PartialEq + Debug + Send + 'static,
 {
     let mut both = Both::start(machines);
     for event in events {
@@ -306,7 +308,7 @@ fn a_result_may_be_told_before_the_others_are_there() {
         let told = (number, result.map(|done| done.live));
         sender.send(told).expect("the test listens");
     };
-    let mut many = Batch::new(reads.into_iter().map(Ok)).telling(Box::new(tell));
+    let mut many = Batch::new(reads.into_iter().map(Ok), Box::new(tell));
     let asked = many.start(&mut core, NOW).into_iter();
     let asked = asked.map(|effect| match effect {
         Effect::Send(send) => (send.node, send.attempt),
@@ -319,7 +321,7 @@ fn a_result_may_be_told_before_the_others_are_there() {
     let absent = Ok(Answer::Absent(Absent::default()));
     let effects = many.handle_response(&mut core, NOW, asked[0], Some(1), absent);
     assert_eq!(told.try_recv(), Ok((0, Ok(false))));
-    assert!(matches!(&effects[..], [Effect::Complete(Ok(none))] if none.is_empty()));
+    assert!(matches!(&effects[..], [Effect::Complete(Ok(()))]));
 }
 
 #[test]
@@ -331,7 +333,7 @@ fn whoever_is_told_learns_at_once_that_all_was_given_up() {
     let tell = move |number: usize, _: Result<ReadDone>| {
         sender.send(number).expect("the test listens");
     };
-    let mut many = Batch::new([Ok(read)].into_iter()).telling(Box::new(tell));
+    let mut many = Batch::new([Ok(read)].into_iter(), Box::new(tell));
     assert_eq!(many.start(&mut core, NOW).len(), 1);
     assert_eq!(many.cancel().len(), 1, "nobody waits for its answer");
     let nothing = std::sync::mpsc::TryRecvError::Disconnected;
@@ -345,7 +347,10 @@ fn a_part_waits_for_a_long_answer_and_the_others_do_not() {
         let start = begin(&mut core, Side::Read, level);
         Box::new(ReadOperation::new(start, false).expect("a sound read"))
     });
-    let mut rig = Rig::new(core, Batch::new(reads.into_iter().map(Ok)));
+    let mut rig = Rig::new(
+        core,
+        Batch::new(reads.into_iter().map(Ok), Box::new(|_, _| {})),
+    );
     let from = (rig.sent[1].node, rig.sent[1].attempt);
     rig.machine.handle_arrival(rig.now, from, 1_000_000);
     rig.pass(150);
@@ -358,7 +363,7 @@ fn a_message_of_no_part_concerns_nobody() {
     let mut core = core();
     let start = begin(&mut core, Side::Read, Level::One);
     let read = ReadOperation::new(start, false).expect("a sound read");
-    let mut many = Batch::new([Ok(Box::new(read))].into_iter());
+    let mut many = Batch::new([Ok(Box::new(read))].into_iter(), Box::new(|_, _| {}));
     many.start(&mut core, NOW);
     let stray = Attempt {
         part: 7,

@@ -1,13 +1,12 @@
 //! Puts and deletes of many keys of a last-write-wins bucket, with few messages to each server.
 //!
-//! It decides nothing. Each key has the [`WriteOperation`] that it would have had alone; the first
-//! messages of these that go to one server travel as one, a *bundle*, and each operation is told
-//! what became of its own. Whatever they send later goes by itself.
+//! Each key has the [`WriteOperation`] that it would have had alone, and that makes all decisions. The
+//! first messages of these operations to one server travel as one *bundle*, and each operation
+//! receives its own part of the reply. Later messages, such as retries and hints, travel separately.
 //!
-//! A bundle that waits is sent as long as one of its writes waits for it, with the others. To these
-//! that is a message which had left already, and they reckon with that.
+//! A queued bundle is sent whole as long as one of its writes still waits for it. For the other writes
+//! this equals a message that had already left, which they allow for.
 
-use super::read::is_unsupported;
 use super::{Batch, PARTS_MAX, Parts, Tell};
 use crate::client::{Core, Now};
 use crate::error::Result;
@@ -30,10 +29,7 @@ pub const VALUE_BYTES_MAX: usize = 4 << 10;
 /// What names a bundle where the messages of a write have the write's place.
 const OWN: u16 = (PARTS_MAX - 1) as u16;
 
-/// The result of each write, in order.
-type Done = Vec<Result<WriteDone>>;
-
-/// See the module.
+/// A batch of puts and deletes that share their messages.
 #[derive(Debug)]
 pub struct BatchWrite {
     parts: Batch<WriteOperation>,
@@ -43,9 +39,7 @@ pub struct BatchWrite {
 
 #[derive(Debug)]
 struct Bundle {
-    /// The message, for a server that must be sent each write by itself after all.
-    send: Outgoing,
-    sent_ms: u64,
+    node: NodeId,
     /// What its writes call their messages, in order.
     attempts: Vec<Attempt>,
 }
@@ -60,23 +54,19 @@ struct Company<'a> {
 
 impl BatchWrite {
     /// These, fewer than [`PARTS_MAX`]: see [`Batch::new`].
-    pub fn new(writes: impl ExactSizeIterator<Item = Result<Box<WriteOperation>>>) -> Self {
+    pub fn new(
+        writes: impl ExactSizeIterator<Item = Result<Box<WriteOperation>>>,
+        tell: Tell<WriteDone>,
+    ) -> Self {
         debug_assert!(writes.len() < PARTS_MAX);
         Self {
-            parts: Batch::new(writes),
+            parts: Batch::new(writes, tell),
             bundles: Vec::new(),
         }
     }
 
-    /// The same, whose results do not wait for each other: see [`Batch::telling`].
-    #[must_use]
-    pub fn telling(mut self, tell: Tell<WriteDone>) -> Self {
-        self.parts = self.parts.telling(tell);
-        self
-    }
-
     /// Makes a bundle of these messages, and gives its own; `None`: there is only one.
-    fn bundle(&mut self, now: Now, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
+    fn bundle(&mut self, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
         let [(_, first, _), _, ..] = members[..] else {
             return None;
         };
@@ -91,8 +81,7 @@ impl BatchWrite {
             ..*first
         };
         self.bundles.push(Some(Bundle {
-            send: send.clone(),
-            sent_ms: now.mono_ms,
+            node: send.node,
             attempts: sends.map(|send| send.attempt).collect(),
         }));
         Some(send)
@@ -102,29 +91,7 @@ impl BatchWrite {
     fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
         let number = attempt.number as usize;
         let bundle = self.bundles.get(number)?.as_ref()?;
-        (attempt == own(number) && bundle.send.node == node).then_some((number, bundle))
-    }
-
-    /// The messages that a bundle was made of, as far as their writes still wait for them.
-    fn unbundle(&self, now: Now, bundle: &Bundle) -> Effects<Done> {
-        let Operation::WriteMany(many) = &bundle.send.operation else {
-            return Effects::new();
-        };
-        let waited_ms = now.mono_ms.saturating_sub(bundle.sent_ms);
-        let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
-        let budget_ms = bundle.send.budget_ms.saturating_sub(waited_ms);
-        let each = bundle.attempts.iter().copied().zip(many.writes());
-        let waits = |attempt| budget_ms > 0 && self.parts.awaits(bundle.send.node, attempt);
-        let send = |(attempt, write)| {
-            Effect::Send(Outgoing {
-                attempt,
-                budget_ms,
-                operation: Operation::Write(write),
-                ..bundle.send
-            })
-        };
-        let awaited = each.filter(|(attempt, _)| waits(*attempt));
-        awaited.map(send).collect()
+        (attempt == own(number) && bundle.node == node).then_some((number, bundle))
     }
 }
 
@@ -139,7 +106,7 @@ fn own(number: usize) -> Attempt {
 }
 
 /// A message that a bundle can stand for.
-fn short_write(effect: &Effect<Done>) -> Option<(&Outgoing, &Write)> {
+fn short_write(effect: &Effect<()>) -> Option<(&Outgoing, &Write)> {
     let Effect::Send(send) = effect else {
         return None;
     };
@@ -152,7 +119,7 @@ fn short_write(effect: &Effect<Done>) -> Option<(&Outgoing, &Write)> {
 
 /// Which of these messages may travel as one: what may share a request. So what may make the server
 /// look for a newer epoch stays apart from what is not to wait for that.
-fn companies<'a>(core: &Core, effects: &'a [Effect<Done>]) -> Vec<Company<'a>> {
+fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
     let (mut all, mut newest) = (Vec::<Company<'a>>::new(), HashMap::default());
     for (place, effect) in effects.iter().enumerate() {
         let Some((send, write)) = short_write(effect) else {
@@ -176,29 +143,30 @@ fn companies<'a>(core: &Core, effects: &'a [Effect<Done>]) -> Vec<Company<'a>> {
 }
 
 /// What became of a bundle of so many writes, for each of them and without end.
-fn each(response: Response, count: usize) -> impl Iterator<Item = Response> {
-    let (answers, others) = match response {
+fn each(core: &Core, response: Response, count: usize) -> impl Iterator<Item = Response> + use<> {
+    let (mut answers, others) = match response {
         Ok(Answer::WrittenMany(written)) => {
             (written.read(count).unwrap_or_default(), Ok(Answer::Unknown))
         }
         Ok(Answer::Refused(_)) | Err(_) => (Vec::new(), response),
         Ok(_) => (Vec::new(), Ok(Answer::Unknown)),
     };
+    if core.shares_bundle_replies()
+        && let Some(first) = answers.first().cloned()
+    {
+        answers.fill(first);
+    }
     answers.into_iter().map(Ok).chain(iter::repeat(others))
 }
 
 impl Coordinator for BatchWrite {
-    type Done = Done;
+    type Done = ();
 
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = self.parts.start(core, now);
-        let first = effects.iter().find_map(short_write);
-        if first.is_none_or(|(send, _)| core.writes_apart.take(send.bucket)) {
-            return effects;
-        }
         let (mut bundled, mut is_bundled) = (Effects::new(), vec![false; effects.len()]);
         for company in companies(core, &effects) {
-            let Some(send) = self.bundle(now, &company) else {
+            let Some(send) = self.bundle(&company) else {
                 continue;
             };
             bundled.push(Effect::Send(send));
@@ -219,16 +187,13 @@ impl Coordinator for BatchWrite {
         from: (NodeId, Attempt),
         epoch: Option<u64>,
         response: Response,
-    ) -> Effects<Done> {
+    ) -> Effects<()> {
         let number = self.open(from).map(|(number, _)| number);
         let Some(bundle) = number.and_then(|number| self.bundles[number].take()) else {
             return self.parts.handle_response(core, now, from, epoch, response);
         };
-        if response.as_ref().is_ok_and(is_unsupported) {
-            core.writes_apart.note(bundle.send.bucket);
-            return self.unbundle(now, &bundle);
-        }
-        let (mut effects, responses) = (Effects::new(), each(response, bundle.attempts.len()));
+        let (mut effects, responses) =
+            (Effects::new(), each(core, response, bundle.attempts.len()));
         for (attempt, response) in bundle.attempts.into_iter().zip(responses) {
             let from = (from.0, attempt);
             effects.extend(self.parts.handle_response(core, now, from, epoch, response));
@@ -236,11 +201,11 @@ impl Coordinator for BatchWrite {
         effects
     }
 
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Done> {
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<()> {
         self.parts.handle_view(core, now, view)
     }
 
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         self.parts.handle_timer(core, now)
     }
 
@@ -264,7 +229,7 @@ impl Coordinator for BatchWrite {
         }
     }
 
-    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Done> {
+    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         self.parts.hurry(core, now)
     }
 
@@ -274,7 +239,7 @@ impl Coordinator for BatchWrite {
 }
 
 impl Parts for BatchWrite {
-    fn cancel_part(&mut self, number: usize) -> Effects<Done> {
+    fn cancel_part(&mut self, number: usize) -> Effects<()> {
         self.parts.cancel_part(number)
     }
 }

@@ -86,6 +86,8 @@ pub enum Fault {
     OneAccepts,
     /// A proposal that an owner did not answer counts as refused.
     ProposalForgotten,
+    /// Every write of a bundle receives the reply that was meant for the first.
+    BundleReplyShared,
 }
 
 impl OpContext {
@@ -126,6 +128,9 @@ impl Core {
         self.fault == Some(fault)
     }
 
+    pub(crate) fn shares_bundle_replies(&self) -> bool {
+        breaks!(self, BundleReplyShared)
+    }
     pub(crate) fn repairs(&self) -> bool {
         !breaks!(self, RepairOff)
     }

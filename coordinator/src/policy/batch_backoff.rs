@@ -1,15 +1,14 @@
-//! When keys that are read, or written, at one moment do not go in one message.
+//! Suspends shared read messages for buckets with large values.
 //!
-//! Long values gain nothing by it, and would make replies that other reads wait behind. A server of
-//! an older version refuses such a message, which costs a round trip. Either shows only by trying,
-//! so it is tried again now and then.
+//! Large values gain nothing from a shared message, and make replies that other reads wait behind.
+//! Value sizes show only in a reply, so sharing is tried again after a number of batches.
 
 use std::collections::BTreeMap;
 
 /// Calls that go apart before it is tried again.
 const CALLS: u8 = 64;
 
-/// See the module.
+/// The buckets in which batched gets send one message per key for now.
 #[derive(Clone, Debug, Default)]
 pub struct BatchBackoff {
     /// Calls that are still to go apart, by the number of their bucket.

@@ -1,6 +1,6 @@
-//! A read of a key that was asked for together with others, in a [`Gather`].
+//! Continues the read of a key that was first requested in a [`BatchRead`].
 //!
-//! [`Gather`]: crate::batch::read::BatchRead
+//! [`BatchRead`]: crate::batch::read::BatchRead
 
 use super::Reading;
 use super::replies::Replies;
@@ -36,7 +36,7 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// An owner did not understand a message, or left the value out: it is as good as not asked.
+    /// A replica left the value out of its reply, so it counts as not asked.
     pub(crate) fn ask_anew(
         &mut self,
         core: &mut Core,

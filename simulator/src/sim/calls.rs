@@ -1,6 +1,7 @@
 //! What a client's shell does with messages: it gathers them into calls, gives up waiting for
 //! some, hands in what comes back, and fetches views.
 
+use super::batch::records;
 use super::client::{Call, TOGETHER_MAX};
 use super::network::Link;
 use super::scenario::Micros;
@@ -13,7 +14,7 @@ use annulet_coordinator::{Attempt, Outgoing, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, Hint, Operation, Request, Write};
+use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use rand::Rng;
@@ -137,9 +138,7 @@ impl World {
             if let Operation::Accept(_) = operation {
                 self.histories.doubled(*op);
             }
-            if let Operation::Write(Write { record, .. }) | Operation::Hint(Hint { record, .. }) =
-                operation
-            {
+            for record in records(operation) {
                 let head = &record.head;
                 self.oracle.doubled(head.version);
                 self.oracle.touches.doubled(head.version, head.expiry);
@@ -255,7 +254,9 @@ impl World {
             Answer::FoundMany(_) => "found_some",
             Answer::Absent(_) => "absent",
             Answer::Written(written) if written.superseded.is_some() => "superseded",
-            Answer::Written(_) | Answer::WrittenMany(_) => "written",
+            Answer::Written(_) => "written",
+            Answer::WrittenMany(written) if written.refusals.is_empty() => "written_many",
+            Answer::WrittenMany(_) => "written_some",
             Answer::Siblings(found) if found.bare => "bare_siblings",
             Answer::Siblings(_) => "siblings",
             Answer::Minted(_) => "minted",

@@ -1,7 +1,7 @@
 //! A simulated client: a core, its running operations, and the calls it has out.
 
 use super::Fault;
-use super::batch::Gathered;
+use super::batch::{BatchedGet, BatchedWrite};
 use super::deaths::Sent;
 use super::scenario::Micros;
 use super::sessions::Floor;
@@ -98,7 +98,8 @@ pub(crate) struct Running {
 #[derive(Debug)]
 pub(crate) enum Machine {
     Get(ReadOperation),
-    Gathered(Gathered),
+    BatchedGet(BatchedGet),
+    BatchedWrite(BatchedWrite),
     Exists(ReadOperation),
     Write(WriteOperation),
     Touch(TouchOperation),
@@ -153,7 +154,8 @@ macro_rules! with {
     ($machine:expr, $it:ident => $call:expr) => {
         match $machine {
             Machine::Get($it) | Machine::Exists($it) => steps($call, Step::Read),
-            Machine::Gathered($it) => steps($call, Step::Read),
+            Machine::BatchedGet($it) => steps($call, Step::Read),
+            Machine::BatchedWrite($it) => steps($call, Step::Written),
             Machine::Write($it) => steps($call, Step::Written),
             Machine::Touch($it) => steps($call, Step::Touched),
             Machine::Scan($it) => steps($call, Step::Scanned),
@@ -172,7 +174,8 @@ impl Machine {
     pub(crate) fn next_wake_ms(&self) -> Option<u64> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.next_wake_ms(),
-            Self::Gathered(it) => it.next_wake_ms(),
+            Self::BatchedGet(it) => it.next_wake_ms(),
+            Self::BatchedWrite(it) => it.next_wake_ms(),
             Self::Write(it) => it.next_wake_ms(),
             Self::Touch(it) => it.next_wake_ms(),
             Self::Scan(it) => it.next_wake_ms(),
@@ -187,7 +190,8 @@ impl Machine {
     pub(crate) fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         match self {
             Self::Get(it) | Self::Exists(it) => it.awaits(node, attempt),
-            Self::Gathered(it) => it.awaits(node, attempt),
+            Self::BatchedGet(it) => it.awaits(node, attempt),
+            Self::BatchedWrite(it) => it.awaits(node, attempt),
             Self::Write(it) => it.awaits(node, attempt),
             Self::Touch(it) => it.awaits(node, attempt),
             Self::Scan(it) => it.awaits(node, attempt),
@@ -202,7 +206,8 @@ impl Machine {
     pub(crate) fn is_finished(&self) -> bool {
         match self {
             Self::Get(it) | Self::Exists(it) => it.is_finished(),
-            Self::Gathered(it) => it.is_finished(),
+            Self::BatchedGet(it) => it.is_finished(),
+            Self::BatchedWrite(it) => it.is_finished(),
             Self::Write(it) => it.is_finished(),
             Self::Touch(it) => it.is_finished(),
             Self::Scan(it) => it.is_finished(),
@@ -218,7 +223,8 @@ impl Machine {
     pub(crate) fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         match self {
             Self::Get(it) | Self::Exists(it) => it.cancel(),
-            Self::Gathered(it) => it.cancel(),
+            Self::BatchedGet(it) => it.cancel(),
+            Self::BatchedWrite(it) => it.cancel(),
             Self::Write(it) => it.cancel(),
             Self::Touch(it) => it.cancel(),
             Self::Scan(it) => it.cancel(),
@@ -253,10 +259,11 @@ impl Running {
     /// Whether a response may count towards the operation's quorum.
     fn counts(&self, response: &Response) -> bool {
         match response {
-            Ok(Answer::Minted(_)) => true,
+            Ok(Answer::Minted(_) | Answer::WrittenMany(_)) => true,
             Ok(Answer::Written(_)) => matches!(
                 self.machine,
                 Machine::Write(_)
+                    | Machine::BatchedWrite(_)
                     | Machine::Touch(_)
                     | Machine::PutSiblings(_)
                     | Machine::DeleteSiblings(_)
@@ -463,7 +470,10 @@ impl World {
         let restarted = cause == Cause::View && steps.iter().any(|s| matches!(s, Step::Send(_)));
         if let Some(running) = running.filter(|_| restarted) {
             // Of those that go together, others may start again than the one that is judged.
-            if !matches!(running.machine, Machine::Gathered(_)) {
+            if !matches!(
+                running.machine,
+                Machine::BatchedGet(_) | Machine::BatchedWrite(_)
+            ) {
                 running.asked.clear();
                 running.sent.clear();
                 running.answered.clear();
@@ -472,7 +482,8 @@ impl World {
             let name = match running.machine {
                 Machine::Write(_) => "write_restarted",
                 Machine::Get(_) | Machine::Exists(_) => "read_restarted",
-                Machine::Gathered(_) => "gathered_restarted",
+                Machine::BatchedGet(_) => "batched_get_restarted",
+                Machine::BatchedWrite(_) => "batched_write_restarted",
                 Machine::Touch(_) => "touch_restarted",
                 Machine::Scan(_) => "scan_restarted",
                 Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
@@ -516,6 +527,7 @@ impl World {
                 Step::Strong(result) => self.strong_ends(client, op, result),
             }
         }
+        self.end_companions(client, op);
     }
 
     /// Checks a step against the rules that hold for every operation, and counts it.
@@ -565,6 +577,7 @@ impl World {
         {
             self.oracle.causal.deletes(op, merge);
         }
+        self.note_batched_records(client, op, &send.operation);
         if let Some(name) = path {
             self.coverage.hit("path", name);
         }
@@ -615,13 +628,19 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
                 (false, false) => None,
             }
         }
+        Operation::WriteMany(_) => Some("bundle"),
+        Operation::Write(_) if matches!(running.machine, Machine::BatchedWrite(_)) => {
+            Some("write_outside_bundle")
+        }
         Operation::Write(_) if matches!(running.machine, Machine::Touch(_)) => Some("brought"),
         Operation::Write(write) if write.gone => Some("gone_brought"),
         Operation::Write(_) if completed => Some("background_repair"),
         Operation::Write(_) => Some("blocking_repair"),
-        Operation::ReadMany(_) if completed => Some("gathered_check"),
-        Operation::ReadMany(_) => Some("gathered"),
-        Operation::Read(_) if matches!(running.machine, Machine::Gathered(_)) => Some("left_alone"),
+        Operation::ReadMany(_) if completed => Some("batched_get_check"),
+        Operation::ReadMany(_) => Some("batched_get"),
+        Operation::Read(_) if matches!(running.machine, Machine::BatchedGet(_)) => {
+            Some("left_alone")
+        }
         Operation::Read(_) if completed => Some("background_check"),
         Operation::Read(read) if read.hinted => Some("asked_fallback"),
         Operation::Read(read) if exists && !read.head_only => Some("fetch_for_exists"),

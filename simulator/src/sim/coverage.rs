@@ -22,16 +22,31 @@ const RUNS: &[(&str, u64)] = &[
     ("many_operations", 6),
 ];
 
-/// What must happen where gets go together.
-const REQUIRED_OF_GATHERED: &[(&str, &[&str])] = &[
-    ("answer", &["found_many", "found_some"]),
+/// What must happen in runs with batches.
+const REQUIRED_OF_BATCHES: &[(&str, &[&str])] = &[
+    (
+        "answer",
+        &["found_many", "found_some", "written_many", "written_some"],
+    ),
+    (
+        "outcome",
+        &[
+            "companion_written",
+            "companion_not_applied",
+            "companion_unknown",
+            "companion_cancelled",
+        ],
+    ),
     (
         "path",
         &[
-            "gathered",
-            "gathered_check",
-            "gathered_restarted",
+            "batched_get",
+            "batched_get_check",
+            "batched_get_restarted",
             "left_alone",
+            "bundle",
+            "batched_write_restarted",
+            "write_outside_bundle",
         ],
     ),
 ];
@@ -504,8 +519,8 @@ impl Coverage {
     }
 
     /// The same where gets go together.
-    pub fn missing_of_gathered(&self) -> Vec<String> {
-        self.missing_of(pairs(REQUIRED_OF_GATHERED))
+    pub fn missing_of_batches(&self) -> Vec<String> {
+        self.missing_of(pairs(REQUIRED_OF_BATCHES))
     }
 
     fn missing_of(

@@ -75,6 +75,7 @@ impl Purpose {
                 _ => Self::Write,
             },
             Operation::Write(write) if write.source == Source::FirstHand => Self::Write,
+            Operation::WriteMany(_) => Self::Write,
             Operation::Write(_) | Operation::Merge(_) => Self::Repair,
             Operation::ReadRegister(_) => Self::Look,
             Operation::Prepare(prepare) => Self::Prepare(prepare.ballot),

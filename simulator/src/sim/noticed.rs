@@ -53,14 +53,14 @@ pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
-/// The same as [`noticed`] in runs in which gets go together.
+/// The same as [`noticed`] in runs with batches.
 ///
 /// # Panics
 /// If none does.
-pub fn noticed_among_gathered(fault: Fault, oracles: &[&str]) {
+pub fn noticed_among_batches(fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
-        gathers: true,
+        batches: true,
         ..Options::default()
     };
     search(options, (0, SEEDS), oracles);

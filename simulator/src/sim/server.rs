@@ -274,11 +274,7 @@ impl World {
     /// Decides requests by the rules, and parks the answers until they may be given.
     fn decide(&mut self, server: usize, mut batch: Vec<Queued>) {
         let unfold = |queued: &mut Queued| batch::unfold(&mut queued.request.operations);
-        // Now and then it is of the version before, which knows no reads of many keys.
-        let folds: Vec<_> = match self.options.gathers && self.rng.random_bool(0.05) {
-            true => vec![Folds::default(); batch.len()],
-            false => batch.iter_mut().map(unfold).collect(),
-        };
+        let folds: Vec<_> = batch.iter_mut().map(unfold).collect();
         let (reads, writes) = split(&batch);
         self.note_operations(&batch);
         let reads_first = self.rng.random_bool(0.5);

@@ -276,10 +276,12 @@ impl World {
         if errand.bucket.mode == Mode::Siblings {
             return self.make_of_siblings((client, floor), errand, start, op);
         }
-        if self.options.gathers && matches!(errand.action, Action::Get) && floor.known.is_none() {
+        // As in the client, the calls of a session are not batched.
+        let is_batched = self.options.batches && floor.known.is_none();
+        if is_batched && matches!(errand.action, Action::Get) {
             // What it would refuse alone is refused here.
             ReadOperation::new(start.clone(), false)?;
-            return self.make_gathered(client, errand, &start);
+            return self.make_batched_get(client, errand, &start);
         }
         let read = |start, head_only| {
             let read = ReadOperation::new(start, head_only)?;
@@ -298,7 +300,8 @@ impl World {
             let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now.wall_ms) + ttl);
             WriteOperation::new(start.clone(), origin, value, expires).map(Machine::Write)
         };
-        match errand.action {
+        let level = start.level;
+        let machine = match errand.action {
             Action::Get => read(start, false).map(Machine::Get),
             Action::Exists => read(start, true).map(Machine::Exists),
             Action::Delete | Action::Scan { .. } | Action::Strong(_) => write(None, None),
@@ -316,6 +319,12 @@ impl World {
                 let value = value_of(op, bytes);
                 write(Some(value), ttl_ms.or(errand.bucket.ttl_ms))
             }
+        };
+        match machine? {
+            Machine::Write(write) if is_batched => {
+                self.make_batched_write(client, errand, (write, level))
+            }
+            machine => Ok(machine),
         }
     }
 

@@ -11,7 +11,7 @@ const SEEDS: Seeds = Seeds {
         fault: Fault::None,
         elastic: true,
         two_versions: false,
-        gathers: false,
+        batches: false,
     },
     count: 5_000,
     covered: 500,

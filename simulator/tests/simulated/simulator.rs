@@ -10,7 +10,7 @@ const SEEDS: Seeds = Seeds {
         fault: Fault::None,
         elastic: false,
         two_versions: false,
-        gathers: false,
+        batches: false,
     },
     // Of them 10,000 have five servers or more.
     count: 10_800,

@@ -4,7 +4,7 @@ use super::super::runtime::{Runs, go, wait};
 use super::*;
 use crate::testing::Silent;
 use annulet_coordinator::ErrorKind::{self, Closed, InvalidInput, Timeout};
-use annulet_coordinator::Outcome;
+use annulet_coordinator::{Error, Outcome};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
@@ -37,21 +37,21 @@ impl Calls {
     }
 
     fn get(&mut self, bucket: &Bucket, key: &'static str, timeout_ms: u64) {
-        let gets = Gets(options::ReadOptions {
+        let gets = Gets {
             timeout: Some(Duration::from_millis(timeout_ms)),
             ..Default::default()
-        });
+        };
         let member = (key.into(), self.tell());
         let place = self.turn.add_get(bucket.clone(), gets, member);
         self.places.push(place);
     }
 
     fn put(&mut self, bucket: &Bucket, key: &'static str, timeout_ms: u64) {
-        let puts = Puts(options::WriteOptions {
+        let puts = Puts {
             timeout: Some(Duration::from_millis(timeout_ms)),
             ..Default::default()
-        });
-        let member = ((key.into(), "v".into()), self.tell());
+        };
+        let member = ((key.into(), Some("v".into())), self.tell());
         let place = self.turn.add_put(bucket.clone(), puts, member);
         self.places.push(place);
     }

@@ -1,6 +1,6 @@
-//! Who is asked for which keys: those that a get of each key would ask first.
+//! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
-use super::{BatchRead, Done, KEYS_MAX, State, own};
+use super::{BatchRead, KEYS_MAX, State, own};
 use crate::attempts::patience_ms;
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
@@ -100,13 +100,13 @@ type Unsent = HashMap<(NodeId, Purpose, bool), usize>;
 
 impl BatchRead {
     /// Whether there can be such a key. If not, that is its result.
-    pub(super) fn is_possible(&mut self, place: usize, effects: &mut Effects<Done>) -> bool {
+    pub(super) fn is_possible(&mut self, place: usize, effects: &mut Effects<()>) -> bool {
         let checked = check_key(&self.keys[place].key);
         checked.map_err(|why| self.give(place, Err(why), effects)) == Ok(())
     }
 
     /// Sends the first messages.
-    pub(super) fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<Done>) {
+    pub(super) fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<()>) {
         let (mut routes, mut unsent) = (HashMap::default(), Unsent::default());
         // The last key whose questions were looked for, and the epoch that set its owners.
         let mut last: Option<(usize, u64)> = None;
@@ -169,7 +169,7 @@ impl BatchRead {
         core: &Core,
         now: Now,
         keys: &[(usize, usize)],
-        effects: &mut Effects<Done>,
+        effects: &mut Effects<()>,
     ) {
         let (first, mut unsent) = (self.questions.len(), Unsent::default());
         for (place, _) in keys {
@@ -270,7 +270,7 @@ impl BatchRead {
     }
 
     /// Sends the questions from this number on.
-    fn send(&self, first: usize, now: Now, effects: &mut Effects<Done>) {
+    fn send(&self, first: usize, now: Now, effects: &mut Effects<()>) {
         for (number, question) in (first..).zip(&self.questions[first..]) {
             let keys = question.keys.iter();
             // Each has one, and none is too long.

@@ -1,6 +1,7 @@
 //! Keys that are read together: what is sent for them, and beside the same ones by themselves.
 
 use super::*;
+use crate::batch::collected::Collected;
 use crate::client::Call;
 use crate::error::ErrorKind;
 use crate::policy::admission::Class;
@@ -10,12 +11,14 @@ use crate::{Outgoing, SendFailure};
 use annulet_protocol::batch::{FoundMany, unfold};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
-use annulet_protocol::message::{Absent, Operation, Read};
+use annulet_protocol::message::{Absent, Operation, Read, RefusalKind};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::record::{Origin, Record};
 use annulet_ring::quorum::Side;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
+
+type Reads = Collected<BatchRead, ReadDone>;
 
 fn keys(count: usize) -> Vec<Bytes> {
     (0..count).map(|key| format!("key {key}").into()).collect()
@@ -31,9 +34,9 @@ fn ranked(mut core: Core) -> Core {
     core
 }
 
-fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<BatchRead> {
+fn gather(mut core: Core, level: Level, keys: Vec<Bytes>) -> Rig<Reads> {
     let start = core.begin_reads(NOW, ("b", keys.len()), Some(level), TIMEOUT_MS);
-    let gather = BatchRead::new(start.expect("a sound call"), keys);
+    let gather = Collected::new(|tell| BatchRead::new(start.expect("a sound call"), keys, tell));
     Rig::new(core, gather)
 }
 
@@ -50,8 +53,6 @@ fn stored(key: &[u8], stamp_ms: u64, value: Option<Bytes>, end_ms: Option<u64>) 
 enum Server {
     /// Of the key at each place it has what this number stands for; of further ones, 1.
     Has(Vec<u8>),
-    /// The same, and it is of the version before.
-    Older(Vec<u8>),
     Refuses(RefusalKind),
     Fails(SendFailure),
     Silent,
@@ -84,14 +85,11 @@ fn answer(has: &[u8], read: &Read) -> Answer {
 
 impl Server {
     fn respond(&self, send: &Outgoing) -> Option<Response> {
-        let has = match (self, &send.operation) {
-            (Self::Silent, _) => return None,
-            (Self::Fails(failure), _) => return Some(Err(failure.clone())),
-            (Self::Refuses(kind), _) => return Some(Ok(refusal(*kind))),
-            (Self::Older(_), Operation::ReadMany(_)) => {
-                return Some(Ok(refusal(RefusalKind::Unsupported)));
-            }
-            (Self::Has(has) | Self::Older(has), _) => has,
+        let has = match self {
+            Self::Silent => return None,
+            Self::Fails(failure) => return Some(Err(failure.clone())),
+            Self::Refuses(kind) => return Some(Ok(refusal(*kind))),
+            Self::Has(has) => has,
         };
         let mut operations = vec![send.operation.clone()];
         let folds = unfold(&mut operations);
@@ -124,12 +122,12 @@ fn serve_from<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server], mut next: us
     assert_eq!(rig.machine.next_wake_ms(), None);
 }
 
-fn results(rig: &Rig<BatchRead>) -> Done {
+fn results(rig: &Rig<Reads>) -> Vec<Result<ReadDone>> {
     rig.done.clone().expect("it is over").expect("it went well")
 }
 
 /// The value of each key; `-` where there is none.
-fn values(rig: &Rig<BatchRead>) -> Vec<Bytes> {
+fn values(rig: &Rig<Reads>) -> Vec<Bytes> {
     let value = |done: Result<ReadDone>| done.expect("it was read").value.unwrap_or("-".into());
     results(rig).into_iter().map(value).collect()
 }
@@ -316,15 +314,13 @@ fn an_owner_that_nobody_asks_is_tried_and_not_waited_for() {
 }
 
 #[test]
-fn after_long_values_or_an_older_server_keys_go_apart_for_a_while() {
-    for server in [Server::Has(vec![5]), Server::Older(Vec::new())] {
-        let mut rig = gather(ranked(core()), Level::One, keys(2));
-        serve(&mut rig, &[server, WELL, WELL]);
-        assert_eq!(values(&rig)[1], "first");
-        assert!(rig.sent.iter().all(|send| send.node == NodeId(1)));
-        let next = gather(rig.core, Level::One, keys(2));
-        assert_eq!(next.sent_since(0), [(1, "read"); 2]);
-    }
+fn after_long_values_keys_go_apart_for_a_while() {
+    let mut rig = gather(ranked(core()), Level::One, keys(2));
+    serve(&mut rig, &[Server::Has(vec![5]), WELL, WELL]);
+    assert_eq!(values(&rig)[1], "first");
+    assert!(rig.sent.iter().all(|send| send.node == NodeId(1)));
+    let next = gather(rig.core, Level::One, keys(2));
+    assert_eq!(next.sent_since(0), [(1, "read"); 2]);
 }
 
 #[test]
@@ -359,7 +355,7 @@ fn what_cannot_be_is_refused_by_itself() {
     let keys = vec!["key 0".into(), Bytes::new(), vec![0; 70_000].into()];
     let mut rig = gather(ranked(core()), Level::One, keys.clone());
     serve(&mut rig, &[WELL; 3]);
-    let kinds = |rig: &Rig<BatchRead>| {
+    let kinds = |rig: &Rig<Reads>| {
         let kind = |done: Result<ReadDone>| done.err().map(|error| error.kind());
         results(rig).into_iter().map(kind).collect::<Vec<_>>()
     };
@@ -414,7 +410,7 @@ fn what_is_given_up_is_neither_awaited_nor_goes_on() {
 fn a_question_is_given_up_with_the_last_of_its_keys() {
     let mut rig = gather(ranked(core_of(wide_view())), Level::One, keys(10));
     let [first, second] = [0, 1].map(|at| (rig.sent[at].node, rig.sent[at].attempt));
-    for (place, _) in rig.machine.questions[0].keys.clone() {
+    for (place, _) in rig.machine.batch.questions[0].keys.clone() {
         assert!(rig.machine.awaits(first.0, first.1) && rig.cancelled.is_empty());
         let effects = rig.machine.cancel_part(place);
         rig.take(effects);
@@ -429,8 +425,7 @@ fn servers() -> impl Strategy<Value = Vec<Server>> {
     let kinds = vec![RefusalKind::NotOwner, RefusalKind::Stopping];
     let failures = vec![unanswered(), not_sent(), too_busy()];
     let server = prop_oneof![
-        8 => has.clone().prop_map(Server::Has),
-        1 => has.prop_map(Server::Older),
+        8 => has.prop_map(Server::Has),
         1 => prop::sample::select(kinds).prop_map(Server::Refuses),
         1 => prop::sample::select(failures).prop_map(Server::Fails),
         1 => Just(Server::Silent),
@@ -476,7 +471,7 @@ proptest! {
                 rig.respond_to(send.node.0, send.attempt, 1, response);
             }
         }
-        let (is_open, sent) = (rig.machine.parts.is_open(place), rig.sent.len());
+        let (is_open, sent) = (rig.machine.batch.parts.is_open(place), rig.sent.len());
         let effects = rig.machine.cancel_part(place);
         rig.take(effects);
         serve_from(&mut rig, &servers, first.len());

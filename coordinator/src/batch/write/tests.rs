@@ -1,6 +1,7 @@
 //! Writes that share their messages, beside the same ones with messages of their own.
 
 use super::*;
+use crate::batch::collected::Collected;
 use crate::client::Call;
 use crate::error::Outcome;
 use crate::testing::*;
@@ -39,13 +40,20 @@ fn taking_long_values(view: &View) -> Core {
     }))
 }
 
-fn scatter(mut core: Core, level: Level, lengths: &[usize]) -> Rig<BatchWrite> {
+fn scatter(
+    mut core: Core,
+    level: Level,
+    lengths: &[usize],
+) -> Rig<Collected<BatchWrite, WriteDone>> {
     let writes = writes(&mut core, level, lengths);
-    Rig::new(core, BatchWrite::new(writes.into_iter()))
+    Rig::new(
+        core,
+        Collected::new(|tell| BatchWrite::new(writes.into_iter(), tell)),
+    )
 }
 
 /// How many writes each message to this server has.
-fn counts(rig: &Rig<BatchWrite>, node: u64) -> Vec<usize> {
+fn counts(rig: &Rig<Collected<BatchWrite, WriteDone>>, node: u64) -> Vec<usize> {
     let sent = rig.sent.iter().filter(|send| send.node == NodeId(node));
     sent.map(|send| send.operation.count()).collect()
 }
@@ -55,8 +63,6 @@ fn counts(rig: &Rig<BatchWrite>, node: u64) -> Vec<usize> {
 enum Server {
     /// Of the key that ends in each digit it says what this number stands for; of others, 0.
     Says(Vec<u8>),
-    /// The same, and it is of the version before.
-    Older(Vec<u8>),
     Fails(crate::SendFailure),
     Silent,
 }
@@ -65,13 +71,10 @@ const WELL: Server = Server::Says(Vec::new());
 
 impl Server {
     fn respond(&self, send: &Outgoing) -> Option<Response> {
-        let says = match (self, &send.operation) {
-            (Self::Silent, _) => return None,
-            (Self::Fails(failure), _) => return Some(Err(failure.clone())),
-            (Self::Older(_), Operation::WriteMany(_)) => {
-                return Some(Ok(refusal(RefusalKind::Unsupported)));
-            }
-            (Self::Says(says) | Self::Older(says), _) => says,
+        let says = match self {
+            Self::Silent => return None,
+            Self::Fails(failure) => return Some(Err(failure.clone())),
+            Self::Says(says) => says,
         };
         let answer = |operation: &Operation| {
             let Operation::Write(Write { key, .. }) = operation else {
@@ -107,12 +110,10 @@ fn serve<C: Coordinator>(rig: &mut Rig<C>, servers: &[Server]) -> Vec<String> {
         }
         let send = waiting.remove(0);
         let response = servers[send.node.0 as usize - 1].respond(&send);
-        if !matches!(&response, Some(Ok(answer)) if is_unsupported(answer)) {
-            let mut operations = vec![send.operation.clone()];
-            unfold(&mut operations);
-            let told = |operation| format!("{} {operation:?}", send.node);
-            brought.extend(operations.into_iter().map(told));
-        }
+        let mut operations = vec![send.operation.clone()];
+        unfold(&mut operations);
+        let told = |operation| format!("{} {operation:?}", send.node);
+        brought.extend(operations.into_iter().map(told));
         if let Some(response) = response {
             rig.respond_to(send.node.0, send.attempt, 1, response);
         }
@@ -125,7 +126,6 @@ fn servers() -> impl Strategy<Value = Vec<Server>> {
     let says = || prop::collection::vec(0..4u8, 0..6);
     let server = prop_oneof![
         4 => says().prop_map(Server::Says),
-        2 => says().prop_map(Server::Older),
         1 => Just(Server::Fails(unanswered())),
         1 => Just(Server::Fails(not_sent())),
         1 => Just(Server::Silent),
@@ -144,7 +144,8 @@ proptest! {
         let view = if is_joint { wide_joint_view() } else { wide_view() };
         let mut core = core_of(Arc::clone(&view));
         let apart = writes(&mut core, level, &lengths);
-        let mut apart = Rig::new(core, Batch::new(apart.into_iter()));
+        let apart = Collected::new(|tell| Batch::new(apart.into_iter(), tell));
+        let mut apart = Rig::new(core, apart);
         let mut together = scatter(core_of(view), level, &lengths);
         prop_assert_eq!(serve(&mut together, &servers), serve(&mut apart, &servers));
         prop_assert_eq!(together.done, apart.done);
@@ -195,19 +196,6 @@ fn writes_that_may_make_a_server_look_for_an_epoch_keep_no_others_waiting() {
         epochs
     };
     assert_eq!((epochs(1), epochs(2)), (vec![1, 2], vec![2]));
-}
-
-#[test]
-fn an_older_server_gets_each_write_in_the_time_that_is_left_and_so_do_all_next_time() {
-    let mut rig = scatter(core(), Level::All, &[1; 3]);
-    let effects = rig.machine.cancel_part(1);
-    rig.take(effects);
-    rig.pass(40);
-    rig.answer(1, refusal(RefusalKind::Unsupported));
-    let again = rig.sent[3..].iter();
-    let again: Vec<_> = again.map(|s| (s.attempt.part, s.budget_ms)).collect();
-    assert_eq!(again, [(0, 960), (2, 960)]);
-    assert_eq!(counts(&scatter(rig.core, Level::All, &[1; 2]), 2), [1, 1]);
 }
 
 #[test]

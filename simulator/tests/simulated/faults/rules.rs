@@ -4,7 +4,7 @@ use annulet_coordinator::client::Fault as Client;
 use annulet_replica::metadata::Fault as Chain;
 use annulet_replica::rules::Fault as Replica;
 use annulet_simulator::sim::Fault;
-use annulet_simulator::sim::noticed::{noticed, noticed_among_gathered, noticed_near};
+use annulet_simulator::sim::noticed::{noticed, noticed_among_batches, noticed_near};
 
 #[test]
 fn answers_that_do_not_wait_for_their_sync_are_noticed() {
@@ -282,5 +282,10 @@ const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twin"];
 #[test]
 fn gets_that_go_together_and_take_the_word_of_the_first_owner_are_noticed() {
     let oracles = ["lost", "monotonic", "resurrected"];
-    noticed_among_gathered(Fault::Client(Client::HeadsNotCompared), &oracles);
+    noticed_among_batches(Fault::Client(Client::HeadsNotCompared), &oracles);
+}
+
+#[test]
+fn a_bundle_whose_writes_all_get_the_first_reply_is_noticed() {
+    noticed_among_batches(Fault::Client(Client::BundleReplyShared), &["quorum"]);
 }

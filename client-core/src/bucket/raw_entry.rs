@@ -1,4 +1,4 @@
-//! A value that was read, before it is made an entry.
+//! The result of a get before it is converted to an [`Entry`].
 
 use super::{Live, plain_entry};
 use crate::options::{Entry, expires_at_ms};
@@ -6,11 +6,11 @@ use annulet_coordinator::read::ReadDone;
 use annulet_protocol::record::Version;
 use bytes::Bytes;
 
-/// What a get of many keys found under one. An [`Entry`] takes three allocations, which are for
-/// nothing where another language makes its own of it.
+/// A value as a get returns it internally. Building an [`Entry`] takes three allocations, which a
+/// binding avoids by building its own type from this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Got {
-    /// A value that is all there is, and has no context.
+pub enum RawEntry {
+    /// A value without siblings or a context.
     Plain {
         /// The value.
         value: Bytes,
@@ -19,11 +19,11 @@ pub enum Got {
         /// When it expires, in milliseconds since the Unix epoch; `None`: it does not.
         expires_at_ms: Option<u64>,
     },
-    /// Any other.
+    /// Any other entry.
     Whole(Box<Entry>),
 }
 
-impl Got {
+impl RawEntry {
     /// Of a last-write-wins record; `None`: it has no value.
     pub(super) fn of(ReadDone { head, value, live }: ReadDone) -> Option<Self> {
         let (head, value) = head.zip(value).filter(|_| live)?;
@@ -35,10 +35,10 @@ impl Got {
     }
 }
 
-impl From<Got> for Entry {
-    fn from(got: Got) -> Self {
+impl From<RawEntry> for Entry {
+    fn from(got: RawEntry) -> Self {
         match got {
-            Got::Plain {
+            RawEntry::Plain {
                 value,
                 version,
                 expires_at_ms,
@@ -50,7 +50,7 @@ impl From<Got> for Entry {
                 };
                 plain_entry(value, live)
             }
-            Got::Whole(entry) => *entry,
+            RawEntry::Whole(entry) => *entry,
         }
     }
 }

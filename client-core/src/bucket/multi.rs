@@ -1,0 +1,214 @@
+//! Calls for many keys: they submit their requests and collect the results in order.
+
+use super::route::{Kind, Sink};
+use super::{Bucket, RawEntry};
+use crate::options::{Entry, ReadOptions, WriteOptions, Written};
+use annulet_coordinator::Result;
+use bytes::Bytes;
+use futures_util::stream;
+
+impl Bucket {
+    /// Gets many keys, each with a result of its own, in order: that of [`Bucket::get`]. There is
+    /// no limit to their number; 1,024 are worked on at a time. A timeout that the options name is
+    /// for all of them together; else each has the client's, from when its turn comes.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// profiles.put("user:multi_get", "Ada").await?;
+    /// let keys = ["user:multi_get", "user:nobody"];
+    /// let found = profiles.multi_get(keys.map(Into::into)).await;
+    /// for (key, profile) in keys.into_iter().zip(found) {
+    ///     match profile? {
+    ///         Some(profile) => println!("{key}: {} bytes", profile.value.len()),
+    ///         None => println!("{key}: nothing"),
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_get(
+        &self,
+        keys: impl IntoIterator<Item = Bytes>,
+    ) -> Vec<Result<Option<Entry>>> {
+        self.multi_get_with(keys, &ReadOptions::default()).await
+    }
+
+    /// [`Bucket::multi_get`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Level, ReadOptions};
+    ///
+    /// let quick = ReadOptions { level: Some(Level::One), ..ReadOptions::default() };
+    /// let keys = ["user:nobody", "user:no-one"].map(Into::into);
+    /// let found = profiles.multi_get_with(keys, &quick).await;
+    /// assert_eq!(found, [Ok(None), Ok(None)]);
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_get_with(
+        &self,
+        keys: impl IntoIterator<Item = Bytes>,
+        options: &ReadOptions,
+    ) -> Vec<Result<Option<Entry>>> {
+        self.get_many(keys.into_iter().collect(), options).await
+    }
+
+    /// [`Bucket::multi_get_with`], with each entry converted to the type that the caller wants.
+    pub(crate) async fn get_many<T: From<RawEntry>>(
+        &self,
+        keys: Vec<Bytes>,
+        options: &ReadOptions,
+    ) -> Vec<Result<Option<T>>> {
+        let results = self.collect(options, keys).await;
+        results.map(|entry| Ok(entry?.map(T::from))).collect()
+    }
+
+    /// Puts many values, each with a result of its own, in order: that of [`Bucket::put`]. Some may
+    /// fail and others not. Two values for one key end as the later of the two. Timeouts are as in
+    /// [`Bucket::multi_get`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// let entries = [("user:multi_put:1", "Ada"), ("user:multi_put:2", "Grace")];
+    /// let entries = entries.map(|(key, name)| (key.into(), name.into()));
+    /// for written in profiles.multi_put(entries).await {
+    ///     println!("stored as {}", written?.version);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_put(
+        &self,
+        entries: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Vec<Result<Written>> {
+        self.multi_put_with(entries, &WriteOptions::default()).await
+    }
+
+    /// [`Bucket::multi_put`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Ttl, WriteOptions};
+    /// use std::time::Duration;
+    ///
+    /// let for_a_day = WriteOptions {
+    ///     ttl: Ttl::After(Duration::from_secs(86_400)),
+    ///     ..WriteOptions::default()
+    /// };
+    /// let entries = [("user:multi_put_with".into(), "Ada".into())];
+    /// let written = profiles.multi_put_with(entries, &for_a_day).await;
+    /// assert!(written.iter().all(Result::is_ok));
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_put_with(
+        &self,
+        entries: impl IntoIterator<Item = (Bytes, Bytes)>,
+        options: &WriteOptions,
+    ) -> Vec<Result<Written>> {
+        let entries = entries.into_iter();
+        let entries = entries.map(|(key, value)| (key, Some(value))).collect();
+        self.collect(options, entries).await.collect()
+    }
+
+    /// Deletes many keys, each with a result of its own, in order: that of [`Bucket::delete`].
+    /// Timeouts are as in [`Bucket::multi_get`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// let keys = ["user:multi_delete:1", "user:multi_delete:2"].map(Into::into);
+    /// let failed = profiles.multi_delete(keys).await.into_iter().filter(Result::is_err).count();
+    /// assert_eq!(failed, 0);
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_delete(
+        &self,
+        keys: impl IntoIterator<Item = Bytes>,
+    ) -> Vec<Result<Written>> {
+        self.multi_delete_with(keys, &WriteOptions::default()).await
+    }
+
+    /// [`Bucket::multi_delete`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let profiles = client.bucket("default");
+    /// use annulet::{Level, WriteOptions};
+    ///
+    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
+    /// let keys = ["user:multi_delete_with".into()];
+    /// let deleted = profiles.multi_delete_with(keys, &everywhere).await;
+    /// assert!(deleted.iter().all(Result::is_ok));
+    /// # Ok(()) }
+    /// ```
+    pub async fn multi_delete_with(
+        &self,
+        keys: impl IntoIterator<Item = Bytes>,
+        options: &WriteOptions,
+    ) -> Vec<Result<Written>> {
+        let entries = keys.into_iter().map(|key| (key, None)).collect();
+        self.collect(options, entries).await.collect()
+    }
+
+    /// Submits the requests and returns their results in order.
+    async fn collect<K: Kind>(
+        &self,
+        kind: &K,
+        requests: Vec<K::Request>,
+    ) -> impl Iterator<Item = Result<K::Output>> {
+        let count = requests.len();
+        let sink = Collected {
+            count,
+            results: Vec::new(),
+        };
+        let submitted = self.submit(kind, requests.into_iter(), sink, stream::pending());
+        let mut results = submitted.await.results;
+        results.resize_with(count, || None);
+        let results = results.into_iter();
+        results.map(|result| result.unwrap_or_else(|| Err(self.lost())))
+    }
+}
+
+/// The sink of a multi-call.
+struct Collected<T> {
+    count: usize,
+    /// Allocated with the first result. Most calls of a busy client are only waiting, and should
+    /// take little of the CPU cache.
+    results: Vec<Option<Result<T>>>,
+}
+
+impl<T> Default for Collected<T> {
+    fn default() -> Self {
+        Self {
+            count: 0,
+            results: Vec::new(),
+        }
+    }
+}
+
+impl<T: Send + 'static> Sink<T> for Collected<T> {
+    fn accept(&mut self, index: usize, result: Result<T>) {
+        self.results.resize_with(self.count, || None);
+        self.results[index] = Some(result);
+    }
+}

@@ -1,0 +1,258 @@
+//! The one route of every get, put and delete: [`Bucket::submit`].
+//!
+//! Single calls, multi-calls and the automatic batches of the bindings all submit a list of
+//! requests. They differ only in their [`Sink`], which receives each result as soon as it is known.
+//!
+//! Requests share messages in batches of up to [`KEYS_MAX`] where [`Bucket::can_batch`] allows it.
+//! Otherwise, and when a request has no company, each runs the coordinator of its bucket's mode.
+
+mod kinds;
+
+use super::Bucket;
+use crate::net::host::Host;
+use annulet_coordinator::batch::Tell;
+use annulet_coordinator::batch::read::KEYS_MAX;
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::limits::BUDGET_MS_MAX;
+use bytes::Bytes;
+use futures_util::future::{AbortHandle, Abortable};
+use futures_util::stream::{self, Stream, StreamExt};
+use futures_util::{FutureExt, future};
+use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// A kind of request, with the options that all requests of one submission share.
+pub(crate) trait Kind: Sized + Send + Sync {
+    /// The part of a call that differs between requests.
+    type Request: Send;
+    /// The result of a request that succeeds.
+    type Output: Send + 'static;
+
+    fn timeout(&self) -> Option<Duration>;
+
+    fn with_timeout(&self, timeout: Option<Duration>) -> Self;
+
+    /// Whether requests with these options may share messages.
+    fn allows_batch(&self) -> bool;
+
+    /// The key that a request changes, if it is a write.
+    fn written_key(request: &Self::Request) -> Option<&Bytes>;
+
+    /// Fails a request that was never started, and counts it.
+    fn refuse(bucket: &Bucket, error: Error) -> Result<Self::Output>;
+
+    /// Runs one request in a bucket of any mode, and counts it.
+    fn run_one(
+        &self,
+        bucket: &Bucket,
+        request: Self::Request,
+    ) -> impl Future<Output = Result<Self::Output>> + Send;
+
+    /// Runs up to [`KEYS_MAX`] requests of a last-write-wins bucket as one batch, and counts them.
+    fn run_batch(
+        &self,
+        bucket: &Bucket,
+        requests: Vec<Self::Request>,
+        tell: Tell<Self::Output>,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) -> impl Future<Output = ()> + Send;
+}
+
+/// Receives results by the index of their request, in any order. It must not call the client,
+/// because part of the client is locked meanwhile.
+pub(crate) trait Sink<T>: Default + Send + 'static {
+    fn accept(&mut self, index: usize, result: Result<T>);
+}
+
+/// The sink of a single call.
+impl<T: Send + 'static> Sink<T> for Option<Result<T>> {
+    fn accept(&mut self, _: usize, result: Result<T>) {
+        *self = Some(result);
+    }
+}
+
+impl Bucket {
+    /// Submits one request and returns its result.
+    pub(crate) async fn submit_one<K: Kind>(
+        &self,
+        kind: &K,
+        request: K::Request,
+    ) -> Result<K::Output> {
+        let submitted = self.submit(kind, std::iter::once(request), None, stream::pending());
+        submitted.await.unwrap_or_else(|| Err(self.lost()))
+    }
+
+    /// Runs the requests, and returns the sink once it has every result.
+    ///
+    /// An explicit timeout covers all requests together; the client's default applies to each from
+    /// its start. Two writes of one key take effect in the order of the list. `cancelled` yields
+    /// the indexes of requests whose callers have gone, which must be below [`KEYS_MAX`].
+    pub(crate) async fn submit<K: Kind, S: Sink<K::Output>>(
+        &self,
+        kind: &K,
+        mut requests: impl ExactSizeIterator<Item = K::Request>,
+        mut sink: S,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) -> S {
+        if requests.len() > 1 {
+            // Boxed, so that a single call does not carry the state of many.
+            return Box::pin(self.submit_many(kind, requests.collect(), sink, cancelled)).await;
+        }
+        if let Some(request) = requests.next() {
+            let mut cancelled = pin!(cancelled);
+            let result = tokio::select! {
+                biased;
+                result = kind.run_one(self, request) => result,
+                Some(_) = cancelled.next() => Err(Error::given_up()),
+            };
+            sink.accept(0, result);
+        }
+        sink
+    }
+
+    /// Whether requests of this kind may share messages. Those of a session may not: it tracks each
+    /// key separately, and may have to evict another key first.
+    pub(crate) fn can_batch(&self, kind: &impl Kind) -> bool {
+        if self.session.is_some() || !kind.allows_batch() {
+            return false;
+        }
+        let view = self.client.shared().view();
+        let bucket = view.bucket_named(&self.name);
+        bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
+    }
+
+    /// The error of a request that finished without a result.
+    pub(super) fn lost(&self) -> Error {
+        self.client.shared().lost("an operation")
+    }
+
+    async fn submit_many<K: Kind, S: Sink<K::Output>>(
+        &self,
+        kind: &K,
+        requests: Vec<K::Request>,
+        sink: S,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) -> S {
+        let sink = Arc::new(Mutex::new(sink));
+        let end_ms = self.end_ms(kind.timeout());
+        let total = requests.len();
+        // Unbatched writes stay in one chunk, which orders those of each key.
+        let size = if self.can_batch(kind) {
+            KEYS_MAX
+        } else {
+            total
+        };
+        let (mut requests, mut cancelled) = (requests.into_iter(), Some(cancelled));
+        let chunks = stream::iter((0..total).step_by(size)).map(|offset| {
+            let chunk = requests.by_ref().take(size).collect();
+            let sink = Arc::clone(&sink);
+            let tell = Box::new(move |index, result| lock(&sink).accept(offset + index, result));
+            let cancelled = stream::iter(cancelled.take()).flatten();
+            self.run_chunk(kind, chunk, end_ms, tell, cancelled)
+        });
+        chunks.buffered(BATCHES_AT_ONCE).collect::<()>().await;
+        std::mem::take(&mut *lock(&sink))
+    }
+
+    async fn run_chunk<K: Kind>(
+        &self,
+        kind: &K,
+        requests: Vec<K::Request>,
+        end_ms: Option<u64>,
+        mut tell: Tell<K::Output>,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) {
+        // Checked for each chunk: a bucket of another mode may have taken the name meanwhile.
+        if !(2..=KEYS_MAX).contains(&requests.len()) || !self.can_batch(kind) {
+            return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
+        }
+        match self.with_time_left(kind, end_ms) {
+            Ok(kind) => kind.run_batch(self, requests, tell, cancelled).await,
+            Err(late) => (0..requests.len()).for_each(|i| tell(i, K::refuse(self, late.clone()))),
+        }
+    }
+
+    /// Runs each request by itself. Writes of one key run in sequence, because concurrent writes
+    /// have no order in a strong bucket.
+    async fn run_unbatched<K: Kind>(
+        &self,
+        kind: &K,
+        requests: Vec<K::Request>,
+        end_ms: Option<u64>,
+        tell: Tell<K::Output>,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) {
+        let (mut sequences, mut of_key, mut aborts) = (Vec::new(), HashMap::new(), Vec::new());
+        for (index, request) in requests.into_iter().enumerate() {
+            let next = sequences.len();
+            let key = K::written_key(&request).cloned();
+            let at = key.map_or(next, |key| *of_key.entry(key).or_insert(next));
+            if at == next {
+                sequences.push(Vec::new());
+            }
+            let (abort, registration) = AbortHandle::new_pair();
+            aborts.push(abort);
+            sequences[at].push((index, request, registration));
+        }
+        let tell = &Mutex::new(tell);
+        let run = |sequence: Vec<_>| async move {
+            for (index, request, registration) in sequence {
+                let one = async {
+                    match self.with_time_left(kind, end_ms) {
+                        Ok(kind) => kind.run_one(self, request).await,
+                        Err(late) => K::refuse(self, late),
+                    }
+                };
+                let result = Abortable::new(one, registration).await;
+                lock(tell)(index, result.unwrap_or_else(|_| Err(Error::given_up())));
+            }
+        };
+        let cancel = cancelled.for_each(|index| {
+            aborts[index].abort();
+            future::ready(())
+        });
+        tokio::select! {
+            biased;
+            () = stream::iter(sequences).map(run).buffer_unordered(REQUESTS_AT_ONCE).collect() => {}
+            () = cancel.then(|()| future::pending()) => {}
+        }
+    }
+
+    /// When a submission must be finished. `None` if it has no explicit timeout, or an invalid one,
+    /// which each request then reports.
+    fn end_ms(&self, timeout: Option<Duration>) -> Option<u64> {
+        let timeout_ms = self.timeout_ms(Some(timeout?));
+        let is_valid = (1..=u64::from(BUDGET_MS_MAX)).contains(&timeout_ms);
+        is_valid.then(|| self.client.shared().clock.mono_ms() + timeout_ms)
+    }
+
+    /// The options for requests that start now.
+    ///
+    /// # Errors
+    /// `Timeout` if the submission has no time left.
+    fn with_time_left<K: Kind>(&self, kind: &K, end_ms: Option<u64>) -> Result<K> {
+        let now_ms = self.client.shared().clock.mono_ms();
+        match end_ms.map(|end_ms| end_ms.saturating_sub(now_ms)) {
+            None => Ok(kind.with_timeout(kind.timeout())),
+            Some(0) => {
+                let why = "the call timed out before this key was started: use a longer timeout \
+                           or fewer keys";
+                Err(Error::new(ErrorKind::Timeout, why))
+            }
+            Some(left_ms) => Ok(kind.with_timeout(Some(Duration::from_millis(left_ms)))),
+        }
+    }
+}
+
+/// A panic in a sink leaves its other results intact, so a poisoned lock is still usable.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Batches of one submission that run at a time.
+const BATCHES_AT_ONCE: usize = 4;
+/// Unbatched requests of one submission that run at a time.
+const REQUESTS_AT_ONCE: usize = BATCHES_AT_ONCE * KEYS_MAX;
