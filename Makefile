@@ -11,19 +11,21 @@ export ROCKSDB_LIB_DIR := $(shell scripts/rocksdb.sh --print-dir)
 export ROCKSDB_STATIC := 1
 
 STAGE := scripts/stage.sh
-# Everything tested or linted shares one profile, so that it is compiled once.
-PROFILE := checked
+# Tests, lints and the demo share one profile, so that libraries are compiled once.
+PROFILE := quick
+BUILT := $(abspath $(or $(CARGO_TARGET_DIR),target))/$(PROFILE)
 # Starts servers for the command behind it.
-SCENE := $(or $(CARGO_TARGET_DIR),target)/$(PROFILE)/annulet-scene
-PURE := -p annulet-protocol -p annulet-ring -p annulet-replica -p annulet-history
-NEXTEST := $(shell cargo nextest --version >/dev/null 2>&1 && echo yes)
+SCENE := $(BUILT)/annulet-scene
+# The Python module is built as an extension, whichever interpreter is on the PATH.
+export PYO3_BUILD_EXTENSION_MODULE := 1
+export PYO3_NO_PYTHON := 1
 
 ##@ Use
 
 .PHONY: demo
 demo: rocksdb ## Start a small cluster on this machine and show what it does
-	cargo build --release -p annulet-cli
-	examples/demo.sh
+	cargo build --profile $(PROFILE) -p annulet-cli
+	ANNULET=$(BUILT)/annulet examples/demo.sh
 
 .PHONY: bench
 bench: rocksdb ## Measure; ROUNDS=1 SECONDS=2 is a quick look
@@ -76,47 +78,68 @@ bench-setup: ## Install the stores the benchmark compares with
 
 ##@ Test
 
-.PHONY: test
-test: setup test-default test-faults test-cluster test-doc test-python test-node test-swift
-test: ## All tests; SEEDS=n simulates n seeds
+# `quick` or `long`. Every stage reads it, so `make test-cluster TIER=long` runs one stage in full.
+TIER ?= quick
+export TIER
+# $(call by_tier,QUICK,LONG)
+by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 
-# Tests of all kinds and the programs that they start are of one build.
-BUILT := --features annulet-tests/cluster
+.PHONY: test test-long
+test: setup test-unit test-simulator test-cluster test-python test-node test-compat
+test: ## The quick tier: what every change must pass
+test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
+	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
+	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed \
+	        test test-doc test-swift test-semver lint-doc || \
+	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
+
+# One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
+# enable different features and compile the client again. The fault hooks are inert unless a test
+# selects one.
+EVERYTHING := --workspace --features annulet-tests/cluster,annulet-simulator/faults \
+    $(addprefix --exclude annulet-,bench-peers fuzz swift swift-generator)
 .PHONY: built
 built: setup-rust rocksdb
-	$(STAGE) $@ cargo build --profile $(PROFILE) $(BUILT) --bins --tests
+	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins --tests
 
-ifeq ($(NEXTEST),yes)
-TEST := cargo nextest run --cargo-profile $(PROFILE)
-.PHONY: test-default test-faults test-cluster
-test-default: built ## Unit tests, tidy tests, simulator
-	$(STAGE) $@ $(TEST) $(BUILT) -E 'not binary_id(=annulet-tests::cluster)'
-test-faults: rocksdb ## Deliberate faults, each of which a test must notice
-	$(STAGE) $@ $(TEST) -p annulet-tests --features faults --test simulated -E 'test(/faults/)'
+# .config/nextest.toml selects the tests of each tier.
+NEXTEST := cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $(TIER)
+.PHONY: test-unit test-simulator test-cluster
+test-unit: built ## Unit and integration tests of the crates, and the repository checks
+	$(STAGE) $@ $(NEXTEST) -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster))'
+test-simulator: built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
+	$(STAGE) $@ $(NEXTEST) -E 'package(=annulet-simulator)'
 test-cluster: built ## Real server processes
-	$(STAGE) $@ $(TEST) $(BUILT) --profile cluster -E 'binary_id(=annulet-tests::cluster)'
-else
-TEST := cargo test --profile $(PROFILE)
-.PHONY: test-default test-faults test-cluster
-test-default: built
-	$(STAGE) $@ $(TEST) --lib --bins --tests
-test-faults: rocksdb
-	$(STAGE) $@ $(TEST) -p annulet-tests --features faults --test simulated -- faults
-test-cluster: built
-	$(STAGE) $@ $(TEST) $(BUILT) --test cluster -- --test-threads 1
-endif
+	$(STAGE) $@ $(NEXTEST) -E 'binary_id(=annulet-tests::cluster)'
+
+# The long tier tests the real wheel, whose module has no fault hooks.
+.PHONY: python-module
+python-module: setup built
+	$(STAGE) $@ scripts/python.sh $(call by_tier,copy,install) $(PROFILE)
+
+.PHONY: node-module
+node-module: setup built
+	$(STAGE) $@ scripts/node.sh copy $(PROFILE)
 
 .PHONY: test-python
-test-python: setup built ## The Python package, against real servers
-	$(STAGE) $@-build scripts/python.sh install $(PROFILE)
+test-python: python-module ## The Python package, against real servers
 	$(STAGE) $@ $(SCENE) scripts/python.sh run pytest bindings/python
 
 .PHONY: test-node
-test-node: setup built ## The Node package, against real servers
-	$(STAGE) $@-build scripts/node.sh install $(PROFILE)
+test-node: node-module ## The Node package, against real servers
 	$(STAGE) $@-types scripts/node.sh run tsc
 	$(STAGE) $@ $(SCENE) scripts/node.sh run sh -c \
 	    'node --test --test-concurrency=1 --test-reporter=spec test/*.test.mjs'
+
+.PHONY: test-compat
+test-compat: python-module node-module ## Compatibility with released data, names and programs
+	$(call by_tier,,$(STAGE) released scripts/released.sh)
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest compat \
+	    $(call by_tier,-m 'not long',)
+
+.PHONY: test-semver
+test-semver: setup-rust ## The Rust API against the released one
+	$(STAGE) $@ scripts/semver.sh
 
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers
@@ -124,10 +147,11 @@ test-swift: built ## The Swift package, against real servers
 	SWIFT_PACKAGE=examples/swift/sessions $(STAGE) $@-example scripts/swift.sh build
 	$(STAGE) $@ $(SCENE) scripts/swift.sh test \
 	    --disable-xctest --no-parallel -Xswiftc -warnings-as-errors
+	@scripts/swift-changed.sh passed
 
 .PHONY: test-doc
 test-doc: built ## Examples in the documentation of the crates, the client's against real servers
-	$(STAGE) $@ $(SCENE) cargo test --profile $(PROFILE) $(BUILT) --doc
+	$(STAGE) $@ $(SCENE) cargo test --profile $(PROFILE) $(EVERYTHING) --doc
 
 # What the fuzzer finds stays in target/ until `fuzz-merge` is asked for.
 SECONDS ?= 60
@@ -142,15 +166,16 @@ fuzz-seeds: rocksdb ## Write the seeds of the corpus, after a change of a format
 	    the_corpus_holds_every_seed
 
 .PHONY: tidy
-tidy: rocksdb ## Only the rules about the tree itself: sizes, leftovers, pure crates
-	cargo test --profile $(PROFILE) -p annulet-tests --test tidy
+tidy: setup-build ## Only the checks of the tree itself: sizes, links, pure crates, binding parity
+	$(STAGE) $@ cargo test --profile $(PROFILE) -p annulet-repo-checks
 
 ##@ Lint
 
 .PHONY: lint
-lint: lint-format lint-clippy lint-python lint-deny lint-doc ## Formatting, lints, dependencies
+lint: lint-format lint-shell lint-javascript lint-python lint-deny lint-clippy
+lint: ## Formatting, linters, types and dependencies
 
-.PHONY: lint-format lint-clippy lint-python lint-deny lint-doc
+.PHONY: lint-format lint-shell lint-javascript lint-python lint-deny lint-clippy lint-doc
 lint-format: setup-lint
 	$(STAGE) $@ cargo fmt --all --check
 # Everything but what needs protoc, with all that only tests turn on. Lints link nothing, so
@@ -159,21 +184,27 @@ lint-clippy: setup-lint rocksdb
 	CUSTOM_LIBFUZZER_PATH=elsewhere/libfuzzer.a $(STAGE) $@ cargo clippy --profile $(PROFILE) \
 	    --workspace --exclude annulet-bench-peers --lib --bins --tests --benches \
 	    --all-features -- -D warnings
+lint-shell: setup-lint
+	$(STAGE) $@ scripts/lint.sh shell
+lint-javascript: setup
+	$(STAGE) $@ scripts/lint.sh javascript
+PYTHON := bindings/python compat examples
 lint-python: setup-lint
-	$(STAGE) $@ scripts/python.sh run ruff check bindings/python examples
-	$(STAGE) $@-format scripts/python.sh run ruff format --check bindings/python examples
+	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
+	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
+	$(STAGE) $@-types scripts/python.sh run mypy --config-file compat/pyproject.toml
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources
 # With private items: a module's text may name its internals, and those links are checked as well.
 lint-doc: rocksdb
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" \
 	    $(STAGE) $@ cargo doc --profile $(PROFILE) --no-deps --document-private-items \
-	    $(PURE) -p annulet
+	    -p annulet $(addprefix -p annulet-,coordinator protocol ring replica history)
 
 .PHONY: fmt
 fmt: ## Format the code
 	cargo fmt --all
-	scripts/python.sh run ruff format bindings/python examples
+	scripts/python.sh run ruff format $(PYTHON)
 
 ##@ Build
 

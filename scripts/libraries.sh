@@ -10,7 +10,7 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-built=${CARGO_TARGET_DIR:-$root/target}/checked
+built=${CARGO_TARGET_DIR:-$root/target}/quick
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 hash=$(rustc -vV | cat - "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | cksum)
 archive=$cache/libraries-${hash%% *}.tar

@@ -2,6 +2,7 @@
 # The Node package, with its tools in node_modules.
 #
 #   scripts/node.sh install PROFILE  build the native module and put it where the package finds it
+#   scripts/node.sh copy PROFILE     the same with the module that cargo has already built
 #   scripts/node.sh run CMD...       run a command in the package's folder
 set -euo pipefail
 
@@ -19,8 +20,8 @@ prepare() {
 prepare
 export PATH=$package/node_modules/.bin:$PATH
 case "${1:-}" in
-install)
-    (cd "$root" && cargo build --locked --profile "$2" -p annulet-node)
+install | copy)
+    [[ $1 == copy ]] || (cd "$root" && cargo build --locked --profile "$2" -p annulet-node)
     folder=${CARGO_TARGET_DIR:-$root/target}/$([[ $2 == dev ]] && echo debug || echo "$2")
     case "$(uname -s)" in
     Darwin) library=$folder/libannulet_node.dylib ;;
@@ -37,7 +38,7 @@ run)
     exec "$@"
     ;;
 *)
-    sed -n '2,5s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

@@ -2,6 +2,7 @@
 # The Python package, with its tools in an environment of its own below target/.
 #
 #   scripts/python.sh install PROFILE  build the wheel and install it there
+#   scripts/python.sh copy PROFILE     install the package with the module that cargo has built
 #   scripts/python.sh run CMD...       run a command of that environment
 set -euo pipefail
 
@@ -22,20 +23,34 @@ prepare() {
     printf '%s\n' "$wanted" >"$home/tools"
 }
 
+# Removes the installed package, and sets `site` to the directory that held it.
+remove() {
+    site=$(python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')
+    rm -rf "$site"/annulet "$site"/annulet-*.dist-info
+}
+
 prepare
 export PATH=$home/venv/bin:$PATH
 case "${1:-}" in
 install)
     rm -rf "$home/wheels"
     (cd "$package" && maturin build --locked --profile "$2" --out "$home/wheels")
+    remove
     pip install --quiet --disable-pip-version-check --force-reinstall --no-deps "$home"/wheels/*.whl
+    ;;
+copy)
+    remove
+    cp -R "$package/python/annulet" "$site/"
+    library=${CARGO_TARGET_DIR:-$root/target}/$2/lib_annulet
+    [[ $(uname -s) == Darwin ]] && library+=.dylib || library+=.so
+    cp "$library" "$site/annulet/_annulet.abi3.so"
     ;;
 run)
     shift
     exec "$@"
     ;;
 *)
-    sed -n '2,5s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

@@ -3,7 +3,7 @@
 # it is there. As root on Debian or Ubuntu it installs; elsewhere it says what to install.
 #
 #   scripts/setup.sh --build  what building the program needs
-#   scripts/setup.sh --lint   that, Python and cargo-deny
+#   scripts/setup.sh --lint   that, Python, ShellCheck and cargo-deny
 #   scripts/setup.sh --rust   what building and the tests of the crates need
 #   scripts/setup.sh          that, and what the packages of other languages need
 #   scripts/setup.sh --bench  that, and the stores the benchmark compares with
@@ -11,6 +11,7 @@ set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 deny_version=0.20.2
+nextest_version=0.9.143
 
 # Prints the package's name when the command is missing.
 need() { # command package
@@ -42,7 +43,10 @@ missing_packages() {
     # The Python package is built, checked and tested in an environment of its own.
     need python3 python3
     python3 -c 'import ensurepip, venv' 2>/dev/null || echo python3-venv
-    [[ $1 != --lint ]] || return 0
+    if [[ $1 == --lint ]]; then
+        need shellcheck shellcheck
+        return 0
+    fi
     # Debian 12 has Node 18, which would be installed only to be refused below.
     if command -v node >/dev/null || [[ $(offered nodejs) != 1[0-9].* ]]; then
         need node nodejs
@@ -92,7 +96,12 @@ fi
 rust=$(cargo --version 2>/dev/null | cut -d ' ' -f 2) || true
 needed=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 demand Rust "$rust" "$needed" https://rustup.rs
-[[ ${1:-} != --build && ${1:-} != --rust ]] || exit 0
+[[ ${1:-} != --build ]] || exit 0
+if [[ ${1:-} != --lint ]]; then
+    cargo nextest --version >/dev/null 2>&1 ||
+        cargo install --locked --debug "cargo-nextest@$nextest_version"
+fi
+[[ ${1:-} != --rust ]] || exit 0
 
 python=$(python3 -c 'import platform; print(platform.python_version())')
 demand Python "$python" 3.10 https://www.python.org

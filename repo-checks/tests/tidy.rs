@@ -13,7 +13,9 @@ fn pure_crates_depend_on_nothing_outside_the_allow_list() {
     for pure in &PURE_CRATES {
         for (name, _features) in dependencies(pure) {
             let is_json = *pure == "annulet-history" && JSON_DEPENDENCIES.contains(&name.as_str());
-            if !is_json && !PURE_DEPENDENCIES.contains(&name.as_str()) {
+            // Its seed differs between processes; no decision depends on the order of these maps.
+            let is_hasher = *pure == "annulet-coordinator" && name == "foldhash";
+            if !is_json && !is_hasher && !PURE_DEPENDENCIES.contains(&name.as_str()) {
                 strangers.push(format!("{pure} depends on {name}"));
             }
         }
@@ -126,11 +128,11 @@ fn crates_ask_for_each_other_in_the_version_that_they_have() {
 #[test]
 fn every_public_method_of_the_rust_client_has_an_example() {
     let mut files = rust_files();
-    // What decides, and the façade, are for nobody who writes a program.
-    let inner = ["client-core/src/core/", "client-core/src/facade/"];
-    files.retain(|file| {
-        let is_inner = inner.iter().any(|folder| file.path.starts_with(folder));
-        file.path.starts_with("client-core/src/") && !is_inner
+    // The facade is unstable; the error types are defined by the coordinator crate.
+    let exported = ["coordinator/src/error.rs", "coordinator/src/op_id.rs"];
+    files.retain(|TextFile { path, .. }| {
+        let is_facade = path.starts_with("client-core/src/facade/");
+        path.starts_with("client-core/src/") && !is_facade || exported.contains(&path.as_str())
     });
     let mut without = Vec::new();
     let (mut methods, mut has_example) = (0, false);
@@ -146,7 +148,8 @@ fn every_public_method_of_the_rust_client_has_an_example() {
             }
         }
         let is_above_a_method = code.starts_with("///") || code.starts_with('#');
-        has_example = is_above_a_method && (has_example || code.starts_with("/// ```"));
+        let suffices = code.starts_with("/// ```") || code == "#[doc(hidden)]";
+        has_example = is_above_a_method && (has_example || suffices);
     }
     assert!(methods > 60, "{methods}");
     assert_clean(without, "show a call of it: `make test-doc` runs that");
@@ -263,7 +266,7 @@ fn members_take_every_dependency_from_the_workspace() {
         for line in file.text.lines() {
             if line.starts_with('[') {
                 in_dependencies = line.ends_with("dependencies]");
-            } else if in_dependencies && starts_dependency(line) && !line.contains("workspace") {
+            } else if in_dependencies && starts_dependency(line) && has_own_version(line) {
                 own.push(format!("{}: {line}", file.path));
             }
         }
@@ -273,7 +276,10 @@ fn members_take_every_dependency_from_the_workspace() {
 
 #[test]
 fn the_operators_guide_names_every_metric_and_every_limit() {
-    let guide = read(&root().join("docs/operations.md"));
+    let pages = tracked_files().into_iter();
+    let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
+    let guide: String = pages.map(|file| file.text).collect();
+    let reference = read(&root().join("docs/operations/reference.md"));
     let metrics = read(&root().join("server/src/metrics.rs"));
     // A name is the first word in quotes after a registration.
     let registered = metrics.split(".register(").skip(1);
@@ -295,10 +301,10 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
         !all.iter().any(|known| known == name)
     };
     let unknown = named.filter(is_unknown).map(str::to_owned);
-    let missing = all.iter().filter(|name| !guide.contains(*name)).cloned();
+    let missing = all.iter().filter(|name| !reference.contains(*name)).cloned();
     assert_clean(
         missing.chain(unknown).collect(),
-        "docs/operations.md explains what servers show and take, and nothing else",
+        "docs/operations/reference.md lists every metric and limit, and no page names another",
     );
 }
 
@@ -337,7 +343,7 @@ fn every_reference_to_a_document_or_a_heading_leads_there() {
     assert!(with_heading > 20, "only {with_heading} name a heading");
     assert_clean(
         broken,
-        "whoever looks for help must find it: name headings as `docs/operations.md#damage`",
+        "a reference must name a page and a heading that exist",
     );
 }
 
@@ -355,7 +361,7 @@ fn nothing_in_the_tree_names_a_place_outside_it() {
 #[test]
 fn the_list_of_files_is_not_empty() {
     let paths: BTreeSet<String> = tracked_files().into_iter().map(|file| file.path).collect();
-    for known in ["Cargo.toml", "protocol/src/lib.rs", "tests/tests/tidy.rs"] {
+    for known in ["Cargo.toml", "protocol/src/lib.rs", "repo-checks/tests/tidy.rs"] {
         assert!(
             paths.contains(known),
             "{known} is missing: the other tests would check nothing"
@@ -650,6 +656,11 @@ fn section<'a>(manifest: &'a str, heading: &str) -> Vec<&'a str> {
     lines
 }
 
+/// A dependency by path alone has no version to repeat.
+fn has_own_version(line: &str) -> bool {
+    !line.contains("workspace") && (!line.contains("path = ") || line.contains("version"))
+}
+
 fn starts_dependency(line: &str) -> bool {
     let first = line.chars().next();
     first.is_some_and(|first| first.is_ascii_alphabetic()) && line.contains('=')
@@ -658,7 +669,8 @@ fn starts_dependency(line: &str) -> bool {
 const FILE_LINES_MAX: usize = 800;
 const LINE_COLUMNS_MAX: usize = 100;
 
-const PURE_CRATES: [&str; 4] = [
+const PURE_CRATES: [&str; 5] = [
+    "annulet-coordinator",
     "annulet-protocol",
     "annulet-ring",
     "annulet-replica",
@@ -669,6 +681,7 @@ const PURE_CRATES: [&str; 4] = [
 /// does when it runs: no threads, no files, no sockets, no clock, no randomness of its own.
 const PURE_DEPENDENCIES: &[&str] = &[
     // Ourselves.
+    "annulet-coordinator",
     "annulet-history",
     "annulet-protocol",
     "annulet-replica",

@@ -22,4 +22,5 @@ pub mod rounds;
 pub mod seeds;
 pub mod siblings_model;
 pub mod sim;
+pub mod tier;
 pub mod versions;

@@ -1,11 +1,11 @@
-//! Running many seeds of the simulator. `SEEDS=n` runs n of them, `SEED=n` replays one and tells
-//! its story.
+//! Runs many seeds of the simulator, as [`tier`] selects them. `SEED=n` replays one with its trace.
 #![expect(
     clippy::disallowed_methods,
     reason = "how long many seeds take is told, and nothing depends on it"
 )]
 
 use crate::sim::{Coverage, Options, run};
+use crate::tier::{self, number};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,20 +23,12 @@ pub struct Seeds {
     pub test: &'static str,
     /// How they are run.
     pub options: Options,
-    /// Seeds of an ordinary run.
+    /// Seeds of the long tier.
     pub count: u64,
-    /// Seeds that must be enough for everything to happen once.
+    /// Seeds of the quick tier. They must be enough for everything to happen once.
     pub covered: u64,
     /// What must happen and did not.
     pub missing: fn(&Coverage) -> Vec<String>,
-}
-
-fn number(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(
-        text.parse()
-            .unwrap_or_else(|_| panic!("{variable}={text} is not a number")),
-    )
 }
 
 impl Seeds {
@@ -45,12 +37,13 @@ impl Seeds {
     /// # Panics
     /// If one of them breaks a promise, or something that must happen never did.
     pub fn run(&self) {
-        if let Some(seed) = number("SEED") {
+        if let (Some(seed), None) = (number("SEED"), number("SEEDS")) {
             return self.replay(seed);
         }
-        let seeds = number("SEEDS").unwrap_or(self.count);
+        let range = tier::seeds(self.covered, self.count);
+        let seeds = range.end - range.start;
         let began = Instant::now();
-        let next = AtomicU64::new(0);
+        let next = AtomicU64::new(range.start);
         let coverage = Mutex::new(Coverage::default());
         let failed = Mutex::new(Vec::new());
         let threads = std::thread::available_parallelism().map_or(1, |n| n.get());
@@ -59,7 +52,7 @@ impl Seeds {
                 scope.spawn(|| {
                     while failed.lock().expect(NO_PANIC).len() < FAILURES_MAX {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
-                        if seed >= seeds {
+                        if seed >= range.end {
                             break;
                         }
                         match self.attempt(seed) {
@@ -83,7 +76,7 @@ impl Seeds {
         let coverage = coverage.into_inner().expect(NO_PANIC);
         let took_s = began.elapsed().as_secs_f64();
         let rate = seeds as f64 / took_s;
-        println!("{seeds} seeds in {took_s:.0} s on {threads} threads, {rate:.0} a second");
+        println!("{seeds} seeds in {took_s:.0} s on {threads} threads, {rate:.0} a second: {range:?}");
         println!("{coverage}");
         if seeds >= self.covered {
             let missing = (self.missing)(&coverage);
@@ -105,7 +98,7 @@ impl Seeds {
 
     fn how_to_replay(&self, seed: u64) -> String {
         format!(
-            "replay: SEED={seed} cargo nextest run --cargo-profile checked -p annulet-tests \
+            "replay: SEED={seed} cargo nextest run --cargo-profile quick -p annulet-simulator \
              --no-capture -E 'test(={})'",
             self.test
         )

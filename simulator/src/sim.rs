@@ -128,7 +128,7 @@ pub struct Options {
     pub elastic: bool,
     /// Every other server and client is of a later version: it says more than the others know.
     pub two_versions: bool,
-    /// Gets outside of sessions go together with gets of other keys.
+    /// Last-write-wins gets and writes outside sessions run in batches.
     pub batches: bool,
 }
 

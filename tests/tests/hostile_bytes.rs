@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+use annulet_simulator::tier::{by_tier, first_seed, number};
 use annulet_tests::decoders::corpus::{self, Entry};
 use annulet_tests::decoders::memory::{Counting, peak_of};
 use annulet_tests::decoders::mutator::Mutator;
@@ -16,8 +17,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Mutations of an ordinary run, for each decoder.
-const MUTATIONS: u64 = 100_000;
 /// Mutations that a thread takes at a time.
 const SHARE: u64 = 2_000;
 /// So many mutations must show each decoder at work: one in so many is read, and one is refused.
@@ -98,8 +97,8 @@ fn lists_of_many_short_entries_take_little_memory() {
 
 #[test]
 fn every_decoder_withstands_mutations() {
-    let first = number("SEED").unwrap_or(0);
-    let count = number("MUTATIONS").unwrap_or(MUTATIONS);
+    let first = first_seed();
+    let count = number("MUTATIONS").unwrap_or(by_tier(5_000, 100_000));
     let only = std::env::var("TARGET").ok();
     let only = only.map(|name| named(&name).unwrap_or_else(|| panic!("no decoder {name}")));
     let corpora: Vec<_> = DECODERS
@@ -176,7 +175,7 @@ impl<'a> Run<'a> {
             format!(
                 "{name}, seed {seed}: {why}\n\
                  replay: TARGET={name} SEED={seed} MUTATIONS=1 cargo nextest run --cargo-profile \
-                 checked -p annulet-tests -E 'test(=every_decoder_withstands_mutations)'\n\
+                 quick -p annulet-tests -E 'test(=every_decoder_withstands_mutations)'\n\
                  keep: echo {hex} | xxd -r -p >tests/corpus/{name}/NAME"
             )
         };
@@ -244,8 +243,3 @@ fn attempt(decoder: &Decoder, bytes: &[u8]) -> Result<bool, String> {
     })
 }
 
-fn number(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    let number = text.parse();
-    Some(number.unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
-}

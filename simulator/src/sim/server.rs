@@ -9,7 +9,7 @@ use super::network::Link;
 use super::scenario::Micros;
 use super::siblings::Kept;
 use super::world::{Event, World};
-use annulet_protocol::batch::{self, Folds};
+use annulet_protocol::batch;
 use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::codec;
 use annulet_protocol::hash::storage_key;

@@ -1,24 +1,27 @@
 //! Chains of epochs whose members come and go, and that are begun anew, by the seed.
 
 use annulet_simulator::recoveries::{Kind, Seen, World};
+use annulet_simulator::tier;
 
 /// Seeds in which members come and go.
 const MEMBERS: u64 = 1_000;
 
-/// Runs so many seeds unless `SEEDS` says otherwise, and asserts that all that can happen did.
-fn run(kind: Kind, usual: u64, happens: fn(&Seen) -> Vec<usize>) {
-    let given = std::env::var("SEEDS").ok();
-    let seeds = given.map_or(usual, |seeds| seeds.parse().expect("a number"));
-    let first: u64 = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
+/// Seeds of the quick tier.
+const QUICK: u64 = 200;
+
+/// Runs the seeds of the tier, and asserts that everything that can happen did.
+fn run(kind: Kind, long: u64, happens: fn(&Seen) -> Vec<usize>) {
+    let seeds = tier::seeds(QUICK, long);
+    let is_enough = seeds.end - seeds.start >= QUICK;
     let mut all = Seen::default();
-    for seed in first..first + seeds {
+    for seed in seeds {
         let seen = World::new(seed, kind).run();
         all = all.and(seen.unwrap_or_else(|why| panic!("SEED={seed} SEEDS=1: {why}")));
     }
     println!("{all:?}");
     let happens = happens(&all);
     assert!(
-        seeds < usual || happens.iter().all(|count| *count > 0),
+        !is_enough || happens.iter().all(|count| *count > 0),
         "{all:?}"
     );
 }

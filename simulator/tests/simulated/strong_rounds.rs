@@ -2,21 +2,16 @@
 
 use annulet_simulator::rounds::history::Seen;
 use annulet_simulator::rounds::{Setup, World};
+use annulet_simulator::tier;
 
-/// Seeds of a run unless `SEEDS` says otherwise.
+/// Seeds of the long tier.
 const SEEDS: u64 = 2_000;
-
-fn seeds() -> u64 {
-    let given = std::env::var("SEEDS").ok();
-    given.map_or(SEEDS, |seeds| seeds.parse().expect("a number"))
-}
 
 #[test]
 fn every_history_has_one_order() {
-    let first: u64 = std::env::var("SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let mut failed = Vec::new();
     let (mut successes, mut unknown, mut all) = (0, 0, 0);
-    for seed in first..first + seeds() {
+    for seed in tier::seeds(200, SEEDS) {
         let history = World::new(Setup::new(seed)).run();
         successes += history.successes();
         unknown += history.count(|seen| seen == Seen::Lost);
