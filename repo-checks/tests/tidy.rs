@@ -301,7 +301,10 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
         !all.iter().any(|known| known == name)
     };
     let unknown = named.filter(is_unknown).map(str::to_owned);
-    let missing = all.iter().filter(|name| !reference.contains(*name)).cloned();
+    let missing = all
+        .iter()
+        .filter(|name| !reference.contains(*name))
+        .cloned();
     assert_clean(
         missing.chain(unknown).collect(),
         "docs/operations/reference.md lists every metric and limit, and no page names another",
@@ -361,7 +364,11 @@ fn nothing_in_the_tree_names_a_place_outside_it() {
 #[test]
 fn the_list_of_files_is_not_empty() {
     let paths: BTreeSet<String> = tracked_files().into_iter().map(|file| file.path).collect();
-    for known in ["Cargo.toml", "protocol/src/lib.rs", "repo-checks/tests/tidy.rs"] {
+    for known in [
+        "Cargo.toml",
+        "protocol/src/lib.rs",
+        "repo-checks/tests/tidy.rs",
+    ] {
         assert!(
             paths.contains(known),
             "{known} is missing: the other tests would check nothing"

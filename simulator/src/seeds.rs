@@ -76,7 +76,9 @@ impl Seeds {
         let coverage = coverage.into_inner().expect(NO_PANIC);
         let took_s = began.elapsed().as_secs_f64();
         let rate = seeds as f64 / took_s;
-        println!("{seeds} seeds in {took_s:.0} s on {threads} threads, {rate:.0} a second: {range:?}");
+        println!(
+            "{seeds} seeds in {took_s:.0} s on {threads} threads, {rate:.0} a second: {range:?}"
+        );
         println!("{coverage}");
         if seeds >= self.covered {
             let missing = (self.missing)(&coverage);

@@ -1,37 +1,32 @@
 //! The simulator: whole clusters in one thread, from one seed.
 //!
-//! What decides is the very code that is shipped: the client's coordinators, the replica's rules
-//! and gate, the codecs. What is imagined is what they are given: time, the network, the disk, the
-//! machine's clocks, the people who operate it. Everything that happens follows from the seed, so
-//! a seed that fails fails again.
+//! The decisions are made by the code that ships: the coordinators, the replica's rules, its
+//! durability barrier and the codecs. Only their inputs are simulated: time, the network, disks,
+//! clocks and operators. Everything follows from the seed, so a seed that fails fails again.
 //!
-//! Each seed draws a cluster and a random subset of the faults, at random rates (swarm testing):
-//! a bug that needs one fault to be frequent and another to be absent is found too.
+//! Each seed draws a cluster and a random subset of the faults, at random rates (swarm testing).
+//! This also finds bugs that need one fault to be frequent and another to be absent.
 //!
 //! # Layout
-//! - `scenario`: what a seed draws; `before`: what some keys have behind them when a run begins
-//! - `world`: virtual time, and what happens; `queue`: in which order
-//! - `network`: what becomes of a message; `spoken`: how it is written, by whichever version
-//! - `server`: a replica with its queue; `disk`: its syncs, and the answers that wait for them;
-//!   `upkeep`: what servers do by themselves; `copying`: when they come to own something, and own
-//!   it no more; `carried`: what must not get lost then
-//! - `client`: a core with its operations; `calls`: its messages; `results`: what it tells its
-//!   application; `workload`: what that asks for; `deaths`: what it was at when it died; `probe`:
-//!   requests that no honest client sends
-//! - `operator`: crashes, partitions, clocks; `damage`: flipped bits; `views`: new views;
-//!   `joint`: lists that change hands; `members`: servers that come, go and lose their disks;
-//!   `marks`: disks that come back as they were, and who notices; `following`: what follows then by
-//!   itself; `finale`: the quiet at the end
-//! - `chain`: what servers hold of the chain of epochs, and what they say about it; `changes`: how
-//!   it goes on; `keepers`: members and lists that change by it; `recovery`: a majority of those
-//!   who decide it is lost
-//! - `scans`: what they show of each key, and what they leave out
-//! - `sessions`: clients that must not be shown anything older than what they have seen
-//! - `siblings`: the same in buckets that keep concurrent writes; `strong`: in strong buckets
-//! - `noticed`: whether a rule that is broken on purpose is seen to be
-//! - `oracle`: what must hold; `causal`: the same of concurrent values; `levels`: which quorums
-//!   overlap; `histories`: what must hold of strong buckets; `touches`: what is told of touches
-//! - `coverage`: what has happened at all; `trace`: the story of a run
+//! - `scenario`: what a seed draws; `before`: the history of some keys at the start
+//! - `world`: virtual time and events; `queue`: their order
+//! - `network`: message loss, delay and duplication; `spoken`: encoding by two versions
+//! - `server`: a replica and its queue; `disk`: syncs and the replies that wait for them;
+//!   `background`: hinted handoff and repair; `rebalance`: streaming and draining; `carried`: the
+//!   data that a rebalance must not lose
+//! - `client`: a client core and its operations; `batch`: operations in batches; `calls`: requests;
+//!   `results`: checks of results; `workload`: the application; `deaths`: client crashes; `probe`:
+//!   requests that no correct client sends
+//! - `operator`: crashes, network partitions and clock skew; `corruption`: flipped bits; `views`:
+//!   new views; `joint`: joint configurations; `members`: joins, decommissions and lost disks;
+//!   `incarnation`: rolled-back disks; `following`: the controller; `finale`: the final quiet phase
+//! - `metadata`: the metadata log; `changes`: proposals; `voters`: changes of members and voters;
+//!   `recovery`: loss of a majority of the voters
+//! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features
+//! - `noticed`: whether a deliberate fault is detected
+//! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
+//!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
+//! - `coverage`: which situations occurred; `trace`: the log of a run
 //!
 //! # What the oracles say
 //! | oracle | rule |

@@ -242,4 +242,3 @@ fn attempt(decoder: &Decoder, bytes: &[u8]) -> Result<bool, String> {
         text.unwrap_or_else(|| "it panicked, see above".into())
     })
 }
-

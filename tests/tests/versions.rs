@@ -273,7 +273,7 @@ fn names_that_the_version_before_does_not_know_are_none_that_it_refuses() {
             let Err(DecodeError::Malformed(why)) = seed.read(&tree) else {
                 continue;
             };
-            let (_, names) = why.split_once("it is one of: ").expect("what is taken");
+            let (_, names) = why.split_once("expected one of: ").expect("what is taken");
             known.entry(place).or_default().insert(names.to_owned());
         }
     }

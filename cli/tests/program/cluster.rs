@@ -87,7 +87,11 @@ fn one_key(dev: &Dev) {
 
 fn touch(dev: &Dev) {
     let refused = dev.run(&["touch", "session"]).expect(2);
-    assert!(refused.stderr.contains("how long"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("the touch has no TTL"),
+        "{}",
+        refused.stderr
+    );
     let none = dev.run(&["touch", "session", "--ttl", "1h"]).expect(1);
     assert_eq!(none.stderr, "not found: session\n");
     let none = dev.run(&["touch", "session", "--ttl", "1h", "--json"]);

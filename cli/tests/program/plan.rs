@@ -280,7 +280,7 @@ fn a_server_can_be_stopped_while_the_others_are_there() {
     assert_eq!(kinds, ["quorum", "keepers"], "{not}");
     let text = ask(&[]).expect(1);
     assert!(
-        text.text().contains(&format!("wait until {away} answers")),
+        text.text().contains(&format!("wait for {away} to be up")),
         "{text:?}"
     );
     dev.run(&["node", "safe-to-stop", away]).expect(3);

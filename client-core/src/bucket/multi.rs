@@ -185,7 +185,7 @@ impl Bucket {
         let mut results = submitted.await.results;
         results.resize_with(count, || None);
         let results = results.into_iter();
-        results.map(|result| result.unwrap_or_else(|| Err(self.lost())))
+        results.map(|result| result.unwrap_or_else(|| Err(self.lost("the request"))))
     }
 }
 

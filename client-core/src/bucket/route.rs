@@ -16,7 +16,7 @@ use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use bytes::Bytes;
-use futures_util::future::{AbortHandle, Abortable};
+use futures_util::future::{AbortHandle, Abortable, Either};
 use futures_util::stream::{self, Stream, StreamExt};
 use futures_util::{FutureExt, future};
 use std::collections::HashMap;
@@ -82,14 +82,16 @@ impl Bucket {
         request: K::Request,
     ) -> Result<K::Output> {
         let submitted = self.submit(kind, std::iter::once(request), None, stream::pending());
-        submitted.await.unwrap_or_else(|| Err(self.lost()))
+        submitted
+            .await
+            .unwrap_or_else(|| Err(self.lost("the request")))
     }
 
     /// Runs the requests, and returns the sink once it has every result.
     ///
     /// An explicit timeout covers all requests together; the client's default applies to each from
     /// its start. Two writes of one key take effect in the order of the list. `cancelled` yields
-    /// the indexes of requests whose callers have gone, which must be below [`KEYS_MAX`].
+    /// the indexes of requests whose callers have gone, all below [`KEYS_MAX`], and never ends.
     pub(crate) async fn submit<K: Kind, S: Sink<K::Output>>(
         &self,
         kind: &K,
@@ -102,11 +104,11 @@ impl Bucket {
             return Box::pin(self.submit_many(kind, requests.collect(), sink, cancelled)).await;
         }
         if let Some(request) = requests.next() {
-            let mut cancelled = pin!(cancelled);
-            let result = tokio::select! {
-                biased;
-                result = kind.run_one(self, request) => result,
-                Some(_) = cancelled.next() => Err(Error::given_up()),
+            // Not `tokio::select!`, which may yield first: a later write could overtake this one.
+            let (one, mut cancelled) = (pin!(kind.run_one(self, request)), pin!(cancelled));
+            let result = match future::select(one, cancelled.next()).await {
+                Either::Left((result, _)) => result,
+                Either::Right(_) => Err(Error::given_up()),
             };
             sink.accept(0, result);
         }
@@ -122,11 +124,6 @@ impl Bucket {
         let view = self.client.shared().view();
         let bucket = view.bucket_named(&self.name);
         bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
-    }
-
-    /// The error of a request that finished without a result.
-    pub(super) fn lost(&self) -> Error {
-        self.client.shared().lost("an operation")
     }
 
     async fn submit_many<K: Kind, S: Sink<K::Output>>(
@@ -214,11 +211,10 @@ impl Bucket {
             aborts[index].abort();
             future::ready(())
         });
-        tokio::select! {
-            biased;
-            () = stream::iter(sequences).map(run).buffer_unordered(REQUESTS_AT_ONCE).collect() => {}
-            () = cancel.then(|()| future::pending()) => {}
-        }
+        let all = stream::iter(sequences).map(run);
+        let all = all.buffer_unordered(REQUESTS_AT_ONCE).collect::<()>();
+        let cancel = cancel.then(|()| future::pending::<()>());
+        future::select(pin!(all), pin!(cancel)).await;
     }
 
     /// When a submission must be finished. `None` if it has no explicit timeout, or an invalid one,

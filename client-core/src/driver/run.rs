@@ -264,7 +264,7 @@ where
                 }
                 Err(_) => {
                     attended.over = true;
-                    return Err(Error::new(ErrorKind::Internal, "an operation was lost"));
+                    return Err(Error::new(ErrorKind::Internal, "an operation ended without a result"));
                 }
             },
             () = tokio::time::sleep_until(attended.shared.clock.instant(wake_ms)) => {

@@ -257,7 +257,7 @@ impl<C, T> Batched<C, T> {
     fn note_acknowledgements(&mut self, from: (NodeId, Attempt), answer: &Answer) {
         let ids = self.carried.get(&from).map_or(&[][..], Vec::as_slice);
         let answers = match answer {
-            Answer::WrittenMany(many) => many.read(ids.len()).unwrap_or_default(),
+            Answer::WrittenMany(many) => many.clone().read(ids.len()).unwrap_or_default(),
             Answer::Written(_) => vec![answer.clone()],
             _ => Vec::new(),
         };

@@ -479,18 +479,7 @@ impl World {
                 running.answered.clear();
             }
             running.widened = false;
-            let name = match running.machine {
-                Machine::Write(_) => "write_restarted",
-                Machine::Get(_) | Machine::Exists(_) => "read_restarted",
-                Machine::BatchedGet(_) => "batched_get_restarted",
-                Machine::BatchedWrite(_) => "batched_write_restarted",
-                Machine::Touch(_) => "touch_restarted",
-                Machine::Scan(_) => "scan_restarted",
-                Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
-                Machine::PutSiblings(_) => "put_restarted",
-                Machine::DeleteSiblings(_) | Machine::DeleteUnder(_) => "delete_restarted",
-                Machine::Strong(_) => "round_restarted",
-            };
+            let name = restart_name(&running.machine);
             self.coverage.hit("path", name);
         }
         for step in steps {
@@ -612,6 +601,22 @@ impl World {
             let life = at.life;
             self.schedule_at(wake_us, Event::ClientWakes { client, life });
         }
+    }
+}
+
+/// The coverage name of an operation that starts again under a new view.
+fn restart_name(machine: &Machine) -> &'static str {
+    match machine {
+        Machine::Write(_) => "write_restarted",
+        Machine::Get(_) | Machine::Exists(_) => "read_restarted",
+        Machine::BatchedGet(_) => "batched_get_restarted",
+        Machine::BatchedWrite(_) => "batched_write_restarted",
+        Machine::Touch(_) => "touch_restarted",
+        Machine::Scan(_) => "scan_restarted",
+        Machine::GetSiblings(_) | Machine::ExistsSiblings(_) => "siblings_read_restarted",
+        Machine::PutSiblings(_) => "put_restarted",
+        Machine::DeleteSiblings(_) | Machine::DeleteUnder(_) => "delete_restarted",
+        Machine::Strong(_) => "round_restarted",
     }
 }
 

@@ -234,7 +234,9 @@ async fn restarts_keep_the_chain_and_the_file_does_not_bring_buckets_back() {
     for node in 0..3 {
         cluster.restart(node).await;
         assert!(
-            cluster.log(node).contains("IGNORED"),
+            cluster
+                .log(node)
+                .contains("ignoring part of the cluster file"),
             "{}",
             cluster.log(node)
         );

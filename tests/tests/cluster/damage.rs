@@ -151,7 +151,7 @@ async fn flipped_bits_in_files_are_found_and_brought_back_from_the_replicas() {
     assert!(metric(&cluster, "annulet_restored_total").await > 0.0);
     near.close().await;
     assert!(
-        cluster.log(HURT).contains("damaged"),
+        cluster.log(HURT).contains("corrupt"),
         "{}",
         cluster.log(HURT)
     );
@@ -217,7 +217,7 @@ async fn a_server_leaves_although_a_part_of_its_files_cannot_be_read() {
     })
     .await;
     let said = cluster.log(HURT);
-    assert!(said.contains("a part of the store cannot"), "{said}");
+    assert!(said.contains("part of the store"), "{said}");
     cluster.kill(HURT);
     let keys = (0..1_000).map(|number| Bytes::from(key(number)));
     let found = bucket.multi_get(keys).await;
@@ -269,6 +269,6 @@ async fn refuses_to_start(cluster: &mut Cluster) {
     let before = cluster.log(HURT).len();
     assert_eq!(cluster.try_restart(HURT).await, "", "it must not serve");
     let said = cluster.log(HURT).split_off(before);
-    assert!(said.contains("does not open"), "{said}");
+    assert!(said.contains("cannot open the store"), "{said}");
     assert!(said.contains("--replace ID"), "what to do: {said}");
 }

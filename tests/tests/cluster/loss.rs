@@ -133,12 +133,12 @@ async fn what_only_a_lost_disk_had_is_given_up_and_all_else_goes_on() {
 
     let (code, said) = run(&cluster, &["recover", "--accept-loss", &node]);
     assert_eq!(code, 2, "nobody confirms it: {said}");
-    assert!(said.contains("NOBODY is left"), "{said}");
+    assert!(said.contains("NO REPLICA left"), "{said}");
     let there = cluster.address(1);
     let (code, said) = run(&cluster, &["recover", "--accept-loss", &there, "--yes"]);
     assert_eq!(code, 1, "{said}");
     assert!(
-        said.contains("answers, so what it has is not lost"),
+        said.contains("is reachable, so its data is not lost"),
         "{said}"
     );
     assert!(client.newest_view().await.unwrap().member(lost).is_some());

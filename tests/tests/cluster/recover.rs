@@ -89,7 +89,7 @@ async fn the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
     let (code, found, why) = recover(&cluster, &profile, &[]);
     assert_eq!(code, 2, "nobody confirms it: {found}{why}");
     assert!(
-        found.contains("LOST FOR GOOD") && found.contains("NO ANSWER"),
+        found.contains("PERMANENTLY LOST") && found.contains("NO ANSWER"),
         "{found}"
     );
     assert_eq!(client.view().tip.generation, 0);
@@ -115,6 +115,17 @@ async fn the_rest_goes_on_and_a_keeper_that_comes_back_joins() {
     .await;
     // Lists move now, and no move takes a quorum from those that are there.
     check(&client_of(&cluster, 0).await).await.unwrap();
-    assert!(!cluster.log(0).contains("FORKS"), "{}", cluster.log(0));
-    assert!(cluster.log(3).contains("BEGUN ANEW") || cluster.log(4).contains("BEGUN ANEW"));
+    assert!(
+        !cluster.log(0).contains("has diverged"),
+        "{}",
+        cluster.log(0)
+    );
+    assert!(
+        cluster
+            .log(3)
+            .contains("forced reconfiguration of the metadata log")
+            || cluster
+                .log(4)
+                .contains("forced reconfiguration of the metadata log")
+    );
 }
