@@ -15,8 +15,7 @@ dist=$root/dist
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 system=$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)
 # Packed with the program, with what these documents link to themselves.
-linked=(docs/{operations,consistency,histories,benchmarks}.md examples/node/sessions.mjs
-    examples/python/sessions.py examples/swift/sessions/Sources)
+linked=(docs examples/node/sessions.mjs examples/python/sessions.py examples/swift/sessions/Sources)
 work=$(mktemp -d)
 cluster=""
 trap 'end_cluster; rm -rf "$work"' EXIT
@@ -198,7 +197,9 @@ check_links() {
     local path
     {
         grep -oh '](\.\./\.\./[^)#]*' "$root"/bindings/*/README.md | sed 's|^](../../||'
-        grep -oh ']([^)#:][^)#:]*[)#]' "$work"/program/docs/*.md | sed 's|^](|docs/|; s|.$||'
+        for path in docs docs/operations; do
+            grep -oh ']([^)#:][^)#:]*[)#]' "$work/program/$path"/*.md | sed "s|^](|$path/|; s|.\$||"
+        done
     } | sort -u | while read -r path; do
         [[ -e $work/program/$path ]] || {
             echo "packages.sh: $path is linked to and not packed" >&2

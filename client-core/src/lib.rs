@@ -69,7 +69,6 @@
 //!
 //! **Stored data opens whole in every later release.** Old and new clients and servers work
 //! together, so a cluster and its applications can be upgraded one at a time and in either order.
-//! Mixed versions are supported between one release and the next.
 //!
 //! Types evolve by these rules:
 //! - `#[non_exhaustive]` types may gain fields or variants. To build an [`Entry`] in a test, start

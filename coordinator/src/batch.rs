@@ -1,11 +1,12 @@
 //! Batches: the operations of many keys, run as one.
 //!
-//! Each key has its own coordinator, a *part*, which decides exactly as it would alone. The parts share
-//! the overhead of an operation: one cell, one timer and one completion. A part receives only the
-//! events that concern it. Totals such as the next wake-up are maintained incrementally, so no event
-//! has to visit every part.
+//! Each key has its own coordinator, a *part*, which decides exactly as it would alone. The parts
+//! share the overhead of an operation: one cell, one timer and one completion. A part receives only
+//! the events that concern it. Totals such as the next wake-up are maintained incrementally, so no
+//! event has to visit every part.
 //!
-//! Each result goes to the batch's [`Tell`] as soon as it is known. The batch completes with the last.
+//! Each result goes to the batch's [`Tell`] as soon as it is known. The batch completes with the
+//! last.
 //!
 //! # Layout
 //! - [`read`]: gets that also share their messages

@@ -67,7 +67,7 @@ impl FromStr for Level {
             _ => explicit(text).ok_or_else(|| {
                 format!(
                     "unknown level `{text}`; expected one of: one, quorum, all, local_quorum, \
-                     each_quorum, available, or explicit counts such as r=2,w=2"
+                     each_quorum, available, or explicit as r=2,w=2"
                 )
             })?,
         })

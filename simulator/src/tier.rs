@@ -2,7 +2,8 @@
 //!
 //! | Variable | Effect |
 //! |---|---|
-//! | `TIER` | `quick` (the default) runs enough seeds for the coverage assertions; `long` runs all |
+//! | `TIER` | `quick` (the default) runs enough seeds for the coverage assertions; `long` runs all
+//! |
 //! | `FIRST_SEED` | the first seed, 0 by default; `make test-long` draws one at random |
 //! | `SEEDS` | the number of seeds, whatever the tier |
 //! | `SEED` | this one seed, or the first of `SEEDS` |

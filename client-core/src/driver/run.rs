@@ -79,7 +79,8 @@ where
                 }
             }
         }
-        // At the deadline a caller that waits wakes it, and a channel gives up what nobody answered.
+        // At the deadline a caller that waits wakes it, and a channel gives up what nobody
+        // answered.
         let Some(wake_ms) = state.machine.next_wake_ms() else {
             return;
         };
@@ -264,7 +265,8 @@ where
                 }
                 Err(_) => {
                     attended.over = true;
-                    return Err(Error::new(ErrorKind::Internal, "an operation ended without a result"));
+                    let why = "an operation ended without a result";
+                    return Err(Error::new(ErrorKind::Internal, why));
                 }
             },
             () = tokio::time::sleep_until(attended.shared.clock.instant(wake_ms)) => {

@@ -1,7 +1,7 @@
 //! Automatic batching of the calls that an event loop starts in one iteration.
 //!
-//! Gets of one bucket with the same options are submitted together, and so are puts, which makes each
-//! much cheaper. Callers see no other difference:
+//! Gets of one bucket with the same options are submitted together, and so are puts, which makes
+//! each much cheaper. Callers see no other difference:
 //!
 //! - each call gets its own result as soon as it is known, and can be cancelled by itself
 //! - writes get their timestamps in the order of the calls

@@ -1,11 +1,12 @@
 //! Puts and deletes of many keys of a last-write-wins bucket, with few messages to each server.
 //!
-//! Each key has the [`WriteOperation`] that it would have had alone, and that makes all decisions. The
-//! first messages of these operations to one server travel as one *bundle*, and each operation
-//! receives its own part of the reply. Later messages, such as retries and hints, travel separately.
+//! Each key has the [`WriteOperation`] that it would have had alone, and that makes all decisions.
+//! The first messages of these operations to one server travel as one *bundle*, and each operation
+//! receives its own part of the reply. Later messages, such as retries and hints, travel
+//! separately.
 //!
-//! A queued bundle is sent whole as long as one of its writes still waits for it. For the other writes
-//! this equals a message that had already left, which they allow for.
+//! A queued bundle is sent whole as long as one of its writes still waits for it. For the other
+//! writes this equals a message that had already left, which they allow for.
 
 use super::{Batch, PARTS_MAX, Parts, Tell};
 use crate::client::{Core, Now};

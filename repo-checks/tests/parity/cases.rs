@@ -82,10 +82,10 @@ fn usable() -> BTreeSet<String> {
     for level in variants("protocol/src/level.rs", "Level") {
         all.extend(["get", "put"].map(|call| format!("{call} at {level}")));
     }
-    let error = "client-core/src/error.rs";
+    let error = "coordinator/src/error.rs";
     let outcomes = variants(error, "Outcome").into_iter();
     all.extend(outcomes.map(|outcome| format!("outcome {outcome}")));
-    let strong = "client-core/src/core/strong/outcome.rs";
+    let strong = "coordinator/src/strong/outcome.rs";
     let resolved = variants(strong, "Resolved<V = String>").into_iter();
     all.extend(resolved.map(|resolved| format!("resolved {resolved}")));
     all.extend(ErrorKind::ALL.iter().map(|kind| format!("kind {kind}")));

@@ -129,7 +129,8 @@ const MEANINGLESS: [(&str, &[&str]); 9] = [
 /// What stands for an option that is not given; Swift's last one is where the caller runs.
 const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 
-/// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says why.
+/// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
+/// why.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
     ("Bucket", &["name"]),
     ("Entry", &["siblings_with_expiry"]),
@@ -236,7 +237,7 @@ fn functions() -> Vec<String> {
 
 /// The fields of one of the façade's structs.
 fn fields(name: &str) -> Vec<String> {
-    fields_in("client-core/src/facade/given.rs", name)
+    fields_in("client-core/src/facade/options.rs", name)
 }
 
 /// The fields of a struct of this file.
@@ -320,10 +321,10 @@ fn methods_of_rust() -> BTreeSet<(String, String)> {
         for entry in std::fs::read_dir(root().join(&folder)).expect("a folder") {
             let entry = entry.expect("a folder can be listed");
             let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
-            // The façade is compared with them; what decides has handles of the same names.
+            // The facade is what they are compared with.
             if path.ends_with(".rs") {
                 methods.extend(methods_in(&read(&path)));
-            } else if !path.ends_with("/facade") && !path.ends_with("/core") {
+            } else if !path.ends_with("/facade") {
                 folders.push(path);
             }
         }
@@ -370,7 +371,8 @@ fn the_facade_has_every_method_of_the_rust_client_that_applications_call() {
         lacking,
         excepted.collect(),
         "left: what the façade lacks; right: what it is to lack. Add a method to the façade and \
-         the packages, or say in `RUST_ONLY` and docs/internals/bindings.md why it is not for applications"
+         the packages, or say in `RUST_ONLY` and docs/internals/bindings.md why it is not for \
+         applications"
     );
 }
 

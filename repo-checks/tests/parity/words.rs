@@ -27,12 +27,12 @@ fn levels() -> BTreeSet<String> {
 
 /// What may have become of a write that failed.
 fn outcomes() -> BTreeSet<String> {
-    words(&variants("client-core/src/error.rs", "Outcome"))
+    words(&variants("coordinator/src/error.rs", "Outcome"))
 }
 
 /// What `resolve` says of one.
 fn resolved() -> BTreeSet<String> {
-    let file = "client-core/src/core/strong/outcome.rs";
+    let file = "coordinator/src/strong/outcome.rs";
     words(&variants(file, "Resolved<V = String>"))
 }
 

@@ -18,21 +18,13 @@ pub const LOST: &[&str] = &[
     "dropped",
 ];
 
-/// Runs seeds until one breaks a promise, and checks that it is one of those that the fault is
-/// about: what is noticed by accident may not be noticed tomorrow.
+/// Runs seeds until one violates one of these oracles, which are the ones that the fault is about:
+/// a detection by accident may not last. The search starts at `hint`, a seed that has detected the
+/// fault, and wraps around, so an outdated hint only costs time.
 ///
 /// # Panics
-/// If none does.
-pub fn noticed(fault: Fault, oracles: &[&str]) {
-    noticed_near(0, fault, oracles);
-}
-
-/// The same of a fault that few seeds notice. `hint`: one that did. The search begins there and
-/// goes round all of them, so that a hint that is out of date costs time and nothing else.
-///
-/// # Panics
-/// If none does.
-pub fn noticed_near(hint: u64, fault: Fault, oracles: &[&str]) {
+/// If no seed does.
+pub fn noticed(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         ..Options::default()
@@ -40,7 +32,7 @@ pub fn noticed_near(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
-/// The same as [`noticed_near`] in runs in which members come and go.
+/// The same as [`noticed`] in runs in which members come and go.
 ///
 /// # Panics
 /// If none does.
@@ -57,13 +49,13 @@ pub fn noticed_among_members(hint: u64, fault: Fault, oracles: &[&str]) {
 ///
 /// # Panics
 /// If none does.
-pub fn noticed_among_batches(fault: Fault, oracles: &[&str]) {
+pub fn noticed_among_batches(hint: u64, fault: Fault, oracles: &[&str]) {
     let options = Options {
         fault,
         batches: true,
         ..Options::default()
     };
-    search(options, (0, SEEDS), oracles);
+    search(options, (hint, SEEDS), oracles);
 }
 
 /// Goes round so many seeds, beginning with a hint.

@@ -3,6 +3,7 @@
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::tier::by_tier;
 
 const SEEDS: Seeds = Seeds {
     test: "elastic::members_that_come_and_go_lose_nothing",
@@ -26,7 +27,7 @@ fn members_that_come_and_go_lose_nothing() {
 /// As while servers are replaced by those of the next version.
 #[test]
 fn members_of_two_versions_do_what_those_of_one_do() {
-    for seed in 0..50 {
+    for seed in 0..by_tier(10, 50) {
         let hash = |two_versions| {
             let options = Options {
                 two_versions,

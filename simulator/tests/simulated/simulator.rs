@@ -2,6 +2,7 @@
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::{Coverage, Fault, Options, run};
+use annulet_simulator::tier::by_tier;
 
 const SEEDS: Seeds = Seeds {
     test: "simulator::seeds_keep_every_promise",
@@ -30,7 +31,7 @@ fn a_seed_tells_the_same_story_twice() {
 
 #[test]
 fn a_cluster_of_two_versions_does_what_it_does_with_one() {
-    for seed in 0..50 {
+    for seed in 0..by_tier(10, 50) {
         let two = Options {
             two_versions: true,
             ..SEEDS.options

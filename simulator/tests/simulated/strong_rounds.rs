@@ -57,28 +57,31 @@ mod faults {
     use annulet_coordinator::client::Fault;
     use annulet_replica::rules::Fault as OwnerFault;
 
-    /// Whether a history of these seeds shows that a rule is broken.
-    fn is_noticed(change: impl Fn(&mut Setup)) -> bool {
-        (0..SEEDS * 10).any(|seed| {
-            let mut setup = Setup::new(seed);
+    /// Whether some history shows the fault. The search starts at a seed that has shown it.
+    fn is_noticed(hint: u64, change: impl Fn(&mut Setup)) -> bool {
+        let all = SEEDS * 10;
+        let found = (hint..all).chain(0..hint).find(|seed| {
+            let mut setup = Setup::new(*seed);
             change(&mut setup);
             World::new(setup).run().check().is_err()
-        })
+        });
+        println!("pinned at {hint}, noticed at {found:?}");
+        found.is_some()
     }
 
     #[test]
     fn every_broken_rule_of_a_client_is_noticed() {
         let missed: Vec<_> = [
-            Fault::PromisesIgnored,
-            Fault::ReservationStretched,
-            Fault::ReservedEarly,
-            Fault::ConditionFirst,
-            Fault::ExpiryUnsettled,
-            Fault::ReadUnsettled,
-            Fault::OneAccepts,
+            (Fault::PromisesIgnored, 0),
+            (Fault::ReservationStretched, 0),
+            (Fault::ReservedEarly, 0),
+            (Fault::ConditionFirst, 0),
+            (Fault::ExpiryUnsettled, 0),
+            (Fault::ReadUnsettled, 0),
+            (Fault::OneAccepts, 0),
         ]
         .into_iter()
-        .filter(|fault| !is_noticed(|setup| setup.client_fault = Some(*fault)))
+        .filter(|(fault, hint)| !is_noticed(*hint, |setup| setup.client_fault = Some(*fault)))
         .collect();
         assert_eq!(missed, []);
     }
@@ -86,6 +89,6 @@ mod faults {
     #[test]
     fn an_owner_that_breaks_its_promises_is_noticed() {
         let fault = OwnerFault::AcceptUnpromised;
-        assert!(is_noticed(|setup| setup.owner_fault = Some(fault)));
+        assert!(is_noticed(0, |setup| setup.owner_fault = Some(fault)));
     }
 }

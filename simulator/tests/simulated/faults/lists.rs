@@ -9,32 +9,32 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::rebalance::stream::{Fault as Copy, Streamer};
 use annulet_replica::rules::Fault as Replica;
 use annulet_ring::cluster::Plan;
-use annulet_simulator::sim::noticed::{LOST, noticed, noticed_near};
+use annulet_simulator::sim::noticed::{LOST, noticed};
 use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn a_server_that_serves_what_it_is_behind_of_is_noticed() {
-    noticed_near(7_411, Fault::Replica(Replica::BehindServes), LOST);
+    noticed(7_490, Fault::Replica(Replica::BehindServes), LOST);
 }
 
 #[test]
 fn what_is_copied_from_one_owner_only_is_noticed() {
-    noticed(Fault::Copy(Copy::OneCopy), LOST);
+    noticed(22, Fault::Copy(Copy::OneCopy), LOST);
 }
 
 #[test]
 fn what_is_copied_from_an_owner_without_the_fence_is_noticed() {
-    noticed_near(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
+    noticed(6_173, Fault::Replica(Replica::CopiedUnfenced), LOST);
 }
 
 #[test]
 fn a_move_that_is_closed_before_every_owner_is_done_is_noticed() {
-    noticed(Fault::Lists(ListsFault::ClosedEarly), LOST);
+    noticed(165, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
 fn an_owner_that_stays_and_does_not_compare_is_noticed() {
-    noticed_near(688, Fault::Copy(Copy::StayerSkips), LOST);
+    noticed(772, Fault::Copy(Copy::StayerSkips), LOST);
 }
 
 /// Servers 1 to 3 own the one partition of a ring, and 1 alone what has one replica; 4 is to come
@@ -98,7 +98,7 @@ fn goes_without_the_only_owner(fault: Option<Copy>) -> bool {
 
 #[test]
 fn a_majority_of_the_list_in_place_of_the_prefix_is_noticed() {
-    noticed_near(1_101, Fault::Copy(Copy::ListMajority), LOST);
+    noticed(1_101, Fault::Copy(Copy::ListMajority), LOST);
 }
 
 /// The same without a cluster: few runs strand an owner for all of a move.
@@ -110,26 +110,26 @@ fn a_copy_that_ends_without_a_buckets_only_owner_is_noticed() {
 
 #[test]
 fn a_copy_for_other_lists_that_counts_for_these_is_noticed() {
-    noticed_near(5_362, Fault::Copy(Copy::OldCopy), LOST);
+    noticed(5_362, Fault::Copy(Copy::OldCopy), LOST);
 }
 
 #[test]
 fn an_arc_that_is_not_empty_when_it_is_gained_is_noticed() {
     let oracles = ["ghost", "phantom", "resurrected"];
-    noticed(Fault::Lists(ListsFault::ArcKept), &oracles);
+    noticed(0, Fault::Lists(ListsFault::ArcKept), &oracles);
 }
 
 #[test]
 fn an_arc_that_is_emptied_before_it_was_handed_over_is_noticed() {
-    noticed_near(3_086, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
+    noticed(3_086, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
 }
 
 #[test]
 fn promises_that_are_not_copied_are_noticed() {
-    noticed(Fault::Replica(Replica::PromisesLeft), &["carried"]);
+    noticed(3, Fault::Replica(Replica::PromisesLeft), &["carried"]);
 }
 
 #[test]
 fn an_arc_that_is_dropped_without_another_look_is_noticed() {
-    noticed_near(323, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    noticed(363, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }

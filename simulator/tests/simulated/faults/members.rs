@@ -11,12 +11,12 @@ fn a_newcomer_that_copies_from_one_owner_only_is_noticed() {
 
 #[test]
 fn a_server_that_comes_back_empty_under_its_old_id_is_noticed() {
-    noticed_among_members(0, Fault::Lists(ListsFault::EmptyReturns), LOST);
+    noticed_among_members(5, Fault::Lists(ListsFault::EmptyReturns), LOST);
 }
 
 #[test]
 fn an_old_copy_of_a_disk_that_is_taken_for_the_newest_is_noticed() {
-    noticed_among_members(1_787, Fault::Lists(ListsFault::OldReturns), LOST);
+    noticed_among_members(1_917, Fault::Lists(ListsFault::OldReturns), LOST);
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_member_that_is_gone_before_it_has_handed_over_is_noticed() {
 
 #[test]
 fn what_a_leaving_member_drops_without_another_look_is_noticed() {
-    noticed_among_members(0, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    noticed_among_members(67, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }
 
 #[test]
