@@ -107,8 +107,12 @@ NEXTEST := cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile 
 .PHONY: test-unit test-simulator test-cluster
 test-unit: built ## Unit and integration tests of the crates, and the repository checks
 	$(STAGE) $@ $(NEXTEST) -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster))'
-test-simulator: built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
-	$(STAGE) $@ $(NEXTEST) -E 'package(=annulet-simulator)'
+# Full optimisation doubles the simulator's speed, which repays its build only in the long tier.
+OPTIMISED := cargo nextest run --cargo-profile checked -p annulet-simulator --features faults
+test-simulator: $(call by_tier,built,setup-rust)
+test-simulator: ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
+	$(STAGE) $@ $(call by_tier,$(NEXTEST),$(OPTIMISED) --profile long) \
+	    -E 'package(=annulet-simulator)'
 test-cluster: built ## Real server processes
 	$(STAGE) $@ $(NEXTEST) -E 'binary_id(=annulet-tests::cluster)'
 

@@ -2,6 +2,7 @@
 
 use annulet_protocol::register::{Change, Condition};
 use annulet_simulator::rounds::model::{Act, Broken, Model};
+use annulet_simulator::tier::by_tier;
 
 fn set(number: u8, condition: Condition) -> Act {
     let value = number.to_string().into();
@@ -72,7 +73,9 @@ fn model_of(clients: Vec<Vec<Act>>, (rounds, learns): (u8, u8), broken: Broken) 
 
 #[test]
 fn no_course_breaks_a_rule() {
-    for (index, (name, ..)) in cases().into_iter().enumerate() {
+    let cases = cases().into_iter().enumerate();
+    // The last case is the smallest.
+    for (index, (name, ..)) in cases.rev().take(by_tier(1, usize::MAX)) {
         match model(index, Broken::Nothing).check() {
             Ok(states) => println!("{name}: {states} states"),
             Err(why) => panic!("{name}: {why}"),
