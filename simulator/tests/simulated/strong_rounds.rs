@@ -72,13 +72,13 @@ mod faults {
     #[test]
     fn every_broken_rule_of_a_client_is_noticed() {
         let missed: Vec<_> = [
-            (Fault::PromisesIgnored, 0),
-            (Fault::ReservationStretched, 0),
-            (Fault::ReservedEarly, 0),
-            (Fault::ConditionFirst, 0),
-            (Fault::ExpiryUnsettled, 0),
-            (Fault::ReadUnsettled, 0),
-            (Fault::OneAccepts, 0),
+            (Fault::PromisesIgnored, 143),
+            (Fault::ReservationStretched, 4_712),
+            (Fault::ReservedEarly, 4_122),
+            (Fault::ConditionFirst, 4),
+            (Fault::ExpiryUnsettled, 1_011),
+            (Fault::ReadUnsettled, 4_710),
+            (Fault::OneAccepts, 9),
         ]
         .into_iter()
         .filter(|(fault, hint)| !is_noticed(*hint, |setup| setup.client_fault = Some(*fault)))
