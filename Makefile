@@ -107,12 +107,15 @@ NEXTEST := cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile 
 .PHONY: test-unit test-simulator test-cluster
 test-unit: built ## Unit and integration tests of the crates, and the repository checks
 	$(STAGE) $@ $(NEXTEST) -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster))'
-# Full optimisation doubles the simulator's speed, which repays its build only in the long tier.
-OPTIMISED := cargo nextest run --cargo-profile checked -p annulet-simulator --features faults
-test-simulator: $(call by_tier,built,setup-rust)
-test-simulator: ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
-	$(STAGE) $@ $(call by_tier,$(NEXTEST),$(OPTIMISED) --profile long) \
-	    -E 'package(=annulet-simulator)'
+# The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
+# Full optimisation doubles its speed, which repays another build only there.
+test-simulator: built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
+ifeq ($(TIER),long)
+	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long -p annulet-simulator
+	$(STAGE) $@-faults $(NEXTEST) -E 'package(=annulet-simulator) & test(/faults/)'
+else
+	$(STAGE) $@ $(NEXTEST) -E 'package(=annulet-simulator)'
+endif
 test-cluster: built ## Real server processes
 	$(STAGE) $@ $(NEXTEST) -E 'binary_id(=annulet-tests::cluster)'
 

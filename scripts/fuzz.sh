@@ -78,7 +78,7 @@ fuzz() { # decoder seconds
     echo "  bytes:  ${artifact:-none were written, see $log}"
     if [[ -n $artifact ]]; then
         echo "  replay: TARGET=$decoder $program $artifact"
-        echo "  keep:   cp $artifact $corpus/$decoder/ # then \`make test-default\` fails, too"
+        echo "  keep:   cp $artifact $corpus/$decoder/ # then \`make test-unit\` fails, too"
     fi
     return 1
 }

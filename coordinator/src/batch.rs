@@ -77,8 +77,9 @@ impl<C: Coordinator> Part<C> {
     }
 }
 
-/// Receives the result of each part, with the part's number.
-pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send>;
+/// Receives the result of each part, with the part's number. It is `Sync` because the client's
+/// public futures hold one.
+pub type Tell<T> = Box<dyn FnMut(usize, Result<T>) + Send + Sync>;
 
 /// The receiver of the results. It is dropped as soon as no more results can come, which is how
 /// its owner learns of a cancellation.

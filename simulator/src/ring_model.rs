@@ -29,7 +29,7 @@
 //! A bucket of fewer replicas has the first owners of each list, so it is the same model with
 //! shorter lists, and a list in another order is another list. That a deleted key can be forgotten
 //! is seen by everybody at once here; how it is proven is not tried. Not here: regions, siblings,
-//! and the keepers who decide the epochs, which are in [`chain_model`](crate::metadata_model).
+//! and the keepers who decide the epochs, which are in [`metadata_model`](crate::metadata_model).
 
 mod state;
 mod steps;

@@ -137,11 +137,9 @@ impl Bucket {
         let end_ms = self.end_ms(kind.timeout());
         let total = requests.len();
         // Unbatched writes stay in one chunk, which orders those of each key.
-        let size = if self.can_batch(kind) {
-            KEYS_MAX
-        } else {
-            total
-        };
+        let are_writes = requests.first().and_then(K::written_key).is_some();
+        let is_one_chunk = are_writes && !self.can_batch(kind);
+        let size = if is_one_chunk { total } else { KEYS_MAX };
         let (mut requests, mut cancelled) = (requests.into_iter(), Some(cancelled));
         let chunks = stream::iter((0..total).step_by(size)).map(|offset| {
             let chunk = requests.by_ref().take(size).collect();
@@ -162,7 +160,7 @@ impl Bucket {
         mut tell: Tell<K::Output>,
         cancelled: impl Stream<Item = usize> + Send,
     ) {
-        // Checked for each chunk: a bucket of another mode may have taken the name meanwhile.
+        // Checked for each chunk: the bucket may have become known, or been replaced, meanwhile.
         if !(2..=KEYS_MAX).contains(&requests.len()) || !self.can_batch(kind) {
             return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
         }

@@ -311,3 +311,17 @@ async fn a_touch_needs_a_time_to_live_from_its_caller_or_its_bucket() {
         }
     }
 }
+
+/// Programs can rely on auto traits, and `cargo semver-checks` does not see those of futures.
+#[tokio::test]
+async fn the_futures_of_data_calls_are_send_and_sync() {
+    fn check(_: impl Future + Send + Sync) {}
+    let silent = Silent::new().await;
+    let (bucket, key) = (silent.bucket(), Bytes::from_static(b"k"));
+    check(bucket.get(KEY));
+    check(bucket.put(KEY, "v"));
+    check(bucket.delete(KEY));
+    check(bucket.multi_get([key.clone()]));
+    check(bucket.multi_put([(key.clone(), key.clone())]));
+    check(bucket.multi_delete([key]));
+}
