@@ -682,6 +682,44 @@ impl World {
             }
             self.crash(at);
         }
+        self.gossip();
+        // A node continues an unfinished recovery whatever it hears, so two logs can stay in use
+        // until the operator finishes it. Then one side has to stop.
+        if self.diverged().is_some()
+            && let Some(at) = self.in_unfinished_recovery()
+        {
+            self.finish_recovery(at);
+            self.gossip();
+        }
+        if let Some((ours, theirs)) = self.diverged() {
+            self.fail(format!("diverged: {ours:?} and {theirs:?} are served"));
+        }
+    }
+
+    /// The documented procedure: stop the servers whose logs have diverged, and recover again. They
+    /// are then restarted, and must exit by themselves.
+    fn finish_recovery(&mut self, at: usize) {
+        let has_diverged = |other: &usize| {
+            let other = &self.servers[*other];
+            other.state == State::Up && !self.servers[at].holds(other.chain.newest())
+        };
+        let others: Vec<_> = (0..self.servers.len()).filter(has_diverged).collect();
+        for other in &others {
+            self.servers[*other].state = State::Away;
+            self.drop_courses(*other);
+        }
+        self.recover(at);
+        self.deliver_all();
+        self.gossip();
+        for other in others {
+            self.crash(other);
+            self.servers[other].state = State::Up;
+        }
+    }
+
+    /// Every server hears from every other, and finishes the proposals that it can.
+    fn gossip(&mut self) {
+        let count = self.servers.len();
         for _ in 0..3 {
             for at in (0..2 * count).map(|at| at % count) {
                 (0..count).for_each(|from| self.hear(at, from));
@@ -691,19 +729,34 @@ impl World {
                 if self.servers[at].chain.unfinished().is_some() {
                     self.propose(at);
                 }
-                while !self.messages.is_empty() && self.broken.is_none() {
-                    self.deliver(0, false);
-                }
+                self.deliver_all();
             }
         }
+    }
+
+    fn deliver_all(&mut self) {
+        while !self.messages.is_empty() && self.broken.is_none() {
+            self.deliver(0, false);
+        }
+    }
+
+    /// Two epochs in use of which neither follows the other.
+    fn diverged(&self) -> Option<(EpochId, EpochId)> {
         let up = || self.servers.iter().filter(|of| of.state == State::Up);
-        for one in up() {
-            for other in up() {
-                let (ours, theirs) = (one.chain.view().point(), other.chain.view().point());
-                if !one.holds(theirs) && !other.holds(ours) {
-                    return self.fail(format!("diverged: {ours:?} and {theirs:?} are served"));
-                }
-            }
-        }
+        let mut pairs = up().flat_map(|one| up().map(move |other| (one, other)));
+        pairs.find_map(|(one, other)| {
+            let (ours, theirs) = (one.chain.view().point(), other.chain.view().point());
+            (!one.holds(theirs) && !other.holds(ours)).then_some((ours, theirs))
+        })
+    }
+
+    /// The running server with the newest epoch, if that is of a recovery that has not taken
+    /// effect.
+    fn in_unfinished_recovery(&self) -> Option<usize> {
+        let all = self.servers.iter().enumerate();
+        let up = all.filter(|(_, server)| server.state == State::Up);
+        let (at, server) = up.max_by_key(|(_, server)| server.chain.newest().ordinal())?;
+        let chain = &server.chain;
+        (chain.newest().generation > chain.view().point().generation).then_some(at)
     }
 }

@@ -146,9 +146,7 @@ impl World {
         for _ in 0..20 {
             for at in 0..self.servers.len() {
                 self.propose(at);
-                while !self.messages.is_empty() && self.broken.is_none() {
-                    self.deliver(0, false);
-                }
+                self.deliver_all();
                 if self.seen.settled > settled || self.broken.is_some() {
                     return;
                 }

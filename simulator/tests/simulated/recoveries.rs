@@ -75,6 +75,13 @@ fn members_come_and_go_while_chains_are_begun_anew() {
     });
 }
 
+/// Two recoveries run on both sides of a partition, and one loses its voters before it finishes.
+#[test]
+fn repeating_an_unfinished_recovery_stops_one_of_two_diverged_logs() {
+    let seen = World::new(1_026_052_071, Kind::Both).run();
+    assert!(seen.expect("one side stops").stopped > 0);
+}
+
 #[test]
 fn a_keeper_that_leaves_before_the_next_ones_hold_the_epoch_is_noticed() {
     let noticed = (0..MEMBERS).find_map(|seed| {
