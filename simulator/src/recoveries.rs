@@ -685,10 +685,15 @@ impl World {
         self.gossip();
         // A node continues an unfinished recovery whatever it hears, so two logs can stay in use
         // until the operator finishes it. Then one side has to stop.
-        if self.diverged().is_some()
-            && let Some(at) = self.in_unfinished_recovery()
-        {
+        for _ in 0..count {
+            let Some(at) = self.diverged().and(self.in_unfinished_recovery()) else {
+                break;
+            };
             self.finish_recovery(at);
+            // It is refused if that side has no active node left. The operator keeps the other.
+            if self.in_unfinished_recovery() == Some(at) {
+                self.servers[at].state = State::Stopped;
+            }
             self.gossip();
         }
         if let Some((ours, theirs)) = self.diverged() {
