@@ -479,6 +479,7 @@ impl MetadataLog {
     /// The records after one number, up to another, as many as fit into a message.
     fn records(&self, store: &impl Store, after: u64, last: u64) -> Result<Vec<Bytes>, StoreError> {
         let span = Span {
+            bucket: None,
             from: layout::record_key(after.saturating_add(1)),
             until: Some(layout::record_key(last.saturating_add(1))),
             entries_max: EPOCHS_MAX,

@@ -67,6 +67,9 @@ pub enum StoreError {
 /// A key range of one family, to read in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
+    /// Restricts a span of storage keys to one bucket, so that reading it costs only what that
+    /// bucket holds. `None`: all buckets, interleaved in storage key order.
+    pub bucket: Option<u32>,
     /// First key, if it is there.
     pub from: Bytes,
     /// Keys from this one on are not read; `None`: to the end.
@@ -81,6 +84,7 @@ impl Span {
     /// All entries whose keys begin so, as far as the limits allow.
     pub fn prefix(prefix: &[u8], entries_max: usize, bytes_max: usize) -> Self {
         Self {
+            bucket: None,
             from: Bytes::copy_from_slice(prefix),
             until: after_prefix(prefix),
             entries_max,
@@ -92,11 +96,19 @@ impl Span {
     pub fn arc(from: KeyHash, until: KeyHash, entries_max: usize, bytes_max: usize) -> Self {
         let end = until.0.checked_add(1).map(u64::to_be_bytes);
         Self {
+            bucket: None,
             from: Bytes::copy_from_slice(&from.0.to_be_bytes()),
             until: end.map(|end| Bytes::copy_from_slice(&end)),
             entries_max,
             bytes_max,
         }
+    }
+
+    /// The same span, restricted to one bucket.
+    #[must_use]
+    pub fn in_bucket(self, bucket: u32) -> Self {
+        let bucket = Some(bucket);
+        Self { bucket, ..self }
     }
 
     /// The same, beginning after this key.

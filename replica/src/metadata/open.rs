@@ -195,6 +195,7 @@ fn read_records(
     let mut was_member = chain.view.member(chain.node).is_some();
     let damaged = |why: String| StoreError::Damaged(format!("the metadata log: {why}"));
     let mut span = Span {
+        bucket: None,
         from: layout::record_key(chain.view.epoch.saturating_add(1)),
         until: after_prefix(&layout::record_key(u64::MAX)),
         entries_max: PAGE,

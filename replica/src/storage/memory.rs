@@ -1,6 +1,7 @@
 //! An in-memory store with the same guarantees as the server's, which can simulate crashes.
 
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
+use annulet_protocol::hash::parse_storage_key;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -91,6 +92,10 @@ impl MemoryStore {
     }
 }
 
+fn bucket_of(key: &[u8]) -> Option<u32> {
+    parse_storage_key(key).map(|(_, bucket, _)| bucket)
+}
+
 impl Store for MemoryStore {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>> {
         let inner = self.lock();
@@ -107,6 +112,9 @@ impl Store for MemoryStore {
         for ((of, key), value) in inner.entries.range(from..) {
             if *of != family || span.until.as_ref().is_some_and(|until| key >= until) {
                 break;
+            }
+            if span.bucket.is_some() && span.bucket != bucket_of(key) {
+                continue;
             }
             if slice.entries.len() >= span.entries_max || bytes >= span.bytes_max {
                 slice.cut = true;

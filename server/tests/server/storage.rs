@@ -455,6 +455,7 @@ fn a_damaged_block_takes_nothing_beside_it_along() {
     let mut damaged = 0;
     for key in keys {
         let span = Span {
+            bucket: None,
             from: key.clone(),
             until: None,
             entries_max: 1,

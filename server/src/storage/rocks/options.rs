@@ -1,0 +1,127 @@
+//! RocksDB's options, for the database and for each column family.
+
+use super::Sizes;
+use super::engine::{GC_AGE_CUTOFF_USUAL, POINTER_FILES_AT_ONCE};
+use annulet_replica::storage::Family;
+use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode,
+    DataBlockIndexType, Error, Options,
+};
+
+/// Bits of filter a key; about one read in a hundred of an absent key still looks into a file.
+const FILTER_BITS: f64 = 10.0;
+/// Size of the log's files together that forces the oldest memtables out, which bounds the time of
+/// recovery.
+const WAL_BYTES_MAX: u64 = 256 << 20;
+/// How much is written between two hints to the system to write it out.
+const BYTES_PER_SYNC: u64 = 1 << 20;
+/// Longest sorted file of a family whose values lie elsewhere, some ten thousand of them.
+const POINTERS_BYTES: u64 = 2 << 20;
+/// Files straight out of memory that compaction waits for.
+const NEWEST_FILES: i32 = 8;
+const INFO_LOG_BYTES_MAX: usize = 10 << 20;
+const INFO_LOGS_MAX: usize = 4;
+const BACKGROUND_JOBS_MAX: usize = 4;
+
+/// The options of one column family.
+pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
+    match family {
+        Family::Records => records_options(sizes, cache),
+        Family::Values => values_options(sizes, cache, 0),
+        Family::Hints => values_options(sizes, cache, INLINE_VALUE_BYTES_MAX as u64),
+        Family::Notes => family_options(sizes, cache),
+    }
+}
+
+/// A write whose sync fails must never be tried again behind our back: with no automatic
+/// resumption, every error of the log or a flush ends writing until the next start.
+pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
+    // A store whose disk is full must open: what its log holds is not written out for that.
+    const TEXT: &str = "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;\
+         strict_bytes_per_sync=true";
+    let mut options = Options::default().get_options_from_string(TEXT)?;
+    options.create_if_missing(create);
+    options.create_missing_column_families(create);
+    options.set_paranoid_checks(true);
+    // An unsynced tail of the log may be torn by a crash; damage anywhere before it means that
+    // acknowledged writes are gone, and the store does not open.
+    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    options.set_track_and_verify_wals_in_manifest(true);
+    options.set_recycle_log_file_num(0);
+    options.set_max_total_wal_size(WAL_BYTES_MAX);
+    options.set_wal_bytes_per_sync(BYTES_PER_SYNC);
+    options.set_bytes_per_sync(BYTES_PER_SYNC);
+    options.set_db_write_buffer_size(sizes.write_buffer);
+    // Whoever reads an arc to copy it reads long values one after the other: the system is to read
+    // ahead of that, as it does unless it is told that all reads are at random.
+    options.set_advise_random_on_open(false);
+    options.set_max_open_files(i32::try_from(sizes.open_files).unwrap_or(i32::MAX));
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    options.set_max_background_jobs(cores.clamp(2, BACKGROUND_JOBS_MAX) as i32);
+    options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
+    options.set_keep_log_file_num(INFO_LOGS_MAX);
+    options.set_stats_persist_period_sec(0);
+    // One writer thread writes: nothing is gained by several writing to a memtable at a time.
+    options.set_allow_concurrent_memtable_write(false);
+    options.set_enable_write_thread_adaptive_yield(false);
+    Ok(options)
+}
+
+fn family_options(sizes: Sizes, cache: &Cache) -> Options {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(cache);
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    table.set_pin_top_level_index_and_filter(true);
+    // Index and filter in parts: of a large file only the parts in use take memory.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_whole_key_filtering(true);
+    // Ribbon filters are smaller, Bloom filters cheaper to build: the newest files are rebuilt
+    // soon.
+    table.set_hybrid_ribbon_filter(FILTER_BITS, 1);
+    table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+    table.set_data_block_hash_ratio(0.75);
+    table.set_format_version(6);
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&table);
+    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_level_compaction_dynamic_level_bytes(true);
+    options.set_write_buffer_size(sizes.write_buffer / 4);
+    options.set_max_write_buffer_number(3);
+    options
+}
+
+fn records_options(sizes: Sizes, cache: &Cache) -> Options {
+    let mut options = family_options(sizes, cache);
+    // Records are short and written again and again: what is overwritten in memory gets into no
+    // file, and the newest files are merged seldom, and so not worth compressing.
+    options.set_write_buffer_size(sizes.write_buffer / 4 * 3);
+    options.set_level_zero_file_num_compaction_trigger(NEWEST_FILES);
+    options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
+    // Files that are merged are given up afterwards: the reserve of the disk has room for so much.
+    options.set_max_compaction_bytes(4 * sizes.write_buffer as u64);
+    // Most writes first look for a record that is not there.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(0.05);
+    options
+}
+
+/// What has so many bytes is long: it lies in blob files that compaction does not rewrite. They are
+/// not compressed: what is long mostly is already, and its reader would wait for it.
+fn values_options(sizes: Sizes, cache: &Cache, least: u64) -> Options {
+    let mut options = family_options(sizes, cache);
+    options.set_enable_blob_files(true);
+    options.set_min_blob_size(least);
+    options.set_blob_compression_type(DBCompressionType::None);
+    // Until there is something to collect.
+    options.set_enable_blob_gc(false);
+    options.set_blob_gc_age_cutoff(GC_AGE_CUTOFF_USUAL);
+    options.set_blob_gc_force_threshold(0.5);
+    // Compaction of one file moves the old values that it points to, and gives up their room only
+    // afterwards: short files, little room.
+    options.set_target_file_size_base(POINTERS_BYTES);
+    options.set_max_compaction_bytes(POINTER_FILES_AT_ONCE * POINTERS_BYTES);
+    options
+}
