@@ -15,6 +15,7 @@
 //! - [`session`]: session tokens, which record what a client has seen
 //! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
 //! - [`view`]: the nodes, partition table and buckets of one epoch
+//! - [`features`]: the cluster's feature level, and the settings that depend on it
 //! - [`placement`]: the partition table
 //! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
@@ -30,6 +31,7 @@ mod bounded;
 pub mod bucket;
 pub mod clock;
 pub mod codec;
+pub mod features;
 pub mod hash;
 pub mod hints;
 pub mod ids;

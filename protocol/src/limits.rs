@@ -35,9 +35,15 @@ pub const DEPTH_MAX: usize = 16;
 pub const SKEW_MS_MAX: u64 = 1_000;
 /// Longest time that an operation may be given, in milliseconds (10 minutes).
 pub const BUDGET_MS_MAX: u32 = 600_000;
-/// Longest time that a deleted record is remembered without proof that every owner knows of it, in
-/// milliseconds (7 days).
+/// The default grace period of a bucket, in milliseconds (7 days): the minimum time for which its
+/// tombstones and expired records are kept.
 pub const GRACE_MS: u64 = 7 * 24 * 3_600_000;
+/// The shortest grace period that a bucket can set, in milliseconds (10 seconds).
+pub const GRACE_MS_MIN: u64 = 10_000;
+/// The longest grace period that a bucket can set, in milliseconds (365 days).
+pub const GRACE_MS_MAX: u64 = 365 * 24 * 3_600_000;
+/// The shortest grace period that a new bucket derives from its TTL, in milliseconds (1 hour).
+pub const GRACE_FROM_TTL_MS_MIN: u64 = 3_600_000;
 /// Longest time that a record is kept for an owner that is away: half of the grace, so that it
 /// comes while a later delete is still remembered.
 pub const HINT_AGE_MS_MAX: u64 = GRACE_MS / 2;

@@ -5,6 +5,7 @@ mod members;
 
 use crate::bounded;
 use crate::bucket::Bucket;
+use crate::features::Features;
 use crate::hash::KeyHash;
 use crate::ids::{ClusterId, EpochHash, NodeId};
 use crate::limits::{
@@ -75,6 +76,10 @@ pub struct Tip {
     pub keepers: Vec<NodeId>,
     /// The number that the next new bucket gets: above all that any bucket ever had.
     pub next_bucket: u32,
+    /// The feature level and its settings. They are here because the fields of [`View`] and
+    /// [`Bucket`] are frozen in the client's API.
+    #[serde(default, skip_serializing_if = "Features::is_base")]
+    pub features: Features,
 }
 
 impl Tip {
@@ -218,6 +223,7 @@ impl View {
         if names.len() != self.buckets.len() {
             return Err("two buckets have the same name".into());
         }
+        self.tip.features.validate(self)?;
         self.validate_tip()
     }
 
@@ -231,7 +237,8 @@ impl View {
             return Err(format!("more than {KEEPERS_MAX} metadata voters"));
         }
         let last = self.buckets.last().map_or(0, |bucket| bucket.number);
-        if !self.tip.is_none() && *next_bucket <= last {
+        let is_in_log = !keepers.is_empty() || *next_bucket > 0;
+        if is_in_log && *next_bucket <= last {
             return Err(format!(
                 "the next bucket number is {next_bucket}, but number {last} is already in use"
             ));

@@ -53,6 +53,7 @@ pub fn begin(mut view: View) -> View {
         hash: EpochHash::default(),
         keepers: voters::choose(&view.members),
         next_bucket: last.saturating_add(1),
+        features: view.tip.features,
     };
     let mut hashed = view.clone();
     hashed.members.iter_mut().for_each(|m| m.address.clear());

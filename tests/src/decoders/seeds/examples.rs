@@ -273,6 +273,7 @@ pub(super) fn view() -> View {
             hash: EpochHash([5; 16]),
             keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
             next_bucket: 9,
+            ..Tip::default()
         },
     }
 }

@@ -1,0 +1,117 @@
+//! The cluster's feature level, and the settings that depend on it.
+//!
+//! A node stops at an epoch record that it cannot decode. Each node therefore reports the highest
+//! level that it supports, and an epoch raises the cluster's level once all members support it.
+//! Records and views contain only what the cluster's level allows. The level never falls.
+//!
+//! To add a level, add a constant, raise [`SUPPORTED`], and check [`View::feature_level`] wherever
+//! the new behaviour starts.
+
+use crate::bounded;
+use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
+use crate::view::View;
+use serde::{Deserialize, Serialize};
+
+/// The level of the first release, whose nodes report no level.
+pub const BASE: u32 = 1;
+/// Adds anti-entropy, purging, and a grace period per bucket.
+pub const PURGE: u32 = 2;
+/// The highest level that this version supports.
+pub const SUPPORTED: u32 = PURGE;
+
+/// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Features {
+    level: u32,
+    /// The grace periods that differ from [`GRACE_MS`], sorted by bucket number.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
+    )]
+    graces: Vec<Grace>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Grace {
+    bucket: u32,
+    ms: u64,
+}
+
+impl Default for Features {
+    fn default() -> Self {
+        Self {
+            level: BASE,
+            graces: Vec::new(),
+        }
+    }
+}
+
+impl Features {
+    /// Sets the level. Only epochs and tests call it.
+    pub fn set_level(&mut self, level: u32) {
+        self.level = level;
+    }
+
+    /// Sets a bucket's grace period. Only epochs and tests call it.
+    pub fn set_grace_ms(&mut self, bucket: u32, ms: u64) {
+        self.graces.retain(|grace| grace.bucket != bucket);
+        if ms != GRACE_MS {
+            let at = self.graces.partition_point(|grace| grace.bucket < bucket);
+            self.graces.insert(at, Grace { bucket, ms });
+        }
+    }
+
+    pub(crate) fn is_base(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn validate(&self, view: &View) -> Result<(), String> {
+        let Self { level, graces } = self;
+        if *level < BASE {
+            return Err(format!("the feature level must be at least {BASE}"));
+        }
+        if *level < PURGE && !graces.is_empty() {
+            return Err(format!("a grace period requires feature level {PURGE}"));
+        }
+        if !graces.is_sorted_by(|a, b| a.bucket < b.bucket) {
+            return Err("grace periods are not sorted by bucket number".into());
+        }
+        graces.iter().try_for_each(|&Grace { bucket, ms }| {
+            let missing =
+                || format!("bucket number {bucket} has a grace period but does not exist");
+            view.bucket(bucket).ok_or_else(missing)?;
+            check_grace_ms(ms)
+        })
+    }
+}
+
+impl View {
+    /// The cluster's feature level: 1 until every node runs a version that supports a higher one.
+    pub fn feature_level(&self) -> u32 {
+        self.tip.features.level
+    }
+
+    /// The grace period of the bucket with this number, in milliseconds: the minimum time for which
+    /// its tombstones and expired records are kept. It is 7 days unless the bucket sets another.
+    pub fn grace_ms(&self, bucket: u32) -> u64 {
+        let graces = &self.tip.features.graces;
+        let at = graces.binary_search_by_key(&bucket, |grace| grace.bucket);
+        at.map_or(GRACE_MS, |at| graces[at].ms)
+    }
+}
+
+/// Checks that a bucket can have this grace period.
+///
+/// # Errors
+/// States the allowed range.
+pub fn check_grace_ms(ms: u64) -> Result<(), String> {
+    if (GRACE_MS_MIN..=GRACE_MS_MAX).contains(&ms) {
+        return Ok(());
+    }
+    Err(format!(
+        "a grace period of {ms} ms is out of range; it must be {} seconds to {} days",
+        GRACE_MS_MIN / 1_000,
+        GRACE_MS_MAX / 86_400_000
+    ))
+}
