@@ -32,9 +32,12 @@ mod units;
 
 use crate::args::Common;
 use crate::command_line::{Cli, Command};
+use crate::commands::serve::{self, ServeArgs, Supervisor};
 use crate::failure::{Exit, Failure};
 use clap::Parser;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
@@ -61,31 +64,49 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<Exit, Failure> {
     let Cli { common, command } = cli;
-    if let Command::Cert(command) = &command {
-        return commands::cert::run(command, &common);
-    }
-    let serves = matches!(command, Command::Serve(_));
-    if !serves {
-        log_if_asked();
-    }
-    let runtime = runtime(&command)?;
+    let threads = threads(&command);
+    let command = match command {
+        Command::Cert(command) => return commands::cert::run(&command, &common),
+        Command::Serve(args) => {
+            let supervisor = Supervisor::new(common.json)?;
+            let outcome = run_server(args, &common, &supervisor, threads);
+            return Ok(supervisor.conclude(outcome));
+        }
+        command => command,
+    };
+    log_if_asked();
+    let runtime = build(builder(threads))?;
     let result = runtime.block_on(dispatch(command, common));
-    // Whatever still runs has nobody to report to; a blocked read of standard input never ends. But
-    // a server's threads may be in the store, which aborts the process if that ends before they do.
-    runtime.shutdown_timeout(if serves {
-        STORE_LEFT_MAX
-    } else {
-        Duration::ZERO
-    });
+    // Whatever still runs has nobody to report to; a blocked read of standard input never ends.
+    runtime.shutdown_background();
     result
+}
+
+fn run_server(
+    args: ServeArgs,
+    common: &Common,
+    supervisor: &Arc<Supervisor>,
+    threads: usize,
+) -> Result<Exit, Failure> {
+    let stop = serve::prepare(&args, supervisor)?;
+    let mut builder = builder(threads);
+    annulet_server::run_soon();
+    builder.on_thread_start(annulet_server::run_soon);
+    let runtime = build(builder)?;
+    let serve = || runtime.block_on(serve::run(args, common, supervisor, stop));
+    // The supervisor has the panic's message.
+    let outcome = catch_unwind(AssertUnwindSafe(serve)).unwrap_or(Ok(Exit::Failed));
+    // RocksDB aborts the process if that exits while threads are in the store.
+    runtime.shutdown_timeout(STORE_LEFT_MAX);
+    outcome
 }
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     use commands::{bench, bucket, cert, check, cluster, data, dev};
-    use commands::{export, import, many, node, scan, serve};
+    use commands::{export, import, many, node, scan};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
-        Command::Serve(args) => serve::run(args, &common).await,
+        Command::Serve(_) => unreachable!("`run` starts a server itself"),
         Command::Put(args) => data::put(args, &common).await,
         Command::Get(args) => data::get(args, &common).await,
         Command::Delete(args) => data::delete(args, &common).await,
@@ -109,27 +130,26 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
 /// A server, an import and an export get a thread for each core, the others one. `bench` too: one
 /// caller's operation then never waits for another thread to wake, and `--processes` takes more
 /// cores.
-fn runtime(command: &Command) -> Result<Runtime, Failure> {
+fn threads(command: &Command) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = match command {
+    match command {
         Command::Serve(_) | Command::Import(_) | Command::Export(_) => cores,
         _ => 1,
-    };
-    let mut builder = match threads {
-        1 => Builder::new_current_thread(),
-        _ => Builder::new_multi_thread(),
-    };
-    if threads > 1 {
-        builder.worker_threads(threads);
     }
-    if matches!(command, Command::Serve(_)) {
-        annulet_server::run_soon();
-        builder.on_thread_start(annulet_server::run_soon);
+}
+
+fn builder(threads: usize) -> Builder {
+    if threads == 1 {
+        return Builder::new_current_thread();
     }
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads);
     builder
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::failed(format!("cannot start threads: {error}")))
+}
+
+fn build(mut builder: Builder) -> Result<Runtime, Failure> {
+    let built = builder.enable_all().build();
+    built.map_err(|error| Failure::failed(format!("cannot start threads: {error}")))
 }
 
 /// Commands other than `serve` log only when `RUST_LOG` says so.

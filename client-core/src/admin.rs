@@ -54,7 +54,7 @@ pub use annulet_protocol::metadata::recovery::{
 pub use annulet_protocol::placement::Joint;
 #[doc(inline)]
 pub use annulet_protocol::status::{
-    CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
+    CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
 };
 #[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};

@@ -18,7 +18,7 @@ use annulet_protocol::codec;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::ordinal;
-use annulet_protocol::status::StatusReport;
+use annulet_protocol::status::{NodeHealth, StatusReply, StatusReport};
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -118,6 +118,9 @@ pub struct MemberStatus {
     /// How much it holds, and how far it is with what it copies; `None`: it does not say, since it
     /// is not up or is of an older version.
     pub report: Option<StatusReport>,
+    /// The problems that the node reports about itself; `None` if it is down or runs a release
+    /// that reports none.
+    pub health: Option<NodeHealth>,
 }
 
 /// What a server keeps for others that could not be reached.
@@ -386,7 +389,7 @@ impl Client {
                     "down" => None,
                     _ => self.report(&member.address).await,
                 };
-                let others = report.as_ref().map(|report| report.node);
+                let others = report.as_ref().map(|reply| reply.report.node);
                 let others = others.filter(|node| *node != member.id);
                 let ((state, error), report) = match others {
                     // It has the address of the one whose place it takes.
@@ -396,6 +399,7 @@ impl Client {
                     }
                     None => (probe, report),
                 };
+                let (report, health) = report.map(|reply| (reply.report, reply.health)).unzip();
                 MemberStatus {
                     id: member.id,
                     address: member.address,
@@ -406,6 +410,7 @@ impl Client {
                     share,
                     error,
                     report,
+                    health: health.flatten(),
                 }
             }
         });
@@ -508,9 +513,9 @@ impl Client {
     }
 
     /// What a server says of itself, if it does.
-    async fn report(&self, address: &str) -> Option<StatusReport> {
+    async fn report(&self, address: &str) -> Option<StatusReply> {
         let body = self.ask(address, "/v1/status").await.ok()?;
-        codec::decode_status(&body).ok()
+        StatusReply::decode(&body).ok()
     }
 
     async fn probe(&self, address: &str) -> (&'static str, Option<String>) {

@@ -2,6 +2,7 @@
 //! what it copies, and whether it can be stopped.
 
 use crate::bounded;
+use crate::codec::{self, DecodeError};
 use crate::ids::NodeId;
 use crate::limits::JOINT_MAX;
 use crate::names::named;
@@ -43,6 +44,51 @@ pub struct StatusReport {
         deserialize_with = "bounded::list::<DAMAGED_MAX, _, _>"
     )]
     pub damaged: Vec<NodeId>,
+}
+
+/// The whole reply to `GET /v1/status`. [`StatusReport`] is exhaustive in the client's API, so
+/// newer fields belong in [`NodeHealth`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct StatusReply {
+    /// The fields that every release sends.
+    #[serde(flatten)]
+    pub report: StatusReport,
+    /// Absent from the replies of older nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<NodeHealth>,
+}
+
+impl StatusReply {
+    /// Decodes a reply.
+    ///
+    /// # Errors
+    /// If it is malformed or exceeds a limit.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        #[derive(Deserialize)]
+        struct Rest {
+            health: Option<NodeHealth>,
+        }
+        // Two passes, because deserializing a flattened struct buffers its lists without a bound.
+        let report = codec::decode_status(bytes)?;
+        let Rest { health } = codec::decode(bytes)?;
+        Ok(Self { report, health })
+    }
+}
+
+/// The problems that a node reports about itself: the field `health` of the reply to
+/// `GET /v1/status`. Every field has a default, so that releases can add more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeHealth {
+    /// Whether the storage engine is slowing writes down until compaction catches up.
+    pub writes_delayed: bool,
+    /// Whether the storage engine has stopped writes until compaction catches up.
+    pub writes_stopped: bool,
+    /// The number of flushes and compactions that have failed since the node started.
+    pub background_errors: u64,
+    /// The number of log lines that the node has dropped since it started.
+    pub log_lines_dropped: u64,
 }
 
 /// A node's progress in streaming one moving partition.

@@ -6,8 +6,10 @@
 //! - this file: starting the tasks, the sweep, and access to the store
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: siblings and
 //!   corruption
+//! - `health`: write stalls and background errors of the store
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
 
+mod health;
 pub(crate) mod hints;
 mod rebalance;
 pub(crate) mod repair;
@@ -17,14 +19,15 @@ pub(crate) mod safe_to_stop;
 use crate::clock;
 use crate::config::Limits;
 use crate::http::State;
+use crate::log;
 use crate::random;
-use crate::storage::Usage;
 use crate::storage::wrap::Plain;
+use crate::storage::{Stall, Usage};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::DiskState;
-use annulet_protocol::status::{DAMAGED_MAX, StatusReport};
+use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
@@ -34,8 +37,8 @@ use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
-use std::panic::AssertUnwindSafe;
+use futures_util::future::{BoxFuture, select_all};
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -58,13 +61,12 @@ const PAGES_BESIDE_MAX: u32 = 2;
 const BETWEEN_TENDING: Duration = Duration::from_secs(60);
 /// How long to wait after the write lane had no room.
 const FULL: Duration = Duration::from_secs(1);
-/// How long to wait after a fault of ours.
-const AFTER_FAULT: Duration = Duration::from_secs(1);
 
 /// A part of the upkeep.
 type Part = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All of them, by their names in the log.
-const PARTS: [(&str, Part); 9] = [
+const PARTS: &[(&str, Part)] = &[
+    ("health", |state| Box::pin(health::run(state))),
     ("deliver", |state| Box::pin(hints::replay::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep(state))),
@@ -147,26 +149,14 @@ impl Background {
     }
 }
 
-/// Does all of it for ever.
-pub(crate) async fn run(state: Arc<State>) {
-    join_all(PARTS.map(|(name, part)| keep_on(&state, name, part))).await;
-}
-
-/// Does one part for ever. It ends only if the store fails, or by a fault of ours. Then it begins
-/// anew: a server that does without it would look well.
-async fn keep_on(state: &Arc<State>, name: &str, part: Part) {
-    loop {
-        // What a panic said is on standard error.
-        let _ = AssertUnwindSafe(part(state)).catch_unwind().await;
-        if state.pipeline.failed().is_some() {
-            return;
-        }
-        tracing::error!(
-            part = name,
-            "a background task panicked and is being restarted; this is a bug, please report it"
-        );
-        tokio::time::sleep(AFTER_FAULT).await;
-    }
+/// Runs all tasks until one of them panics or returns, and gives its name. The server must then
+/// stop, because it would look healthy without the task.
+pub(crate) async fn run(state: Arc<State>) -> &'static str {
+    let tasks = PARTS
+        .iter()
+        .map(|(_, part)| AssertUnwindSafe(part(&state)).catch_unwind());
+    let (_, ended, _) = select_all(tasks).await;
+    PARTS[ended].0
 }
 
 /// Time between two steps of the look at all that is stored, which have 1,024 entries or 1 MiB
@@ -281,26 +271,31 @@ async fn note(state: &State, mutations: Vec<Mutation>) {
 }
 
 /// Does something with the store on a thread that may wait for the disk. `None`: the runtime ends.
+/// A panic of the work continues in the caller.
 async fn in_store<T: Send + 'static>(
     state: &Arc<State>,
     work: impl FnOnce(&State) -> T + Send + 'static,
 ) -> Option<T> {
     let state = state.clone();
-    tokio::task::spawn_blocking(move || work(&state)).await.ok()
+    match tokio::task::spawn_blocking(move || work(&state)).await {
+        Ok(done) => Some(done),
+        Err(error) => resume_unwind(error.try_into_panic().ok()?),
+    }
 }
 
 /// How this server is, for people.
 ///
 /// # Errors
 /// What the store says.
-pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReport, StoreError> {
+pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError> {
     let report = in_store(state, |state| {
         let view = state.view();
         let usage = state.pipeline.engine().usage();
+        let health = Some(node_health(state));
         let rate = state.upkeep.pace().rate();
         let copier = state.upkeep.copier();
         let damaged = copier.damaged(&view, state.node).into_iter();
-        StatusReport {
+        let report = StatusReport {
             node: state.node,
             epoch: view.epoch,
             stored_bytes: usage.memtables + usage.tables + usage.blobs,
@@ -308,10 +303,21 @@ pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReport, StoreErro
             copied_bytes_per_second: rate.bytes,
             copied_ppm_per_second: rate.copied_ppm,
             damaged: damaged.take(DAMAGED_MAX).collect(),
-        }
+        };
+        StatusReply { report, health }
     });
     let ends = || StoreError::Failed("the node is shutting down".into());
     report.await.ok_or_else(ends)
+}
+
+fn node_health(state: &State) -> NodeHealth {
+    let store = state.pipeline.engine().health();
+    let mut health = NodeHealth::default();
+    health.writes_delayed = store.stall == Stall::Delayed;
+    health.writes_stopped = store.stall == Stall::Stopped;
+    health.background_errors = store.background_errors;
+    health.log_lines_dropped = log::DROPPED.get();
+    health
 }
 
 /// What is kept for others, for people.
@@ -457,7 +463,7 @@ mod tests {
             let mut pace = state.upkeep.pace();
             pace.sample(now_ms, || vec![copy], bytes);
         }
-        let report = status(state).await.unwrap();
+        let report = status(state).await.unwrap().report;
         assert_eq!(report.copied_ppm_per_second, 250_000);
         assert_eq!(report.copied_bytes_per_second, 4_000);
     }

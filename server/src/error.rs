@@ -101,6 +101,12 @@ pub enum ServerError {
         replace = REPLACE
     )]
     StoreFailed(String),
+    /// A task that runs for as long as the server has panicked or returned.
+    #[error(
+        "the node stopped because its task `{0}` died. This is a bug, please report it; the node \
+         can be restarted"
+    )]
+    TaskDied(&'static str),
 }
 
 /// Why a data folder cannot be used.

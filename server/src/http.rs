@@ -231,6 +231,16 @@ impl Drop for Counted<'_> {
     }
 }
 
+tokio::task_local! {
+    static IN_REQUEST: ();
+}
+
+/// Whether the calling code is answering a request. A panic there closes one connection and leaves
+/// the node intact; after any other panic, the node must stop.
+pub fn is_in_request() -> bool {
+    IN_REQUEST.try_with(|()| ()).is_ok()
+}
+
 /// Answers one request.
 pub(crate) async fn handle(
     state: Arc<State>,
@@ -249,7 +259,11 @@ pub(crate) async fn handle(
             FailureKind::NotFound,
             format!("no such endpoint: `{}`", request.uri().path()),
         )),
-        Some(endpoint) => answer(&state, &caller, endpoint, request).await,
+        Some(endpoint) => {
+            IN_REQUEST
+                .scope((), answer(&state, &caller, endpoint, request))
+                .await
+        }
     };
     let response = response.unwrap_or_else(Refused::into_response);
     counted.status = response.status().as_u16();

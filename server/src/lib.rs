@@ -15,7 +15,7 @@
 //! - `tls`: certificates and their roles
 //! - `peers`: heartbeats and connections between nodes
 //! - `background`: hinted handoff, rebalancing, repair and the sweep
-//! - `metrics`: counters, gauges and histograms
+//! - `metrics`: counters, gauges and histograms; [`log`]: the queue in front of standard error
 //! - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: access to the operating
 //!   system
 // One module may make a system call, which takes the word `unsafe`.
@@ -39,6 +39,7 @@ mod descriptors;
 mod disk;
 pub mod error;
 mod http;
+pub mod log;
 pub mod memory;
 mod metadata;
 mod metrics;
@@ -54,5 +55,6 @@ mod tls;
 pub use config::{Config, Limits, TlsFiles};
 pub use descriptors::raise_open_files;
 pub use error::ServerError;
+pub use http::is_in_request;
 pub use scheduling::run_soon;
 pub use server::Server;

@@ -1,7 +1,8 @@
 //! What the server counts, in Prometheus' text format.
 
 use crate::disk::Room;
-use crate::storage::Usage;
+use crate::log;
+use crate::storage::{Health, Stall, Usage};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_replica::hints::store::Tally;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -11,6 +12,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use std::time::Duration;
 
 /// Media type of the exposition.
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -70,6 +72,15 @@ pub(crate) struct Metrics {
     pub(crate) damaged_waiting: Gauge,
     hints: Hints,
     levels: Levels,
+    store: StoreHealth,
+}
+
+/// The storage engine's write stalls and background errors.
+#[derive(Debug, Default)]
+struct StoreHealth {
+    stall: Gauge,
+    stall_seconds: Counter,
+    background_errors: Counter,
 }
 
 /// What is kept for servers that are away.
@@ -143,13 +154,51 @@ impl Metrics {
             damaged_waiting: Gauge::default(),
             hints: Hints::default(),
             levels: Levels::default(),
+            store: StoreHealth::default(),
         };
         // It is, until peers say otherwise.
         metrics.clock_trusted.set(1);
         metrics.register_traffic();
         metrics.register_upkeep();
         metrics.register_levels();
+        metrics.register_health();
         metrics
+    }
+
+    fn register_health(&mut self) {
+        let Self {
+            registry: r, store, ..
+        } = self;
+        let help = "Whether RocksDB is stalling writes: 0 no, 1 delayed, 2 stopped";
+        r.register("store_write_stall", help, store.stall.clone());
+        let help = "Time spent in write stalls, sampled once a second";
+        r.register(
+            "store_write_stall_seconds",
+            help,
+            store.stall_seconds.clone(),
+        );
+        let help = "Failed RocksDB flushes and compactions";
+        r.register(
+            "store_background_errors",
+            help,
+            store.background_errors.clone(),
+        );
+        let help = "Log lines dropped because standard error was blocked or closed";
+        r.register("log_lines_dropped", help, log::DROPPED.clone());
+    }
+
+    /// Records a sample of the store's health, which stands for one `period`.
+    pub(crate) fn note_health(&self, health: Health, period: Duration) {
+        self.store.stall.set(match health.stall {
+            Stall::None => 0,
+            Stall::Delayed => 1,
+            Stall::Stopped => 2,
+        });
+        if health.stall != Stall::None {
+            self.store.stall_seconds.inc_by(period.as_secs());
+        }
+        let errors = &self.store.background_errors;
+        errors.inc_by(health.background_errors.saturating_sub(errors.get()));
     }
 
     fn register_upkeep(&mut self) {

@@ -35,6 +35,7 @@ use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::rules::Replica;
 use annulet_replica::storage::{Batch, Store, StoreError};
+use futures_util::future::select_all;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -49,6 +50,12 @@ mod tests;
 
 /// How long a server whose store failed tells callers so before it exits.
 const FAILED_STOP: Duration = Duration::from_secs(1);
+
+/// How long the last writes and the final flush may take before the store's background work is
+/// cancelled. Both can wait for compaction.
+const FINISH_MAX: Duration = Duration::from_secs(3);
+/// The time after that for closing the store and exiting.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// A server that listens and has its data open; [`Server::run`] makes it serve.
 pub struct Server {
@@ -177,10 +184,18 @@ impl Server {
         self.state.node
     }
 
-    /// Serves until `shutdown` is done, then finishes what is under way, or until the store fails.
+    /// The longest time that the server needs to stop if its disk responds. A thread that is
+    /// blocked on the disk cannot be interrupted, so the process should exit after this time.
+    pub fn stop_limit(&self) -> Duration {
+        Duration::from_millis(self.state.limits.stop_ms) + FINISH_MAX + CLOSE_MAX
+    }
+
+    /// Serves until `shutdown` is done, the store fails or a task dies, and then finishes the
+    /// requests in flight. `shutdown` is dropped as soon as the server begins to stop.
     ///
     /// # Errors
-    /// [`ServerError::StoreFailed`]. What was not acknowledged may or may not be stored.
+    /// [`ServerError::StoreFailed`]: writes that were not acknowledged may or may not be stored.
+    /// [`ServerError::TaskDied`] after a bug.
     pub async fn run(self, shutdown: impl Future<Output = ()>) -> Result<(), ServerError> {
         let Self {
             listener,
@@ -196,16 +211,17 @@ impl Server {
             address = ?listener.local_addr().ok(),
             "serving"
         );
-        let tasks = Tasks::start(listener, &state, &tls, connections_max);
-        let failed = tokio::select! {
-            () = shutdown => false,
-            () = state.pipeline.failure() => true,
+        let mut tasks = Tasks::start(listener, &state, &tls, connections_max);
+        let (failed, died) = tokio::select! {
+            () = shutdown => (false, None),
+            () = state.pipeline.failure() => (true, None),
+            task = tasks.died() => (true, Some(task)),
         };
         state.stopping.store(true, Ordering::Release);
         tracing::info!("stopping");
         tasks.stop(failed).await;
         let (ended, node) = (state.epochs.ended(), state.node);
-        let finished = tokio::task::spawn_blocking(move || finish(&state)).await;
+        let finished = close(state).await;
         drop(folder);
         match ended {
             Some(Ended::Forked(why)) => return Err(ServerError::Forked(why)),
@@ -214,9 +230,11 @@ impl Server {
             Some(Ended::Lost { why, by }) => return Err(ServerError::Lost { node, why, by }),
             None => {}
         }
-        match finished.unwrap_or_else(|panic| Some(panic.to_string())) {
-            None => Ok(()),
-            Some(why) => Err(ServerError::StoreFailed(why)),
+        // Tasks also return when the store fails, which is then the cause.
+        match (finished, died) {
+            (Some(why), _) => Err(ServerError::StoreFailed(why)),
+            (None, Some(task)) => Err(ServerError::TaskDied(task)),
+            (None, None) => Ok(()),
         }
     }
 }
@@ -228,7 +246,8 @@ type Opening = Pin<Box<dyn Future<Output = Result<Server, ServerError>> + Send>>
 struct Tasks {
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
-    beside: [JoinHandle<()>; 4],
+    background: JoinHandle<&'static str>,
+    beside: [(&'static str, JoinHandle<()>); 3],
 }
 
 impl Tasks {
@@ -251,18 +270,39 @@ impl Tasks {
         Self {
             stop,
             serving: tokio::spawn(serving),
+            background: tokio::spawn(background::run(state.clone())),
             beside: [
-                tokio::spawn(metadata::run(state.clone())),
-                tokio::spawn(peers::run(state.clone(), tls.clone())),
-                tokio::spawn(background::run(state.clone())),
-                tokio::spawn(watch_certificates(state.clone(), tls.clone())),
+                ("metadata", tokio::spawn(metadata::run(state.clone()))),
+                (
+                    "peers",
+                    tokio::spawn(peers::run(state.clone(), tls.clone())),
+                ),
+                (
+                    "certificates",
+                    tokio::spawn(watch_certificates(state.clone(), tls.clone())),
+                ),
             ],
+        }
+    }
+
+    /// Waits until a task panics or returns, and gives its name.
+    async fn died(&mut self) -> &'static str {
+        let names = self.beside.each_ref().map(|(name, _)| *name);
+        let beside = select_all(self.beside.iter_mut().map(|(_, task)| task));
+        tokio::select! {
+            _ = &mut self.serving => "accept",
+            name = &mut self.background => name.unwrap_or("background"),
+            (_, ended, _) = beside => names[ended],
         }
     }
 
     /// Ends what goes on beside, and waits for what is under way, not for long if the store failed.
     async fn stop(self, failed: bool) {
-        self.beside.iter().for_each(JoinHandle::abort);
+        self.background.abort();
+        self.beside.iter().for_each(|(_, task)| task.abort());
+        if self.serving.is_finished() {
+            return;
+        }
         // Without receivers nothing serves any more, and nobody needs to be told.
         let _ = self.stop.send(true);
         let aborter = self.serving.abort_handle();
@@ -273,6 +313,21 @@ impl Tasks {
         }
         aborter.abort();
     }
+}
+
+/// Runs [`finish`], and cancels the store's background work when that is done or overdue.
+async fn close(state: Arc<State>) -> Option<String> {
+    let finishing = Arc::clone(&state);
+    let mut finishing = tokio::task::spawn_blocking(move || finish(&finishing));
+    let in_time = tokio::time::timeout(FINISH_MAX, &mut finishing).await;
+    let cancelled = tokio::task::spawn_blocking(move || state.pipeline.engine().cancel()).await;
+    let finished = match in_time {
+        Ok(finished) => finished,
+        Err(_) => finishing.await,
+    };
+    cancelled
+        .and(finished)
+        .unwrap_or_else(|panic| Some(panic.to_string()))
 }
 
 /// Ends the lanes, and leaves the store tidy if it is well. Says why if it failed, be it at the
@@ -450,7 +505,8 @@ async fn watch_certificates(state: Arc<State>, tls: Arc<Tls>) {
                 state.metrics.certificate_errors.inc();
                 tracing::error!(why, "cannot use the new certificates; keeping the old ones");
             }
-            Err(error) => tracing::error!(%error, "failed to check the certificate files"),
+            // The check panicked, or the runtime is ending.
+            Err(_) => return,
         }
     }
 }

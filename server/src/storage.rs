@@ -32,6 +32,14 @@ pub trait Engine: Store + Send + Sync {
         Usage::default()
     }
 
+    /// Whether its background work keeps up and succeeds.
+    fn health(&self) -> Health {
+        Health::default()
+    }
+
+    /// Cancels background work for good, which also fails writes and flushes that wait for it.
+    fn cancel(&self) {}
+
     /// A number that every change makes larger.
     fn changes(&self) -> u64 {
         0
@@ -58,6 +66,27 @@ pub trait Engine: Store + Send + Sync {
     fn settle(&self) -> Result<(), StoreError> {
         Ok(())
     }
+}
+
+/// The state of a store's background work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// Whether writes wait for flushes or compactions.
+    pub stall: Stall,
+    /// The number of flushes and compactions that have failed since the store was opened.
+    pub background_errors: u64,
+}
+
+/// How far a store restricts writes while its background work is behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stall {
+    /// Writes run at full speed.
+    #[default]
+    None,
+    /// Writes are rate-limited.
+    Delayed,
+    /// Writes wait.
+    Stopped,
 }
 
 /// A store's memory and disk usage, in bytes.

@@ -1,16 +1,20 @@
 //! `annulet serve`: one server, until it is asked to stop.
 
+mod supervisor;
+
+pub(crate) use supervisor::Supervisor;
+
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
-use crate::signals::StopSignals;
 use crate::{output, units};
 use annulet::admin::NodeId;
+use annulet_server::log::LogQueue;
 use annulet_server::{Config, Server, ServerError, TlsFiles};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use std::io::Read;
 use std::path::PathBuf;
-use std::pin::pin;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
@@ -83,44 +87,50 @@ enum LogFormat {
     Json,
 }
 
-pub(crate) async fn run(args: ServeArgs, common: &Common) -> Result<Exit, Failure> {
-    start_log(&args)?;
+/// Sets up the log and the supervisor. The receiver resolves when the server must stop.
+pub(crate) fn prepare(
+    args: &ServeArgs,
+    supervisor: &Arc<Supervisor>,
+) -> Result<oneshot::Receiver<()>, Failure> {
+    start_log(args, supervisor.log())?;
+    supervisor.watch(args.exit_with_stdin)
+}
+
+pub(crate) async fn run(
+    args: ServeArgs,
+    common: &Common,
+    supervisor: &Supervisor,
+    mut stop: oneshot::Receiver<()>,
+) -> Result<Exit, Failure> {
     annulet_server::raise_open_files();
-    let signals = StopSignals::catch()?;
-    let orphaned = args.exit_with_stdin.then(end_of_input).transpose()?;
     let config = config(args)?;
     let advertised = config.advertised().to_owned();
-    let mut stop = pin!(asked_to_stop(signals, orphaned));
     let server = tokio::select! {
         bound = Server::bind(config) => bound.map_err(|error| refused(&error))?,
         // It may wait for long for the servers that it is to join.
-        () = &mut stop => return Ok(Exit::Done),
+        _ = &mut stop => return Ok(Exit::Done),
     };
+    supervisor.serving(server.stop_limit());
     let node = server.node();
-    match common.json {
-        true => output::json(&json!({ "address": advertised, "node": node.to_string() }))?,
-        false => output::line(&format!("listening address={advertised} node={node}"))?,
-    }
-    server.run(stop).await.map_err(|error| refused(&error))?;
+    announce(match common.json {
+        true => json!({ "address": advertised, "node": node.to_string() }).to_string(),
+        false => format!("listening address={advertised} node={node}"),
+    })?;
+    let stopped = server.run(async move { stop.await.unwrap_or_default() });
+    stopped.await.map_err(|error| refused(&error))?;
     Ok(Exit::Done)
 }
 
-/// Until this server is to stop.
-async fn asked_to_stop(mut signals: StopSignals, orphaned: Option<oneshot::Receiver<()>>) {
-    let asked = async {
-        loop {
-            match signals.next().await {
-                // The server looks at its certificates then, and goes on.
-                "SIGHUP" => {}
-                signal => break signal,
-            }
+/// Prints a line from another thread, because standard output may be blocked or closed.
+fn announce(line: String) -> Result<(), Failure> {
+    let print = move || {
+        if output::line(&line).is_err() {
+            tracing::warn!(line, "cannot write to standard output");
         }
     };
-    let why = tokio::select! {
-        signal = asked => signal,
-        () = at_end_of(orphaned) => "end of standard input",
-    };
-    tracing::info!("shutting down on {why}");
+    let thread = std::thread::Builder::new().name("stdout".to_owned());
+    let started = thread.spawn(print).map(drop);
+    started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
 }
 
 fn config(args: ServeArgs) -> Result<Config, Failure> {
@@ -152,12 +162,14 @@ fn config(args: ServeArgs) -> Result<Config, Failure> {
     Ok(config)
 }
 
-fn start_log(args: &ServeArgs) -> Result<(), Failure> {
+fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&args.log)
         .map_err(|error| Failure::usage(format!("--log {}: {error}", args.log)))?;
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        // They would be written directly to standard error.
+.log_internal_errors(false)
+.with_writer(move || queue.clone());
     match args.log_format {
         LogFormat::Text => log.with_ansi(false).init(),
         LogFormat::Json => log.json().init(),
@@ -180,15 +192,6 @@ pub(crate) fn end_of_input() -> Result<oneshot::Receiver<()>, Failure> {
         })
         .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
     Ok(end)
-}
-
-async fn at_end_of(input: Option<oneshot::Receiver<()>>) {
-    match input {
-        Some(end) => {
-            end.await.ok();
-        }
-        None => std::future::pending().await,
-    }
 }
 
 /// What is wrong with the settings is bad usage, the rest is a failure.

@@ -6,6 +6,7 @@ mod cluster;
 mod consistency;
 mod members;
 mod plan;
+mod serve;
 mod support;
 mod transfer;
 mod usage;

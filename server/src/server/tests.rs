@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::pipeline::Failed;
-use crate::storage::Entry;
+use crate::storage::{Entry, Health, Stall};
 use crate::support::{
     Authority, CLUSTER, PATIENCE, Running, alone, eventually, get, hello, put, request,
 };
@@ -12,12 +12,12 @@ use annulet_protocol::codec;
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::message::FailureKind;
 use annulet_protocol::metadata::{BucketCommand, ChainQuestion, Offer};
+use annulet_protocol::status::StatusReply;
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Batch, Family, Slice, Span, Store, StoreError};
 use annulet_ring::metadata;
 use bytes::Bytes;
-use std::sync::atomic::AtomicUsize;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::Mutex;
 
 /// A store whose disk takes nothing once it is broken.
@@ -27,9 +27,10 @@ struct Frail {
     is_broken: AtomicBool,
     /// The next sync takes until the other end of this is dropped.
     hangs: std::sync::Mutex<Option<Receiver<()>>>,
-    /// Whether the next look at many records panics, and how often there was one.
+    /// Whether the next look at many records panics.
     is_faulty: AtomicBool,
-    looks: AtomicUsize,
+    /// The other end of `hangs` during a write stall, which cancelling ends.
+    stall: std::sync::Mutex<Option<Sender<()>>>,
 }
 
 impl Frail {
@@ -52,7 +53,6 @@ impl Store for Frail {
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
         if family == Family::Records {
-            self.looks.fetch_add(1, Ordering::Relaxed);
             assert!(!self.is_faulty.swap(false, Ordering::Relaxed), "a fault");
         }
         self.inner.range(family, span)
@@ -74,6 +74,22 @@ impl Store for Frail {
 }
 
 impl Engine for Frail {
+    fn health(&self) -> Health {
+        let stalled = Health {
+            stall: Stall::Stopped,
+            background_errors: 1,
+        };
+        self.stall
+            .lock()
+            .unwrap()
+            .as_ref()
+            .map_or_else(Health::default, |_| stalled)
+    }
+
+    fn cancel(&self) {
+        self.stall.lock().unwrap().take();
+    }
+
     fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
         Some(self.read(Family::Records, keys))
     }
@@ -136,14 +152,50 @@ async fn an_epoch_that_could_not_be_stored_is_no_fork() {
 }
 
 #[tokio::test]
-async fn a_fault_ends_nothing_that_a_server_does_by_itself() {
+async fn a_server_whose_background_task_panics_stops_with_an_error() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = alone(folder.path(), &Authority::new());
     config.limits.sweep_ms = 1;
     let store = Arc::new(Frail::default());
+    let server = over(&store, config).await;
     store.is_faulty.store(true, Ordering::Relaxed);
+    let error = Running::serve(server).ended().await.unwrap_err();
+    assert!(matches!(error, ServerError::TaskDied(_)), "{error}");
+}
+
+#[tokio::test]
+async fn a_write_stall_is_reported_and_does_not_keep_the_server_from_stopping() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let mut config = alone(folder.path(), &authority);
+    config.limits.stop_ms = 0;
+    let store = Arc::new(Frail::default());
     let server = Running::serve(over(&store, config).await);
-    eventually(async || store.looks.load(Ordering::Relaxed) > 1).await;
+    let identity = authority.issue(CLUSTER, "client");
+    let client = || authority.client(Some(&identity), b"http/1.1");
+    let caller = Mutex::new(server.caller(client()).await);
+    eventually(async || caller.lock().await.get("/readyz").await.status == 200).await;
+
+    let (ends, hangs) = channel();
+    *store.hangs.lock().unwrap() = Some(hangs);
+    *store.stall.lock().unwrap() = Some(ends);
+    let mut writer = server.caller(client()).await;
+    let write = tokio::spawn(async move { writer.operations(vec![put("a", "1")]).await });
+    eventually(async || store.hangs.lock().unwrap().is_none()).await;
+    let status = caller.lock().await.get("/v1/status").await;
+    let health = StatusReply::decode(&status.body).unwrap().health.unwrap();
+    assert!(
+        health.writes_stopped && health.background_errors == 1,
+        "{health:?}"
+    );
+    eventually(async || {
+        let metrics = caller.lock().await.get("/metrics").await.body;
+        let metrics = String::from_utf8_lossy(&metrics);
+        metrics.contains("annulet_store_write_stall 2\n")
+            && metrics.contains("annulet_store_background_errors_total 1\n")
+    })
+    .await;
+    write.abort();
     server.stop().await.unwrap();
 }
 

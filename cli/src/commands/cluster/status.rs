@@ -1,5 +1,6 @@
 //! `annulet cluster status`: how servers are, and how far it is with what moves.
 
+mod health;
 mod held_up;
 mod unavailable;
 
@@ -143,6 +144,7 @@ fn to_json(
                 "region": member.region,
                 "share": member.share,
                 "stored_bytes": member.report.as_ref().map(|report| report.stored_bytes),
+                "health": member.health.as_ref().map(health::to_json),
                 "error": member.error,
             })
         })
@@ -210,8 +212,9 @@ fn text(
     }
     output::table(&rows(view, members))?;
     for member in members {
-        if let Some(error) = &member.error {
-            output::line(&format!("{}: {error}", member.address))?;
+        let problems = member.health.iter().flat_map(health::problems);
+        for problem in member.error.clone().into_iter().chain(problems) {
+            output::line(&format!("{}: {problem}", member.address))?;
         }
     }
     moving(view, progress)?;

@@ -318,6 +318,7 @@ mod tests {
 
     fn says(id: u64, report: Option<StatusReport>) -> MemberStatus {
         MemberStatus {
+            health: None,
             id: NodeId(id),
             address: String::new(),
             state: "up",

@@ -1,13 +1,13 @@
 //! The operations that the server needs beyond a plain store: cached reads, usage and compaction.
 
 use super::{RocksStore, failed, name_of};
-use crate::storage::{Engine, Entry, SHORT_BYTES_MAX, Usage};
+use crate::storage::{Engine, Entry, Health, SHORT_BYTES_MAX, Stall, Usage};
 use annulet_replica::storage::{Family, StoreError};
 use bytes::Bytes;
 use rocksdb::ErrorKind;
 use rocksdb::properties::{
-    CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, ESTIMATE_PENDING_COMPACTION_BYTES,
-    LIVE_SST_FILES_SIZE,
+    ACTUAL_DELAYED_WRITE_RATE, BACKGROUND_ERRORS, CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS,
+    ESTIMATE_PENDING_COMPACTION_BYTES, IS_WRITE_STOPPED, LIVE_SST_FILES_SIZE,
 };
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -114,6 +114,24 @@ impl Engine for RocksStore {
             pending_compaction: self.sum(ESTIMATE_PENDING_COMPACTION_BYTES),
             keys: self.sum(ESTIMATE_NUM_KEYS),
         }
+    }
+
+    fn health(&self) -> Health {
+        // RocksDB keeps these for the whole database, with its default column family.
+        let number = |name| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
+        let stall = match (number(IS_WRITE_STOPPED), number(ACTUAL_DELAYED_WRITE_RATE)) {
+            (0, 0) => Stall::None,
+            (0, _) => Stall::Delayed,
+            _ => Stall::Stopped,
+        };
+        Health {
+            stall,
+            background_errors: number(BACKGROUND_ERRORS),
+        }
+    }
+
+    fn cancel(&self) {
+        self.db.cancel_all_background_work(false);
     }
 
     fn changes(&self) -> u64 {

@@ -1,0 +1,59 @@
+//! The problems that nodes report about themselves.
+
+use annulet::admin::NodeHealth;
+use serde_json::{Value, json};
+
+pub(super) fn to_json(health: &NodeHealth) -> Value {
+    json!({
+        "writes_delayed": health.writes_delayed,
+        "writes_stopped": health.writes_stopped,
+        "background_errors": health.background_errors,
+        "log_lines_dropped": health.log_lines_dropped,
+    })
+}
+
+/// One line for each problem.
+pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
+    let mut lines = Vec::new();
+    if health.writes_stopped || health.writes_delayed {
+        let how = if health.writes_stopped {
+            "stopped"
+        } else {
+            "delayed"
+        };
+        lines.push(format!(
+            "write stall: writes are {how} until compaction catches up"
+        ));
+    }
+    if health.background_errors > 0 {
+        lines.push(format!(
+            "failed flushes or compactions since its start: {}; check its disk and `store/LOG`",
+            health.background_errors
+        ));
+    }
+    if health.log_lines_dropped > 0 {
+        lines.push(format!(
+            "log lines dropped since its start: {}; check the reader of its standard error",
+            health.log_lines_dropped
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_problem_gets_a_line() {
+        let mut health = NodeHealth::default();
+        assert!(problems(&health).is_empty());
+        health.writes_delayed = true;
+        assert!(problems(&health)[0].contains("writes are delayed"));
+        health.writes_stopped = true;
+        health.background_errors = 2;
+        let lines = problems(&health);
+        assert!(lines[0].contains("writes are stopped"), "{lines:?}");
+        assert!(lines[1].contains("since its start: 2;"), "{lines:?}");
+    }
+}

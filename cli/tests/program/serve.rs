@@ -1,0 +1,125 @@
+//! A server process whose output is blocked or closed, or whose disk does not respond.
+
+use crate::support::{Dev, Place, listens, signal, wait_until};
+use std::cell::RefCell;
+use std::io::{PipeReader, PipeWriter, Write};
+use std::process::{Child, Stdio};
+
+/// A cluster of one server, which the test starts itself.
+struct Alone {
+    place: Place,
+    address: String,
+    process: RefCell<Child>,
+}
+
+impl Alone {
+    /// Starts the server with standard output and standard error going to `output`.
+    fn start(output: PipeWriter) -> Self {
+        let dev = Dev::start_with(&["--nodes", "1", "--dir", "cluster"], Place::new());
+        let address = dev.servers[0].1.clone();
+        let place = dev.stop();
+        let mut command = place.command(&["serve", "--log", "trace", "--config", CONFIG]);
+        command.stdin(Stdio::null());
+        command.stdout(output.try_clone().unwrap()).stderr(output);
+        let process = RefCell::new(command.spawn().unwrap());
+        wait_until(|| listens(&address));
+        Self {
+            place,
+            address,
+            process,
+        }
+    }
+
+    fn check_that_it_works(&self) {
+        let run = |args: &[&str]| self.place.run(args);
+        run(&[
+            "bucket",
+            "create",
+            "new",
+            "--mode",
+            "lww",
+            "--replicas",
+            "1",
+        ])
+        .expect(0);
+        run(&["put", "k", "v", "--bucket", "new"]).expect(0);
+    }
+
+    /// Sends SIGTERM, and gives the exit status.
+    fn stop(&self) -> Option<i32> {
+        signal(self.process.borrow().id(), "TERM");
+        let status = || self.process.borrow_mut().try_wait().unwrap();
+        wait_until(|| status().is_some());
+        status().unwrap().code()
+    }
+}
+
+impl Drop for Alone {
+    fn drop(&mut self) {
+        self.process.get_mut().kill().ok();
+        self.process.get_mut().wait().ok();
+    }
+}
+
+const CONFIG: &str = "cluster/node-1/server.toml";
+
+/// A pipe on which every write blocks.
+fn full_pipe() -> (PipeReader, PipeWriter) {
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&writer, true).unwrap();
+    while writer.write(b"\n").is_ok() {}
+    rustix::io::ioctl_fionbio(&writer, false).unwrap();
+    (reader, writer)
+}
+
+#[test]
+fn a_server_whose_log_reader_goes_away_works_and_counts_the_dropped_lines() {
+    let (reader, writer) = std::io::pipe().unwrap();
+    let server = Alone::start(writer);
+    drop(reader);
+    server.check_that_it_works();
+    let status = server.place.run(&["cluster", "status", "--json"]).object();
+    let dropped = &status["members"][0]["health"]["log_lines_dropped"];
+    assert!(dropped.as_u64().unwrap() > 0, "{status}");
+    let status = server.place.run(&["cluster", "status"]);
+    let line = format!("{}: log lines dropped", server.address);
+    assert!(status.text().contains(&line), "{status:?}");
+    assert_eq!(server.stop(), Some(0));
+}
+
+#[test]
+fn a_server_whose_output_is_never_read_works_and_stops() {
+    let (_reader, writer) = full_pipe();
+    let server = Alone::start(writer);
+    server.check_that_it_works();
+    assert_eq!(server.stop(), Some(0));
+}
+
+#[test]
+fn a_server_that_cannot_start_exits_although_its_log_is_blocked() {
+    let (_reader, writer) = full_pipe();
+    let place = Place::new();
+    let mut command = place.command(&["serve", "--config", "missing.toml"]);
+    let process = RefCell::new(command.stderr(writer).spawn().unwrap());
+    let status = || process.borrow_mut().try_wait().unwrap();
+    wait_until(|| status().is_some());
+    assert_eq!(status().unwrap().code(), Some(2));
+}
+
+/// Reading a FIFO that has a silent writer blocks as a read from a hung disk does.
+#[test]
+fn sigterm_ends_a_server_that_is_blocked_on_a_file() {
+    let place = Place::new();
+    let fifo = place.path("hung.toml");
+    let made = std::process::Command::new("mkfifo").arg(&fifo).status();
+    assert!(made.unwrap().success());
+    let process = place.command(&["serve", "--config", "hung.toml"]).spawn();
+    let server = Alone {
+        place,
+        address: String::new(),
+        process: RefCell::new(process.unwrap()),
+    };
+    // This returns once the server has opened the other end.
+    let _writer = std::fs::File::options().write(true).open(fifo).unwrap();
+    assert_eq!(server.stop(), Some(0));
+}
