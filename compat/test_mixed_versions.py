@@ -43,10 +43,13 @@ def test_every_cli_command(pair, tmp_path):
     assert found <= names.listed("json")
 
 
-def test_a_node_is_replaced_by_one_of_the_other_version(pair, tmp_path):
+def test_a_node_is_replaced_by_one_of_the_other_version(pair, current, tmp_path):
     joiner, server = pair
     entries = {f"key-{n}": value_of(f"key-{n}") for n in range(100)}
     lay_out(server, tmp_path / "cluster", partitions=8)
+    if server == current:
+        # Otherwise the cluster raises its feature level, and the older node cannot join.
+        substitute(tmp_path / "cluster/cluster.toml", r"\A", "feature_level_max = 1\n")
     with Cluster(server, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
         with stored.connect(cluster.profile) as client:

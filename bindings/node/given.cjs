@@ -181,6 +181,7 @@ const TAKERS = {
   cursor: (name, given) => text(name, given ?? undefined),
   durability: text,
   expiresAtMs: moment,
+  graceMs: number,
   idleAfterMs: number,
   level: text,
   merge: text,

@@ -25,9 +25,10 @@ const creating = options(
   'writeLevel',
   'ttlMs',
   'merge',
+  'graceMs',
   'signal',
 )
-const setting = options('readLevel', 'writeLevel', 'ttlMs', 'signal')
+const setting = options('readLevel', 'writeLevel', 'ttlMs', 'graceMs', 'signal')
 const connecting = options(
   'profile',
   'timeoutMs',
@@ -300,7 +301,7 @@ class Client {
 
   createBucket(name, given) {
     return run(creating, given, read.policy, (id, options) => {
-      const { mode, replicas, durability, readLevel, writeLevel, ttlMs, merge } = options
+      const { mode, replicas, durability, readLevel, writeLevel, ttlMs, merge, graceMs } = options
       return this.#native.createBucket(
         port,
         id,
@@ -312,13 +313,14 @@ class Client {
         writeLevel,
         ttlMs,
         merge,
+        graceMs,
       )
     })
   }
 
   setBucket(name, given) {
-    return run(setting, given, read.policy, (id, { readLevel, writeLevel, ttlMs }) =>
-      this.#native.setBucket(port, id, words('a name', name), readLevel, writeLevel, ttlMs),
+    return run(setting, given, read.policy, (id, { readLevel, writeLevel, ttlMs, graceMs }) =>
+      this.#native.setBucket(port, id, words('a name', name), readLevel, writeLevel, ttlMs, graceMs),
     )
   }
 

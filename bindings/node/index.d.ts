@@ -136,6 +136,8 @@ export declare class BucketPolicy {
   /** How long a value lives if its writer does not say; `null`: for good. */
   readonly ttlMs: number | null
   readonly merge: Merge | null
+  /** How long tombstones and expired records are kept before they are purged. */
+  readonly graceMs: number
 }
 
 export interface CallOptions {
@@ -194,12 +196,16 @@ export interface CreateBucketOptions extends CallOptions {
   writeLevel?: Level | undefined
   ttlMs?: number | undefined
   merge?: Merge | undefined
+  /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
+  graceMs?: number | undefined
 }
 
 export interface SetBucketOptions extends CallOptions {
   readLevel?: Level | undefined
   writeLevel?: Level | undefined
   ttlMs?: number | undefined
+  /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
+  graceMs?: number | undefined
 }
 
 export interface ConnectOptions extends CallOptions {

@@ -65,6 +65,7 @@ class BucketPolicy {
     this.writeLevel = parcel.text()
     this.ttlMs = parcel.maybe(number)
     this.merge = parcel.maybe(text)
+    this.graceMs = parcel.number()
   }
 }
 

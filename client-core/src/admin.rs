@@ -8,10 +8,11 @@
 //! | Preview a rebalance | [`plan`] | [`RingChange`], [`RebalancePlan`] |
 //! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
 //! | Check before a restart | [`safe_to_stop`] | [`StopReply`] |
+//! | Follow an upgrade | [`feature_status`] | [`FeatureStatus`], [`Holdout`] |
 //! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
 //!
-//! These types are also available at the crate root, where their paths are deprecated. Nine have
-//! another name there:
+//! Most of these types are also available at the crate root, where their paths are deprecated. Nine
+//! have another name there:
 //!
 //! | Deprecated | Use |
 //! |---|---|
@@ -31,15 +32,19 @@
 //! [`remove_member`]: crate::Client::remove_member
 //! [`plan`]: crate::Client::plan
 //! [`safe_to_stop`]: crate::Client::safe_to_stop
+//! [`feature_status`]: crate::Client::feature_status
 //! [`recover`]: crate::Client::recover
 
 pub(crate) mod buckets;
 mod changes;
+mod features;
 mod members;
 mod plan;
 mod recover;
 
 pub use crate::client::{MemberHints, MemberStatus};
+#[doc(inline)]
+pub use annulet_protocol::features::Holdout;
 #[doc(inline)]
 pub use annulet_protocol::hints::HintsReport;
 #[doc(inline)]
@@ -65,5 +70,6 @@ pub use annulet_ring::rebalance::plan::{
     JoiningNode, MemberPlan, PlanNode, RebalancePlan, RegionZones, RingChange, Transfer,
     UnusableCapacity, UnusableCause,
 };
+pub use features::FeatureStatus;
 pub use members::MemberChanges;
 pub use plan::{MoveProgress, Progress, ReplicaProgress};

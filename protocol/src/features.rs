@@ -8,9 +8,11 @@
 //! the new behaviour starts.
 
 use crate::bounded;
+use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
-use crate::view::View;
+use crate::view::{Member, View};
 use serde::{Deserialize, Serialize};
+use std::fmt;
 
 /// The level of the first release, whose nodes report no level.
 pub const BASE: u32 = 1;
@@ -101,6 +103,38 @@ impl View {
     }
 }
 
+/// A node that keeps the cluster's feature level from rising.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holdout {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's `host:port`.
+    pub address: String,
+    /// The highest level that the node supports, or `None` if it did not answer.
+    pub level: Option<u32>,
+}
+
+impl Holdout {
+    #[doc(hidden)]
+    pub fn new(member: &Member, level: Option<u32>) -> Self {
+        Self {
+            id: member.id,
+            address: member.address.clone(),
+            level,
+        }
+    }
+}
+
+impl fmt::Display for Holdout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.level {
+            Some(level) => write!(f, "{} (level {level})", self.address),
+            None => write!(f, "{} (no answer)", self.address),
+        }
+    }
+}
+
 /// Checks that a bucket can have this grace period.
 ///
 /// # Errors
@@ -114,4 +148,13 @@ pub fn check_grace_ms(ms: u64) -> Result<(), String> {
         GRACE_MS_MIN / 1_000,
         GRACE_MS_MAX / 86_400_000
     ))
+}
+
+/// The level of a message that states none.
+pub(crate) fn base() -> u32 {
+    BASE
+}
+
+pub(crate) fn is_base(level: &u32) -> bool {
+    *level == BASE
 }

@@ -440,6 +440,12 @@ pub struct Hello {
     /// Where it would look for the one whom it speaks to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
+    /// The highest feature level that the sender supports.
+    #[serde(
+        default = "crate::features::base",
+        skip_serializing_if = "crate::features::is_base"
+    )]
+    pub feature_level: u32,
 }
 
 /// What tells the data of a member from any other that it may have had: an empty disk, or a copy

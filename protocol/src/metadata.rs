@@ -111,6 +111,10 @@ pub struct EpochRecord {
     /// How many owners each list is to have from now on, if that changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub list_length: Option<u8>,
+    /// The cluster's feature level from this epoch on, if it rises. Above the base level, a record
+    /// that admits a node must state it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<u32>,
 }
 
 tagged! {
@@ -167,7 +171,18 @@ tagged! {
         Set(BucketSettings) = "set",
         /// It is there no more, and its number is never used again.
         Deleted(BucketGone) = "deleted",
+        /// Its grace period changes. Requires feature level [`PURGE`](crate::features::PURGE).
+        Grace(BucketGrace) = "grace",
     }
+}
+
+/// A bucket's new grace period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketGrace {
+    /// The bucket.
+    pub number: u32,
+    /// The grace period, in milliseconds.
+    pub grace_ms: u64,
 }
 
 /// What may change of a bucket, all of it as it is from now on.
@@ -426,6 +441,12 @@ pub struct Deltas {
     /// The records that follow that epoch; not all, if they are too many for one message.
     #[serde(deserialize_with = "bounded::list::<EPOCHS_MAX, _, _>")]
     pub records: Vec<Bytes>,
+    /// The highest feature level that the answering node supports.
+    #[serde(
+        default = "crate::features::base",
+        skip_serializing_if = "crate::features::is_base"
+    )]
+    pub feature_level: u32,
 }
 
 /// A request to create, change or delete a bucket.
@@ -448,7 +469,30 @@ tagged! {
         Set(SetBucket) = "set",
         /// Delete it, with all that is in it.
         Delete(DeleteBucket) = "delete",
+        /// Like `Create`, with a grace period. An older node refuses an unknown command, whereas it
+        /// would ignore an unknown field.
+        CreateWithGrace(CreateWithGrace) = "create_with_grace",
+        /// Like `Set`, with a grace period.
+        SetWithGrace(SetWithGrace) = "set_with_grace",
     }
+}
+
+/// Creates a bucket with a grace period.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CreateWithGrace {
+    /// The bucket. The cluster assigns its number.
+    pub bucket: Bucket,
+    /// The grace period, in milliseconds.
+    pub grace_ms: u64,
+}
+
+/// Changes a bucket's grace period, and possibly more of its policy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetWithGrace {
+    /// The bucket and the other changes.
+    pub set: SetBucket,
+    /// The grace period, in milliseconds.
+    pub grace_ms: u64,
 }
 
 /// Changes a bucket's policy; what is left out stays.
@@ -648,6 +692,7 @@ mod tests {
             lists: (0..LIST_CHANGES_MAX).map(list).collect(),
             doubles: true,
             list_length: Some(REPLICAS_MAX as u8),
+            feature_level: Some(u32::MAX),
             ..EpochRecord::default()
         };
         let bytes = longest.encode();

@@ -33,6 +33,7 @@ mod tests;
 use crate::acceptor::{Accepted, Acceptor, Rejection};
 use crate::rebalance::ownership::{self, RangeOwnership};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
+use annulet_protocol::features;
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
 use annulet_protocol::limits::EPOCHS_MAX;
 use annulet_protocol::metadata::{
@@ -453,6 +454,7 @@ impl MetadataLog {
             // What was before the chain of a server that joined begins is not known here.
             fork: !holds && after.number >= self.first.number && !newer,
             records,
+            feature_level: features::SUPPORTED,
         })
     }
 

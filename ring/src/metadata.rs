@@ -13,6 +13,7 @@
 //! | lists converge on a balanced table, and leaving nodes are removed | [`reconcile`] |
 //! | which node proposes those steps, which nodes it asks first and waits for | [`controller`] |
 //! | a joint partition's current and next lists differ by one node | `preference_lists` |
+//! | the feature level rises once all members support it, and never falls | [`features`] |
 //! | a command becomes a record on top of a view, if it still applies | [`propose`] |
 //! | one record follows each epoch, and is stored before it takes effect | [`proposer`] |
 //! | two nodes whose logs have diverged do not both keep running | [`relation`] |
@@ -26,6 +27,7 @@
 //! [`controller`]: crate::rebalance::controller
 
 mod command;
+pub mod features;
 mod members;
 mod preference_lists;
 pub mod proposer;
@@ -36,12 +38,16 @@ pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
+use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::EpochHash;
+use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
-    self, BucketChange, BucketGone, EpochId, EpochRecord, ListChange,
+    self, BucketChange, BucketGone, BucketGrace, EpochId, EpochRecord, ListChange,
 };
 use annulet_protocol::view::{MemberState, Tip, View};
-pub use command::{Rejection, activate, propose, propose_join, propose_member, taken_by};
+pub use command::{
+    Rejection, activate, default_grace_ms, propose, propose_join, propose_member, taken_by,
+};
 pub(crate) use preference_lists::check_length;
 
 /// Begins a chain with a view: gives it keepers, and a hash over all of it but the addresses of its
@@ -140,6 +146,7 @@ fn only_begins_anew(record: &EpochRecord) -> bool {
 }
 
 fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), String> {
+    features::change(view, record)?;
     if record.doubles {
         preference_lists::double(view)?;
     }
@@ -208,6 +215,12 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
         BucketChange::Deleted(BucketGone { number }) => {
             bucket_mut(view, *number)?;
             view.buckets.retain(|bucket| bucket.number != *number);
+            view.tip.features.set_grace_ms(*number, GRACE_MS);
+        }
+        BucketChange::Grace(BucketGrace { number, grace_ms }) => {
+            features::require(view, "a grace period", PURGE)?;
+            bucket_mut(view, *number)?;
+            view.tip.features.set_grace_ms(*number, *grace_ms);
         }
         BucketChange::Unknown => return Err("the bucket change requires a newer version".into()),
     }

@@ -4,6 +4,7 @@
 
 use crate::config::is_address;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::features::BASE;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_DEFAULT};
@@ -45,6 +46,10 @@ pub struct ClusterFile {
     /// Owners of each arc in each region, 1 to 7; no bucket can have more replicas.
     #[serde(default = "default_list_length")]
     pub list_length: u8,
+    /// The highest feature level that this node reports. It is not part of the view. At 1 no epoch
+    /// raises the level, so the file stays editable and older nodes can join, but nothing is purged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level_max: Option<u32>,
     /// The servers.
     #[serde(default, rename = "member")]
     pub members: Vec<MemberEntry>,
@@ -114,6 +119,7 @@ impl ClusterFile {
             value_bytes_max: default_value_bytes_max(),
             partitions: default_partitions(),
             list_length: default_list_length(),
+            feature_level_max: None,
             members,
             buckets: Vec::new(),
         }
@@ -194,6 +200,9 @@ impl ClusterFile {
         }
         if self.seed > i64::MAX as u64 {
             return Err("the seed must be below 2^63".into());
+        }
+        if self.feature_level_max.is_some_and(|level| level < BASE) {
+            return Err(format!("feature_level_max must be at least {BASE}"));
         }
         no_two("members have id", self.members.iter().map(|m| m.id))?;
         no_two(

@@ -96,6 +96,7 @@ impl State {
             store: self.known.of(self.node),
             known: known.map(|mark| KnownStore { node: to, mark }),
             peer_address: peer.map(|peer| peer.address.clone()),
+            feature_level: self.epochs.levels.own,
             ..served.hello(self.node, time_ms, disk, first)
         }
     }

@@ -10,8 +10,9 @@
 //! - `propose`: turns a change into the next epoch, and completes unfinished epochs
 //! - `recover`: forced reconfiguration, when an operator declares the voters lost
 //! - [`follow`]: fetches newer epochs from peers; `reconcile`: proposes automatic changes
-//! - [`membership`]: joins this node to the cluster
+//! - [`membership`]: joins this node to the cluster; [`features`]: raises the feature level
 
+pub(crate) mod features;
 pub(crate) mod first_view;
 pub(crate) mod follow;
 pub(crate) mod membership;
@@ -34,6 +35,7 @@ use annulet_replica::metadata::incarnation::Objection;
 use annulet_replica::metadata::{MetadataLog, Step};
 use annulet_replica::rebalance::drain;
 use annulet_replica::storage::{Change, StoreError};
+use features::Levels;
 use follow::LookUps;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -72,6 +74,7 @@ pub(crate) struct Metadata {
     /// Names this life of the server in its ballots.
     proposer: Incarnation,
     look_ups: LookUps,
+    pub(crate) levels: Levels,
     /// Whether the others were greeted since the start, and nobody knew the data of this server's
     /// member to be lost.
     introduced: watch::Sender<bool>,
@@ -81,7 +84,13 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    pub(crate) fn new(chain: MetadataLog, current: Arc<Current>, proposer: Incarnation) -> Self {
+    /// `level` is the feature level that this node reports.
+    pub(crate) fn new(
+        chain: MetadataLog,
+        current: Arc<Current>,
+        proposer: Incarnation,
+        level: u32,
+    ) -> Self {
         Self {
             first: chain.first(),
             chain: Arc::new(Mutex::new(chain)),
@@ -91,6 +100,7 @@ impl Metadata {
             turn: Mutex::default(),
             proposer,
             look_ups: LookUps::default(),
+            levels: Levels::new(level),
             introduced: watch::Sender::new(false),
             begun: watch::Sender::new(false),
             ended: OnceLock::new(),
@@ -168,9 +178,12 @@ pub(crate) async fn run(state: Arc<State>) {
     state.epochs.introduced.send_replace(true);
     // Not before: who starts at the same time says nothing of its chain until then either.
     follow::ask_majority(&state).await;
+    // The last node to start has heard all others, so a cluster that is ready has its level.
+    features::try_raise(&state).await;
     state.epochs.begun.send_replace(true);
     tokio::join!(
         finish(&state),
+        features::run(&state),
         reconcile::run(&state),
         membership::run(&state)
     );
@@ -279,10 +292,13 @@ fn unreadable(error: &StoreError) -> ChainAnswer {
 pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas, StoreError> {
     // Votes and new epochs need the same lock, and wait for one such reader at most.
     let _turn = state.epochs.told.lock().await;
-    in_chain(state, move |chain, state| {
+    let deltas = in_chain(state, move |chain, state| {
         chain.deltas(&Plain(state.pipeline.engine()), after)
+    });
+    Ok(Deltas {
+        feature_level: state.epochs.levels.own,
+        ..deltas.await?
     })
-    .await
 }
 
 /// What is held here after an epoch, to be offered to a server that ends with it.

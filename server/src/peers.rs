@@ -20,7 +20,7 @@ mod offset;
 use crate::clock;
 use crate::config::Limits;
 use crate::http::State;
-use crate::metadata::follow;
+use crate::metadata::{features, follow};
 use crate::pipeline::Failed;
 use crate::random;
 use crate::tls::Tls;
@@ -371,7 +371,9 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
         let limits = (GREETING, REQUEST_OVERHEAD_BYTES);
         let body = state.links.post(view, node, message, limits).await.ok()?;
         let theirs = codec::decode_hello(&body).ok()?;
-        (theirs.node == node).then_some(theirs)
+        let theirs = (theirs.node == node).then_some(theirs)?;
+        features::heard(state, &theirs);
+        Some(theirs)
     };
     let asked = stream::iter(nodes).map(ask).buffer_unordered(ASKED_MAX);
     asked.filter_map(std::future::ready).collect().await
@@ -397,6 +399,7 @@ async fn say_hello(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Greeted
     if theirs.cluster != ours.cluster {
         return Err(format!("the node belongs to cluster {}", theirs.cluster));
     }
+    features::heard(state, &theirs);
     let heard = incarnation::hear(state, &theirs).await;
     heard.map_err(|Failed| "this node is shutting down")?;
     // Until the chain goes on, the cluster files say where all are.

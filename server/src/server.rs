@@ -105,10 +105,10 @@ impl Server {
     ) -> Result<Self, ServerError> {
         config.validate().map_err(ServerError::Config)?;
         let first = FirstView::of(&config)?;
-        if let FirstView::File(view, _) = &first {
+        if let FirstView::File(view, ..) = &first {
             check_memory(&config, view)?;
         }
-        let cluster = first.cluster();
+        let (cluster, level) = (first.cluster(), first.feature_level());
         let tls = Tls::load(config.tls_files(), cluster, config.advertised());
         let tls = tls.map_err(ServerError::Tls)?;
         let owner = Owner {
@@ -158,7 +158,7 @@ impl Server {
             metrics,
             memory,
             stopping: AtomicBool::new(false),
-            epochs: Metadata::new(chain, current, Incarnation(random::bytes()?)),
+            epochs: Metadata::new(chain, current, Incarnation(random::bytes()?), level),
             limits: config.limits,
             seeds: config.join,
         };

@@ -97,6 +97,7 @@ impl Client {
         write_level: Option<String>,
         ttl_ms: Option<f64>,
         merge: Option<String>,
+        grace_ms: Option<f64>,
     ) {
         let options = BucketOptions {
             mode,
@@ -106,11 +107,13 @@ impl Client {
             write_level,
             ttl_ms,
             merge,
+            grace_ms,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }
 
     #[napi]
+    #[allow(clippy::too_many_arguments, reason = "each is an option in JavaScript")]
     pub fn set_bucket(
         &self,
         port: &Port,
@@ -119,11 +122,13 @@ impl Client {
         read_level: Option<String>,
         write_level: Option<String>,
         ttl_ms: Option<f64>,
+        grace_ms: Option<f64>,
     ) {
         let changes = BucketChanges {
             read_level,
             write_level,
             ttl_ms,
+            grace_ms,
         };
         port.begin(id, self.client.set_bucket(name, changes));
     }

@@ -126,6 +126,7 @@ impl Show for facade::BucketPolicy {
         parcel.text(&self.write_level);
         parcel.maybe(self.ttl_ms, milliseconds);
         parcel.maybe(self.merge.as_deref(), Parcel::text);
+        milliseconds(parcel, self.grace_ms);
     }
 }
 

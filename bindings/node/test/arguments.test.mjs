@@ -237,7 +237,8 @@ const SETTINGS = [
   'signal',
 ]
 const POLICIES = [
-  'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'signal',
+  'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',
+  'signal',
 ]
 const REFUSED = Symbol('refused')
 

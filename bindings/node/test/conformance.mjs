@@ -177,7 +177,7 @@ class Runner {
       case 'create_bucket':
       case 'set_bucket': {
         const names = ['mode', 'replicas', 'durability', 'read_level', 'write_level', 'ttl_ms']
-        const options = this.options(step, ...names, 'merge')
+        const options = this.options(step, ...names, 'merge', 'grace_ms')
         return client[camel(step.do)](this.name(step, 'name'), options)
       }
       case 'delete_bucket':

@@ -92,6 +92,7 @@ impl Client {
         write_level: Option<String>,
         ttl: Option<Milliseconds>,
         merge: Option<String>,
+        grace: Option<Milliseconds>,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -101,6 +102,7 @@ impl Client {
             write_level,
             ttl_ms: ttl.map(|ms| ms.0),
             merge,
+            grace_ms: grace.map(|ms| ms.0),
         };
         Operation::new(self.client.create_bucket(name, options))
     }
@@ -111,11 +113,13 @@ impl Client {
         read_level: Option<String>,
         write_level: Option<String>,
         ttl: Option<Milliseconds>,
+        grace: Option<Milliseconds>,
     ) -> Operation {
         let changes = BucketChanges {
             read_level,
             write_level,
             ttl_ms: ttl.map(|ms| ms.0),
+            grace_ms: grace.map(|ms| ms.0),
         };
         Operation::new(self.client.set_bucket(name, changes))
     }

@@ -57,6 +57,8 @@ pub(crate) struct BucketPolicy {
     /// In seconds.
     ttl: Option<f64>,
     merge: Option<String>,
+    /// In seconds.
+    grace: f64,
 }
 
 /// For fewer bytes there is memory, or there is none for anything.
@@ -207,6 +209,7 @@ impl Show for facade::BucketPolicy {
             write_level: self.write_level,
             ttl: seconds(self.ttl_ms),
             merge: self.merge,
+            grace: self.grace_ms as f64 / 1e3,
         };
         policy.into_bound_py_any(py)
     }

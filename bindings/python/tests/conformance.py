@@ -102,6 +102,8 @@ class Runner:
             return None if at is None else at * 1000
         if name == "ttl_ms":
             return None if shown.ttl is None else shown.ttl * 1000
+        if name == "grace_ms":
+            return shown.grace * 1000
         if name == "says":
             return shown.message
         return getattr(shown, name)
@@ -202,8 +204,9 @@ class Runner:
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
             options = {name: step[name] for name in names if name in step}
-            if "ttl_ms" in step:
-                options["ttl"] = seconds(step["ttl_ms"])
+            for name in ("ttl", "grace"):
+                if f"{name}_ms" in step:
+                    options[name] = seconds(step[f"{name}_ms"])
             return await self.settle(getattr(client, do)(self.name(step, "name"), **options))
         of = self.sessions[step["session"]] if "session" in step else client
         bucket = of.bucket(self.name(step, "bucket"))

@@ -151,7 +151,7 @@ SETTINGS = (
     "check_one_in",
 )  # fmt: skip
 
-POLICIES = ("mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge")
+POLICIES = ("mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace")
 
 REFUSED = object()
 

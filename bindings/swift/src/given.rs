@@ -54,6 +54,7 @@ pub(crate) struct BucketOptions {
     write_level: Option<String>,
     ttl_ms: Option<f64>,
     merge: Option<String>,
+    grace_ms: Option<f64>,
 }
 
 /// See [`facade::BucketChanges`].
@@ -62,6 +63,7 @@ pub(crate) struct BucketChanges {
     read_level: Option<String>,
     write_level: Option<String>,
     ttl_ms: Option<f64>,
+    grace_ms: Option<f64>,
 }
 
 /// A value that is to be put.
@@ -130,6 +132,7 @@ impl From<BucketOptions> for facade::BucketOptions {
             write_level: given.write_level,
             ttl_ms: given.ttl_ms,
             merge: given.merge,
+            grace_ms: given.grace_ms,
         }
     }
 }
@@ -140,6 +143,7 @@ impl From<BucketChanges> for facade::BucketChanges {
             read_level: given.read_level,
             write_level: given.write_level,
             ttl_ms: given.ttl_ms,
+            grace_ms: given.grace_ms,
         }
     }
 }

@@ -115,6 +115,7 @@ pub(crate) struct BucketPolicy {
     write_level: String,
     ttl_ms: Option<u64>,
     merge: Option<String>,
+    grace_ms: u64,
 }
 
 /// See [`facade::Committed`].
@@ -254,6 +255,7 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             write_level,
             ttl_ms,
             merge,
+            grace_ms,
         } = policy;
         Self {
             name,
@@ -264,6 +266,7 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             write_level,
             ttl_ms,
             merge,
+            grace_ms,
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::args::Common;
 use crate::confirm::confirmed;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output, units};
+use annulet::admin::View;
 use annulet::{
     BucketChanges, BucketOptions, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level,
     Merge, Mode, Ttl,
@@ -11,12 +12,14 @@ use annulet::{
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
+use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {
     /// Create a bucket (requires an admin certificate)
     Create(CreateArgs),
-    /// Change a bucket's default TTL or consistency levels (requires an admin certificate)
+    /// Change a bucket's default TTL, grace period or consistency levels (requires an admin
+    /// certificate)
     Set(SetArgs),
     /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
     /// an admin certificate)
@@ -50,6 +53,10 @@ pub(crate) struct CreateArgs {
     /// Default TTL for writes that specify none [default: never]
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
+    /// How long tombstones and expired records are kept before they are purged, 10s to 365d
+    /// [default: 7d, or a shorter --ttl but at least 1h]
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    grace: Option<Duration>,
     /// When writes are acknowledged: group (after fsync) or async (up to 10 ms before fsync).
     /// Cannot be changed later
     #[arg(long, default_value = "group")]
@@ -73,6 +80,9 @@ pub(crate) struct SetArgs {
     /// Default TTL for future writes that specify none; `never` means no expiry
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
+    /// How long tombstones and expired records are kept before they are purged, 10s to 365d
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    grace: Option<Duration>,
     /// Default consistency level for reads
     #[arg(long, value_name = "LEVEL")]
     read: Option<Level>,
@@ -87,9 +97,9 @@ pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit,
         BucketCommand::Create(args) => create(&client, args, common).await,
         BucketCommand::Set(args) => set(&client, args, common).await,
         BucketCommand::Delete { name, yes } => delete(&client, &name, yes, common).await,
-        BucketCommand::List => list(&client.buckets().await?, common),
+        BucketCommand::List => list(&client.buckets().await?, &client.view(), common),
         BucketCommand::Show { name } => match find(&client, &name).await? {
-            Some(bucket) => show(&bucket, "found", common),
+            Some(bucket) => show(&bucket, &client.view(), "found", common),
             None => missing(&name, common),
         },
     };
@@ -110,13 +120,17 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
         },
         ..BucketOptions::new(args.mode)
     };
-    let made = client.create_bucket(&args.name, &options).await;
-    show(&made.map_err(refused)?, "created", common)
+    let name = &args.name;
+    let made = match args.grace {
+        Some(grace) => client.create_bucket_with_grace(name, &options, grace).await,
+        None => client.create_bucket(name, &options).await,
+    };
+    show(&made.map_err(refused)?, &client.view(), "created", common)
 }
 
 async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Failure> {
-    if args.ttl.is_none() && args.read.is_none() && args.write.is_none() {
-        let why = "nothing to change: specify --ttl, --read or --write";
+    if args.ttl.is_none() && args.grace.is_none() && args.read.is_none() && args.write.is_none() {
+        let why = "nothing to change: specify --ttl, --grace, --read or --write";
         return Err(Failure::usage(why));
     }
     if find(client, &args.name).await?.is_none() {
@@ -126,9 +140,15 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
         ttl: args.ttl.unwrap_or_default(),
         read_level: args.read,
         write_level: args.write,
+        grace: args.grace,
     };
     let changed = client.set_bucket(&args.name, &changes).await;
-    show(&changed.map_err(refused)?, "changed", common)
+    show(
+        &changed.map_err(refused)?,
+        &client.view(),
+        "changed",
+        common,
+    )
 }
 
 async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Result<Exit, Failure> {
@@ -188,9 +208,9 @@ fn refused(error: annulet::Error) -> Failure {
     Failure::from(error).advise(advice)
 }
 
-fn list(buckets: &[Bucket], common: &Common) -> Result<Exit, Failure> {
+fn list(buckets: &[Bucket], view: &View, common: &Common) -> Result<Exit, Failure> {
     if common.json {
-        let buckets: Vec<Value> = buckets.iter().map(to_json).collect();
+        let buckets: Vec<Value> = buckets.iter().map(|bucket| to_json(bucket, view)).collect();
         output::json(&json!({ "buckets": buckets }))?;
         return Ok(Exit::Done);
     }
@@ -202,6 +222,7 @@ fn list(buckets: &[Bucket], common: &Common) -> Result<Exit, Failure> {
         "WRITE",
         "DURABILITY",
         "TTL",
+        "GRACE",
     ];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(buckets.iter().map(|bucket| {
@@ -213,6 +234,7 @@ fn list(buckets: &[Bucket], common: &Common) -> Result<Exit, Failure> {
             bucket.write_level.to_string(),
             bucket.durability.to_string(),
             ttl(bucket),
+            duration(view.grace_ms(bucket.number)),
         ]
     }));
     output::table(&rows)?;
@@ -220,9 +242,9 @@ fn list(buckets: &[Bucket], common: &Common) -> Result<Exit, Failure> {
 }
 
 /// Prints a bucket; `what` became of it is what JSON says.
-fn show(bucket: &Bucket, what: &str, common: &Common) -> Result<Exit, Failure> {
+fn show(bucket: &Bucket, view: &View, what: &str, common: &Common) -> Result<Exit, Failure> {
     if common.json {
-        let mut object = to_json(bucket);
+        let mut object = to_json(bucket, view);
         object[what] = true.into();
         output::json(&object)?;
         return Ok(Exit::Done);
@@ -237,6 +259,7 @@ fn show(bucket: &Bucket, what: &str, common: &Common) -> Result<Exit, Failure> {
         ("durability", bucket.durability.to_string()),
         ("merge", merge(bucket).unwrap_or("-").to_owned()),
         ("time to live", ttl(bucket)),
+        ("grace period", duration(view.grace_ms(bucket.number))),
     ];
     let rows: Vec<Vec<String>> = lines
         .map(|(name, value)| vec![name.to_owned(), value])
@@ -245,7 +268,7 @@ fn show(bucket: &Bucket, what: &str, common: &Common) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn to_json(bucket: &Bucket) -> Value {
+fn to_json(bucket: &Bucket, view: &View) -> Value {
     json!({
         "name": bucket.name,
         "number": bucket.number,
@@ -255,6 +278,7 @@ fn to_json(bucket: &Bucket) -> Value {
         "write_level": bucket.write_level.to_string(),
         "durability": bucket.durability.to_string(),
         "ttl_ms": bucket.ttl_ms,
+        "grace_ms": view.grace_ms(bucket.number),
         "merge": merge(bucket),
     })
 }
@@ -265,7 +289,11 @@ fn merge(bucket: &Bucket) -> Option<&'static str> {
 
 fn ttl(bucket: &Bucket) -> String {
     match bucket.ttl_ms {
-        Some(ms) => humantime::format_duration(std::time::Duration::from_millis(ms)).to_string(),
+        Some(ms) => duration(ms),
         None => "never ends".to_owned(),
     }
+}
+
+fn duration(ms: u64) -> String {
+    humantime::format_duration(Duration::from_millis(ms)).to_string()
 }

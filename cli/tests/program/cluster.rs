@@ -312,7 +312,7 @@ fn the_cluster_its_buckets_and_a_benchmark_are_shown() {
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(
         (&status["epoch"], &status["moves"]),
-        (&json!(1), &json!([]))
+        (&json!(2), &json!([]))
     );
     assert_eq!(
         (&status["partitions"], &status["under_replicated"]),
@@ -392,6 +392,7 @@ fn buckets_change(dev: &Dev) {
         "write_level",
         "durability",
         "ttl_ms",
+        "grace_ms",
         "merge",
         "created",
     ];
@@ -404,9 +405,11 @@ fn buckets_change(dev: &Dev) {
     assert!(again.stderr.contains("Conflict"), "{again:?}");
     dev.run(&["put", "k", "v", "--bucket", "carts"]).expect(0);
 
-    let set = ["bucket", "set", "carts", "--ttl", "never", "--write", "all"];
+    let set = "bucket set carts --ttl never --write all --grace 10s";
+    let set: Vec<&str> = set.split_whitespace().collect();
     let set = dev.run(&set).expect(0);
     assert!(set.text().contains("never ends"), "{set:?}");
+    assert!(set.text().ends_with(" 10s"), "{set:?}");
     dev.run(&["bucket", "set", "carts"]).expect(2);
     dev.run(&["bucket", "set", "nowhere", "--ttl", "1h"])
         .expect(1);
@@ -423,6 +426,7 @@ fn buckets_change(dev: &Dev) {
         "--replicas 9",
         "--mode last",
         "--ttl 0",
+        "--grace 9s",
         "--durability no",
     ] {
         let args = ["bucket", "create", "bad", "--mode", "lww"];
@@ -441,7 +445,7 @@ fn buckets_change(dev: &Dev) {
     assert_eq!(made["number"], json!(4), "another one");
     dev.run(&["get", "k", "--bucket", "carts"]).expect(1);
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-    assert_eq!(status["epoch"], json!(7));
+    assert_eq!(status["epoch"], json!(8));
     assert_eq!(status["keepers"].as_array().map(Vec::len), Some(3));
 }
 

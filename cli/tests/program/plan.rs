@@ -75,7 +75,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
     assert_eq!(
         (&status["epoch"], &status["moves"]),
-        (&json!(1), &json!([]))
+        (&json!(2), &json!([]))
     );
     assert_eq!(status["progress"]["seconds_left"], json!(0));
 }
@@ -241,7 +241,7 @@ fn what_the_servers_refuse_stops_the_changes_and_says_what_was_not_done() {
         "{refused:?}"
     );
     let status = dev.run(&["cluster", "status", "--json"]).expect(0).object();
-    assert_eq!(status["epoch"], json!(1));
+    assert_eq!(status["epoch"], json!(2), "only the feature level rose");
 }
 
 #[test]

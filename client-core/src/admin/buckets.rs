@@ -9,16 +9,18 @@ use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::codec;
+use annulet_protocol::features::{self, PURGE};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
-    BucketCommand, BucketReply, BucketRequest, DeleteBucket, SetBucket, number_of,
+    BucketCommand, BucketReply, BucketRequest, CreateWithGrace, DeleteBucket, SetBucket,
+    SetWithGrace, number_of,
 };
 use annulet_protocol::siblings::merges::Merge;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The policy of a new bucket. Only the consistency levels and the TTL can be changed later.
+/// The policy of a new bucket. Of these, only the consistency levels and the TTL can change later.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -113,6 +115,8 @@ pub struct BucketChanges {
     pub read_level: Option<Level>,
     /// The new default consistency level of writes. Not available for strong buckets.
     pub write_level: Option<Level>,
+    /// The new grace period, as in [`Client::create_bucket_with_grace`].
+    pub grace: Option<Duration>,
 }
 
 impl Client {
@@ -150,6 +154,49 @@ impl Client {
         name: impl Into<String>,
         options: &BucketOptions,
     ) -> Result<BucketPolicy> {
+        self.create(name.into(), options, None).await
+    }
+
+    /// Like [`Client::create_bucket`], with a grace period of 10 seconds to 365 days: the minimum
+    /// time for which tombstones and expired records are kept before their space is reclaimed.
+    ///
+    /// Without this call the grace period is 7 days or, if the bucket's TTL is shorter, that TTL but
+    /// at least 1 hour. [`View::grace_ms`](crate::admin::View::grace_ms) returns it.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let name = format!("example-grace-{}", std::process::id());
+    /// use annulet::{BucketOptions, Mode};
+    /// use std::time::Duration;
+    ///
+    /// let (options, grace) = (BucketOptions::new(Mode::Lww), Duration::from_secs(600));
+    /// let bucket = client.create_bucket_with_grace(&name, &options, grace).await?;
+    /// assert_eq!(client.view().grace_ms(bucket.number), 600_000);
+    /// # client.delete_bucket(&name).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::create_bucket`]. Also `InvalidInput` if the grace period is out of
+    /// range, or if the cluster is below [feature level](Client::feature_status) 2.
+    pub async fn create_bucket_with_grace(
+        &self,
+        name: impl Into<String>,
+        options: &BucketOptions,
+        grace: Duration,
+    ) -> Result<BucketPolicy> {
+        self.create(name.into(), options, Some(grace)).await
+    }
+
+    pub(crate) async fn create(
+        &self,
+        name: String,
+        options: &BucketOptions,
+        grace: Option<Duration>,
+    ) -> Result<BucketPolicy> {
         let longest = self.view().table.list_length;
         let usual = match longest {
             0 => USUAL_REPLICAS,
@@ -163,12 +210,15 @@ impl Client {
             write_level: options.write_level,
             ttl_ms: options.ttl.map(milliseconds).transpose()?,
             merge: options.merge,
-            ..BucketPolicy::new(0, &name.into())
+            ..BucketPolicy::new(0, &name)
         };
         let sound = bucket.validate();
         sound.map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
-        let name = bucket.name.clone();
-        let made = self.change(BucketCommand::Create(bucket)).await;
+        let command = match self.grace_ms(grace).await? {
+            Some(grace_ms) => BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms }),
+            None => BucketCommand::Create(bucket),
+        };
+        let made = self.change(command).await;
         let is_there = |error: &Error| error.kind() == ErrorKind::Conflict;
         if made.as_ref().err().is_none_or(is_there) {
             self.shared().look_again(&name).await;
@@ -199,8 +249,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::create_bucket`]. Also `InvalidInput` if the bucket does not exist, and
-    /// `Conflict` if it was deleted or recreated concurrently.
+    /// The same as [`Client::create_bucket_with_grace`]. Also `InvalidInput` if the bucket does not
+    /// exist, and `Conflict` if it was deleted or recreated concurrently.
     pub async fn set_bucket(&self, name: &str, changes: &BucketChanges) -> Result<BucketPolicy> {
         let ttl_ms = match changes.ttl {
             Ttl::Bucket => None,
@@ -219,7 +269,11 @@ impl Client {
             write_level: changes.write_level,
             ttl_ms,
         };
-        self.change(BucketCommand::Set(set)).await
+        let command = match self.grace_ms(changes.grace).await? {
+            Some(grace_ms) => BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }),
+            None => BucketCommand::Set(set),
+        };
+        self.change(command).await
     }
 
     /// Permanently deletes a bucket and all of its data. A bucket created later with the same name
@@ -312,6 +366,17 @@ impl Client {
         }
         shared.look_for_bucket(name).await?;
         Ok(known())
+    }
+
+    /// Converts a grace period to milliseconds, and checks that the cluster accepts it.
+    async fn grace_ms(&self, grace: Option<Duration>) -> Result<Option<u64>> {
+        let Some(grace) = grace else {
+            return Ok(None);
+        };
+        let ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        features::check_grace_ms(ms).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
+        self.check_level("a grace period", PURGE).await?;
+        Ok(Some(ms))
     }
 
     /// The number of a bucket, so that another one that is made under its name meanwhile is not

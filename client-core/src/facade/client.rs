@@ -83,9 +83,10 @@ impl Client {
     ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let options = options.read()?;
-            let made = owned.get()?.create_bucket(name, &options).await?;
-            Ok(made.into())
+            let (grace, options) = (options.grace()?, options.read()?);
+            let client = owned.get()?;
+            let made = client.create(name, &options, grace).await?;
+            Ok(BucketPolicy::of(made, &client.view()))
         }
     }
 
@@ -101,8 +102,9 @@ impl Client {
         let owned = Arc::clone(&self.owned);
         async move {
             let changes = changes.read()?;
-            let set = owned.get()?.set_bucket(&name, &changes).await?;
-            Ok(set.into())
+            let client = owned.get()?;
+            let set = client.set_bucket(&name, &changes).await?;
+            Ok(BucketPolicy::of(set, &client.view()))
         }
     }
 
@@ -122,8 +124,10 @@ impl Client {
     pub fn buckets(&self) -> impl Future<Output = Result<Vec<BucketPolicy>>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let buckets = owned.get()?.buckets().await?;
-            Ok(buckets.into_iter().map(BucketPolicy::from).collect())
+            let client = owned.get()?;
+            let (buckets, view) = (client.buckets().await?, client.view());
+            let policy = |bucket| BucketPolicy::of(bucket, &view);
+            Ok(buckets.into_iter().map(policy).collect())
         }
     }
 

@@ -11,6 +11,7 @@ use crate::scan;
 use annulet_coordinator::OpId;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -95,6 +96,8 @@ pub struct BucketOptions {
     pub ttl_ms: Option<f64>,
     /// The merge's name: `union`, `max`, `counter` or `lww`.
     pub merge: Option<String>,
+    /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
+    pub grace_ms: Option<f64>,
 }
 
 /// Changes to a bucket's policy, see [`crate::BucketChanges`].
@@ -106,6 +109,8 @@ pub struct BucketChanges {
     pub write_level: Option<String>,
     /// How long a value lives if its writer does not say, in milliseconds; infinite: for good.
     pub ttl_ms: Option<f64>,
+    /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
+    pub grace_ms: Option<f64>,
 }
 
 /// The policy of an existing bucket, see [`crate::BucketPolicy`].
@@ -127,6 +132,8 @@ pub struct BucketPolicy {
     pub ttl_ms: Option<u64>,
     /// The merge's name; `None`: concurrent values stand until the application merges them.
     pub merge: Option<String>,
+    /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
+    pub grace_ms: u64,
 }
 
 impl ConnectOptions {
@@ -247,6 +254,10 @@ impl BucketOptions {
             merge: parsed(self.merge.as_deref())?,
         })
     }
+
+    pub(super) fn grace(&self) -> Result<Option<Duration>> {
+        grace(self.grace_ms)
+    }
 }
 
 impl BucketChanges {
@@ -255,13 +266,15 @@ impl BucketChanges {
             ttl: self.ttl_ms.map(ttl).transpose()?.unwrap_or_default(),
             read_level: parsed(self.read_level.as_deref())?,
             write_level: parsed(self.write_level.as_deref())?,
+            grace: grace(self.grace_ms)?,
         })
     }
 }
 
-impl From<Bucket> for BucketPolicy {
-    fn from(bucket: Bucket) -> Self {
+impl BucketPolicy {
+    pub(super) fn of(bucket: Bucket, view: &View) -> Self {
         Self {
+            grace_ms: view.grace_ms(bucket.number),
             name: bucket.name,
             mode: bucket.mode.to_string(),
             replicas: bucket.replicas,
@@ -299,6 +312,10 @@ fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
 
 fn timeout(ms: Option<f64>) -> Result<Option<Duration>> {
     ms.map(|ms| duration("timeout", ms)).transpose()
+}
+
+fn grace(ms: Option<f64>) -> Result<Option<Duration>> {
+    ms.map(|ms| duration("grace period", ms)).transpose()
 }
 
 fn ttl(ms: f64) -> Result<Ttl> {

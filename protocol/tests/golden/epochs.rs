@@ -328,6 +328,7 @@ fn deltas() {
         first: 1,
         fork: false,
         records: vec![Bytes::from_static(b"record")],
+        feature_level: annulet_protocol::features::BASE,
     };
     pin(
         &deltas,
@@ -414,6 +415,7 @@ fn what_is_over_a_limit_is_refused() {
         first: 0,
         fork: true,
         records,
+        feature_level: annulet_protocol::features::BASE,
     };
     let over = decode_deltas(&encode(&deltas));
     assert!(matches!(over, Err(DecodeError::Limit(_))), "{over:?}");

@@ -35,6 +35,7 @@ fn greetings_never_change() {
         store: None,
         known: None,
         peer_address: None,
+        feature_level: annulet_protocol::features::BASE,
     };
     let off = Hello {
         clock_off: true,

@@ -1,13 +1,15 @@
 //! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
-use super::{ApplyError, apply, voters};
+use super::{ApplyError, apply, features, voters};
 use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
+use annulet_protocol::limits::{GRACE_FROM_TTL_MS_MIN, GRACE_MS};
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetListLength, SetMember};
 use annulet_protocol::metadata::{
-    BucketChange, BucketCommand, BucketGone, BucketSettings, DeleteBucket, EpochRecord,
-    MemberChange, MemberSettings, SetBucket,
+    BucketChange, BucketCommand, BucketGone, BucketGrace, BucketSettings, CreateWithGrace,
+    DeleteBucket, EpochRecord, MemberChange, MemberSettings, SetBucket, SetWithGrace,
 };
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
@@ -35,7 +37,7 @@ pub fn propose(
     check(
         view,
         EpochRecord {
-            buckets: vec![bucket_change(view, command)?],
+            buckets: bucket_changes(view, command)?,
             ..after(view, change)
         },
     )
@@ -101,6 +103,7 @@ pub fn propose_join(
         view,
         EpochRecord {
             members: vec![joined(view, member, replaces)?],
+            feature_level: features::stated_by_join(view),
             ..after(view, change)
         },
     )
@@ -142,7 +145,14 @@ pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<Epoch
     })
 }
 
-fn after(view: &View, change: ChangeId) -> EpochRecord {
+/// The grace period that a new bucket derives from its default TTL, if that is shorter than the
+/// default grace period.
+pub fn default_grace_ms(bucket: &Bucket) -> Option<u64> {
+    let ttl_ms = bucket.ttl_ms.filter(|ttl_ms| *ttl_ms < GRACE_MS)?;
+    Some(ttl_ms.max(GRACE_FROM_TTL_MS_MIN))
+}
+
+pub(super) fn after(view: &View, change: ChangeId) -> EpochRecord {
     EpochRecord {
         generation: view.tip.generation,
         number: view.epoch.saturating_add(1),
@@ -182,7 +192,7 @@ fn member_record(
             .ok_or_else(|| Rejection::Conflict(format!("node {id} is not a member of the cluster")))
     };
     let change = match command {
-        MemberCommand::Join(member) => joined(view, member, None)?,
+        MemberCommand::Join(member) => return propose_join(view, record.change, member, None),
         MemberCommand::Set(SetMember {
             id,
             address,
@@ -279,47 +289,68 @@ fn unknown() -> Rejection {
     Rejection::Invalid("this node's version does not support the change".into())
 }
 
-fn bucket_change(view: &View, command: &BucketCommand) -> Result<BucketChange, Rejection> {
-    let named = |name: &str, number: Option<u32>| {
-        let found = view.bucket_named(name);
-        let found = found.filter(|bucket| number.is_none_or(|number| bucket.number == number));
-        found.ok_or_else(|| Rejection::Conflict(format!("bucket `{name}` no longer exists")))
-    };
-    Ok(match command {
-        BucketCommand::Create(bucket) if view.bucket_named(&bucket.name).is_some() => {
-            let why = format!("bucket `{}` already exists", bucket.name);
-            return Err(Rejection::Conflict(why));
-        }
+fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
+    let ((number, change), grace_ms) = match command {
         BucketCommand::Create(bucket) => {
-            check_levels(bucket.mode, [bucket.read_level, bucket.write_level])?;
-            BucketChange::Created(Bucket {
-                number: view.tip.next_bucket,
-                ..bucket.clone()
-            })
+            let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);
+            (created(view, bucket)?, grace_ms)
         }
-        BucketCommand::Set(SetBucket {
-            name,
-            number,
-            read_level,
-            write_level,
-            ttl_ms,
-        }) => {
-            let bucket = named(name, *number)?;
-            check_levels(bucket.mode, read_level.iter().chain(write_level).copied())?;
-            let ttl_ms = ttl_ms.map_or(bucket.ttl_ms, |ms| (ms > 0).then_some(ms));
-            BucketChange::Set(BucketSettings {
-                number: bucket.number,
-                read_level: read_level.unwrap_or(bucket.read_level),
-                write_level: write_level.unwrap_or(bucket.write_level),
-                ttl_ms,
-            })
+        BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms }) => {
+            (created(view, bucket)?, Some(*grace_ms))
+        }
+        BucketCommand::Set(set) => (changed(view, set)?, None),
+        BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }) => {
+            (changed(view, set)?, Some(*grace_ms))
         }
         BucketCommand::Delete(DeleteBucket { name, number }) => {
-            let number = named(name, *number)?.number;
-            BucketChange::Deleted(BucketGone { number })
+            let number = named(view, name, *number)?.number;
+            ((number, BucketChange::Deleted(BucketGone { number })), None)
         }
         BucketCommand::Unknown => return Err(unknown()),
-    })
+    };
+    let grace = grace_ms.map(|grace_ms| BucketChange::Grace(BucketGrace { number, grace_ms }));
+    Ok([change].into_iter().chain(grace).collect())
+}
+
+/// The number of a new bucket, and the change that creates it.
+fn created(view: &View, bucket: &Bucket) -> Result<(u32, BucketChange), Rejection> {
+    if view.bucket_named(&bucket.name).is_some() {
+        let why = format!("bucket `{}` already exists", bucket.name);
+        return Err(Rejection::Conflict(why));
+    }
+    check_levels(bucket.mode, [bucket.read_level, bucket.write_level])?;
+    let number = view.tip.next_bucket;
+    let bucket = Bucket {
+        number,
+        ..bucket.clone()
+    };
+    Ok((number, BucketChange::Created(bucket)))
+}
+
+/// The number of an existing bucket, and the change of its settings.
+fn changed(view: &View, set: &SetBucket) -> Result<(u32, BucketChange), Rejection> {
+    let SetBucket {
+        name,
+        number,
+        read_level,
+        write_level,
+        ttl_ms,
+    } = set;
+    let bucket = named(view, name, *number)?;
+    check_levels(bucket.mode, read_level.iter().chain(write_level).copied())?;
+    let settings = BucketSettings {
+        number: bucket.number,
+        read_level: read_level.unwrap_or(bucket.read_level),
+        write_level: write_level.unwrap_or(bucket.write_level),
+        ttl_ms: ttl_ms.map_or(bucket.ttl_ms, |ms| (ms > 0).then_some(ms)),
+    };
+    Ok((bucket.number, BucketChange::Set(settings)))
+}
+
+fn named<'a>(view: &'a View, name: &str, number: Option<u32>) -> Result<&'a Bucket, Rejection> {
+    let found = view.bucket_named(name);
+    let found = found.filter(|bucket| number.is_none_or(|number| bucket.number == number));
+    found.ok_or_else(|| Rejection::Conflict(format!("bucket `{name}` no longer exists")))
 }
 
 /// Operations of a strong bucket are all of a majority: another level would do nothing there.

@@ -13,6 +13,7 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 
 mod command;
+mod features;
 mod members;
 
 fn first(servers: u64) -> View {

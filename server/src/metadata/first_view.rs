@@ -9,6 +9,7 @@ use crate::random;
 use crate::storage::identity::Claim;
 use crate::tls::{self, Tls};
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::VIEW_BYTES_MAX;
 use annulet_protocol::metadata::EpochRecord;
@@ -35,8 +36,8 @@ const NAME: &str = "annulet";
 
 /// The source of a node's first view.
 pub(crate) enum FirstView {
-    /// The cluster file's, and which of its members this server is.
-    File(Box<View>, NodeId),
+    /// The cluster file's, which of its members this server is, and its `feature_level_max`.
+    File(Box<View>, NodeId, Option<u32>),
     /// That of the cluster whose certificate this server has, from a server that runs.
     Join(ClusterId),
     /// Of nobody but this server, in the cluster whose certificate it has.
@@ -59,15 +60,23 @@ impl FirstView {
 
     pub(crate) fn cluster(&self) -> ClusterId {
         match self {
-            Self::File(view, _) => view.cluster,
+            Self::File(view, ..) => view.cluster,
             Self::Join(cluster) | Self::Bootstrap(cluster) => *cluster,
+        }
+    }
+
+    /// The feature level that this node reports.
+    pub(crate) fn feature_level(&self) -> u32 {
+        match self {
+            Self::File(_, _, Some(level_max)) => SUPPORTED.min(*level_max),
+            Self::File(_, _, None) | Self::Join(_) | Self::Bootstrap(_) => SUPPORTED,
         }
     }
 
     /// Whether it tells others of this server's id, so that the member may have had other data
     /// than is in a new folder. An id that is drawn with the folder has had none.
     pub(crate) fn names_others(&self) -> bool {
-        matches!(self, Self::File(view, _) if view.members.len() > 1)
+        matches!(self, Self::File(view, ..) if view.members.len() > 1)
     }
 
     /// The member whose data folder it is.
@@ -76,7 +85,7 @@ impl FirstView {
     /// If the system has no randomness: an id must never be drawn twice.
     pub(crate) fn claim(&self) -> Result<Claim, ServerError> {
         Ok(match self {
-            Self::File(_, node) => Claim::Is(*node),
+            Self::File(_, node, _) => Claim::Is(*node),
             Self::Join(_) | Self::Bootstrap(_) => {
                 let [a, b, c, d, e, f, g, h, ..] = random::bytes()?;
                 Claim::New(NodeId(u64::from_be_bytes([a, b, c, d, e, f, g, h])))
@@ -87,7 +96,7 @@ impl FirstView {
     /// The cluster file's, which is compared with what is stored.
     pub(crate) fn of_file(self) -> Option<View> {
         match self {
-            Self::File(view, _) => Some(*view),
+            Self::File(view, ..) => Some(*view),
             Self::Join(_) | Self::Bootstrap(_) => None,
         }
     }
@@ -104,7 +113,7 @@ impl FirstView {
         tls: &Tls,
     ) -> Result<(View, Batch), ServerError> {
         let view = match self {
-            Self::File(view, _) => *view,
+            Self::File(view, ..) => *view,
             Self::Join(cluster) => return join(cluster, &config.join, tls).await,
             Self::Bootstrap(cluster) => bootstrap(cluster, config, node)?,
         };
@@ -130,7 +139,8 @@ fn of_file(config: &Config) -> Result<FirstView, ServerError> {
             members: members.join(", "),
         });
     };
-    Ok(FirstView::File(Box::new(view), member.id))
+    let level_max = file.feature_level_max;
+    Ok(FirstView::File(Box::new(view), member.id, level_max))
 }
 
 /// A view of this server alone. Its seed is drawn, so that no two clusters place keys alike.
@@ -145,7 +155,10 @@ fn bootstrap(cluster: ClusterId, config: &Config, node: NodeId) -> Result<View, 
     let mut file = ClusterFile::new(cluster, NAME, vec![member]);
     file.seed = random::spread() >> 1;
     file.value_bytes_max = config.value_bytes_max.unwrap_or(file.value_bytes_max);
-    file.view().map_err(ServerError::Config)
+    let mut view = file.view().map_err(ServerError::Config)?;
+    // No other node computes this view, so it needs no epoch to reach its level.
+    view.tip.features.set_level(SUPPORTED);
+    Ok(annulet_ring::metadata::begin(view))
 }
 
 /// What the first server gives that can. All are asked again until it is given up.
@@ -211,6 +224,13 @@ async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Ba
     if view.cluster != cluster {
         return Err(format!("the node belongs to cluster {}", view.cluster));
     }
+    if view.feature_level() > SUPPORTED {
+        return Err(format!(
+            "the cluster is at feature level {}, but this version supports only level \
+             {SUPPORTED}: upgrade this node",
+            view.feature_level()
+        ));
+    }
     let mut records = Vec::new();
     if let Err(why) = records_before(&view, &mut link, &mut records).await {
         // They only help who is asked again for a change of long ago.
@@ -260,6 +280,7 @@ mod tests {
         let mut config = Config::new("data", "host:7400", tls);
         let begun = |config: &Config| bootstrap(ClusterId([1; 16]), config, NodeId(7)).unwrap();
         assert_eq!(begun(&config).value_bytes_max, 16 << 20);
+        assert_eq!(begun(&config).feature_level(), SUPPORTED);
         config.value_bytes_max = Some(64 << 20);
         assert_eq!(begun(&config).value_bytes_max, 64 << 20);
     }

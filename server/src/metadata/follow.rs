@@ -72,6 +72,7 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
 
 /// A peer tells of its chain.
 pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
+    super::features::heard(state, theirs);
     let point = theirs.point();
     // A peer without a hash does not know of chains.
     if point.hash == Default::default() || point == state.view().point() {

@@ -1,7 +1,7 @@
 //! Proposes the next epoch. A requested change is retried until it is decided or no longer applies.
 //! An epoch that a crashed or partitioned proposer left unfinished is completed.
 
-use super::{answer, follow, in_chain, offer_after};
+use super::{answer, features, follow, in_chain, offer_after};
 use crate::clock;
 use crate::http::State;
 use crate::pipeline::Failed;
@@ -70,6 +70,7 @@ pub(crate) async fn change(
     let BucketRequest {
         change, command, ..
     } = request;
+    features::prepare(state, command).await?;
     let own = |view: &View| metadata::propose(view, *change, command);
     let (view, record) = make(state, *change, own).await?;
     // The change is made, whoever has heard of it by then.
@@ -259,12 +260,14 @@ fn reply(
         Some(BucketChange::Created(bucket)) => (bucket.number, Some(bucket.clone())),
         Some(BucketChange::Set(settings)) => (settings.number, None),
         Some(BucketChange::Deleted(gone)) => (gone.number, None),
-        Some(BucketChange::Unknown) | None => return Err(NotMade::Failed),
+        Some(BucketChange::Grace(_) | BucketChange::Unknown) | None => return Err(NotMade::Failed),
     };
     let name = match &request.command {
         BucketCommand::Create(bucket) => &bucket.name,
         BucketCommand::Set(set) => &set.name,
         BucketCommand::Delete(delete) => &delete.name,
+        BucketCommand::CreateWithGrace(create) => &create.bucket.name,
+        BucketCommand::SetWithGrace(change) => &change.set.name,
         BucketCommand::Unknown => "",
     };
     let bucket = view.bucket(number).cloned().or(made);

@@ -1,6 +1,7 @@
 //! The view in effect on this node, encoded once for all requests.
 
 use annulet_protocol::codec;
+use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{DiskState, Hello};
 use annulet_protocol::view::View;
@@ -84,6 +85,7 @@ impl ServedView {
             store: None,
             known: None,
             peer_address: None,
+            feature_level: features::SUPPORTED,
         }
     }
 }

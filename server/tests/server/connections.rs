@@ -256,7 +256,7 @@ async fn handshakes_that_never_come_keep_nobody_out() {
     for _ in 0..100 {
         silent.push(crate::support::connect(cluster.server.address).await);
         let mut caller = Caller::http2(cluster.connect(true, H2).await).await;
-        assert_eq!(caller.get("/readyz").await.status, 200);
+        assert_eq!(caller.get("/healthz").await.status, 200);
     }
 }
 

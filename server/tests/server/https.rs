@@ -38,7 +38,12 @@ impl Cluster {
     async fn start_with(change: impl FnOnce(Config) -> Config) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new();
-        let server = Running::start(change(alone(folder.path(), &authority))).await;
+        let config = alone(folder.path(), &authority);
+        // No epoch follows the first, so the view stays the same during a test.
+        let file = folder.path().join("cluster.toml");
+        let text = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(file, format!("feature_level_max = 1\n{text}")).unwrap();
+        let server = Running::start(change(config)).await;
         Self {
             _folder: folder,
             authority,

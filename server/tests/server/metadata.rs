@@ -28,9 +28,11 @@ use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+/// Three nodes that decide no epoch by themselves.
 async fn three() -> Many {
     let mut cluster = Many::prepare(3, |config| config);
     for at in 0..3 {
+        cluster.change_file(at, |file| file.feature_level_max = Some(1));
         cluster.start(at).await;
     }
     cluster

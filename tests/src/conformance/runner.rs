@@ -406,6 +406,7 @@ impl Runner<'_> {
                     write_level: owned("write_level"),
                     ttl_ms: float(step, "ttl_ms"),
                     merge: owned("merge"),
+                    grace_ms: float(step, "grace_ms"),
                 };
                 self.policy_shown(step, wait(client.create_bucket(name, options))?)
             }
@@ -414,6 +415,7 @@ impl Runner<'_> {
                     read_level: owned("read_level"),
                     write_level: owned("write_level"),
                     ttl_ms: float(step, "ttl_ms"),
+                    grace_ms: float(step, "grace_ms"),
                 };
                 self.policy_shown(step, wait(client.set_bucket(name, changes))?)
             }

@@ -77,6 +77,7 @@ impl From<BucketPolicy> for Shown {
             ("read_level", Item::Text(bucket.read_level)),
             ("write_level", Item::Text(bucket.write_level)),
             ("ttl_ms", number(bucket.ttl_ms)),
+            ("grace_ms", Item::Number(bucket.grace_ms)),
             ("merge", bucket.merge.map_or(Item::None, Item::Text)),
         ]))
     }

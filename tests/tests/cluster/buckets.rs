@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Buckets of the cluster file, numbered from 1.
 const OF_FILE: u32 = 4;
+/// The epoch that raises the feature level of a new cluster.
+const RAISED: u64 = 2;
 
 fn lww() -> BucketOptions {
     BucketOptions::new(Mode::Lww)
@@ -70,7 +72,7 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
     let changes = BucketChanges {
         ttl: Ttl::After(Duration::from_secs(3_600)),
         read_level: Some(Level::All),
-        write_level: None,
+        ..BucketChanges::default()
     };
     let changed = admin.set_bucket("carts", &changes).await.unwrap();
     assert_eq!(
@@ -112,7 +114,7 @@ async fn buckets_are_made_used_changed_and_deleted_for_everybody() {
         names(&other).await,
         ["default", "async", "single", "strong", "carts"]
     );
-    all_at(&cluster, 5).await;
+    all_at(&cluster, RAISED + 4).await;
 }
 
 /// Views that servers have sent as a whole.
@@ -204,7 +206,7 @@ async fn a_server_that_was_away_catches_up_and_two_of_three_are_needed() {
             .is_ok()
     })
     .await;
-    all_at(&cluster, 21).await;
+    all_at(&cluster, RAISED + 20).await;
     cluster.kill(0);
     cluster.kill(1);
     let error = admin.create_bucket("more", &lww()).await.unwrap_err();
@@ -242,7 +244,7 @@ async fn restarts_keep_the_chain_and_the_file_does_not_bring_buckets_back() {
         );
     }
     let client = cluster.client().await;
-    assert_eq!(client.view().epoch, 3);
+    assert_eq!(client.view().epoch, RAISED + 2);
     assert_eq!(
         names(&client).await,
         ["default", "async", "strong", "carts"]
@@ -299,7 +301,7 @@ async fn a_change_whose_server_is_killed_in_the_middle_is_made_or_not() {
     numbers.dedup();
     assert_eq!(numbers.len(), count);
     assert_eq!(count, OF_FILE as usize + 1 + 12, "each once");
-    assert_eq!(epoch, 1 + 1 + 12, "each epoch made one of them");
+    assert_eq!(epoch, RAISED + 1 + 12, "each epoch made one of them");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -387,4 +389,76 @@ async fn a_server_that_asks_for_what_it_missed_says_that_it_starts() {
         cluster.signal(other, "CONT");
     }
     until("the third is up again", async || state().await == "up").await;
+}
+
+/// Rewrites the cluster file, and makes the nodes that start with it report the base level.
+pub(crate) fn write_file_at_base_level(cluster: &Cluster, epoch: u64, more: &str) {
+    cluster.write_cluster_file(epoch, more);
+    let path = cluster.folder().join("cluster.toml");
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, format!("feature_level_max = 1\n{text}")).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grace_is_refused_until_the_last_node_supports_it() {
+    let mut cluster = Cluster::prepared(Options::servers(3));
+    cluster.restart(0).await;
+    cluster.restart(1).await;
+    let (admin, minute) = (cluster.admin().await, Duration::from_secs(60));
+    let check_held = async |cluster: &Cluster, level: Option<u32>| {
+        let options = lww();
+        let refused = admin.create_bucket_with_grace("new", &options, minute);
+        let refused = refused.await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
+        let named = |node| refused.message().contains(&cluster.address(node));
+        assert_eq!([0, 1, 2].map(named), [false, false, true], "{refused}");
+        let status = admin.feature_status().await;
+        let holdouts = Vec::from_iter(status.holdouts.into_iter().map(|h| (h.address, h.level)));
+        assert_eq!((status.level, status.target), (1, 2));
+        assert_eq!(holdouts, [(cluster.address(2), level)]);
+    };
+    check_held(&cluster, None).await;
+    write_file_at_base_level(&cluster, 1, "");
+    cluster.restart(2).await;
+    check_held(&cluster, Some(1)).await;
+    let short_lived = BucketOptions {
+        ttl: Some(minute),
+        ..lww()
+    };
+    let early = admin.create_bucket("early", &short_lived).await.unwrap();
+
+    assert!(cluster.stop(2));
+    cluster.write_cluster_file(1, "");
+    cluster.restart(2).await;
+    until("the level rises by itself", async || {
+        admin.feature_status().await.level == 2
+    })
+    .await;
+    assert_eq!(admin.feature_status().await.holdouts, []);
+    let late = admin.create_bucket("late", &short_lived).await.unwrap();
+    let graces = [early, late].map(|bucket| admin.view().grace_ms(bucket.number));
+    assert_eq!(graces, [7 * 86_400_000, 3_600_000]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_grace_is_accepted_by_a_cluster_that_just_started_and_survives_restarts() {
+    let mut cluster = Cluster::prepared(Options::servers(3));
+    for node in 0..3 {
+        cluster.restart(node).await;
+    }
+    let admin = cluster.admin().await;
+    for seconds in [10, 86_400 * 30, 60] {
+        let changes = BucketChanges {
+            grace: Some(Duration::from_secs(seconds)),
+            ..BucketChanges::default()
+        };
+        let bucket = admin.set_bucket("default", &changes).await.unwrap();
+        assert_eq!(admin.view().grace_ms(bucket.number), seconds * 1_000);
+    }
+    all_at(&cluster, RAISED + 3).await;
+    for node in 0..3 {
+        cluster.kill(node);
+    }
+    cluster.start_all().await;
+    assert_eq!(cluster.client().await.view().grace_ms(1), 60_000);
 }

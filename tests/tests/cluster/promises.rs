@@ -1,5 +1,6 @@
 //! Real server processes under a real client: what is acknowledged survives, deadlines hold.
 
+use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::{Cluster, Options};
@@ -409,7 +410,9 @@ async fn buckets_and_levels_that_cannot_be_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_follows_a_newer_cluster_file() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::prepared(annulet_tests::cluster::Options::servers(3));
+    write_file_at_base_level(&cluster, 1, "");
+    cluster.start_all().await;
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     bucket.put("k", "old").await.unwrap();
@@ -418,7 +421,7 @@ async fn a_client_follows_a_newer_cluster_file() {
         fresh.get("k").await.unwrap_err().kind(),
         ErrorKind::InvalidInput
     );
-    cluster.write_cluster_file(2, "[[bucket]]\nnumber = 9\nname = \"fresh\"\n");
+    write_file_at_base_level(&cluster, 2, "[[bucket]]\nnumber = 9\nname = \"fresh\"\n");
     // One after the other: in between, servers of two epochs answer, and no quorum mixes them.
     for node in 0..3 {
         assert!(cluster.stop(node), "{}", cluster.log(node));

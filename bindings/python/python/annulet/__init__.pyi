@@ -88,6 +88,7 @@ class Client:
         write_level: str | None = None,
         ttl: _Duration | None = None,
         merge: Literal["union", "max", "counter", "lww"] | None = None,
+        grace: _Duration | None = None,
     ) -> _Call[BucketPolicy]: ...
     def set_bucket(
         self,
@@ -96,6 +97,7 @@ class Client:
         read_level: str | None = None,
         write_level: str | None = None,
         ttl: _Duration | None = None,
+        grace: _Duration | None = None,
     ) -> _Call[BucketPolicy]: ...
     def delete_bucket(self, name: str) -> _Call[None]: ...
     def buckets(self) -> _Call[list[BucketPolicy]]: ...

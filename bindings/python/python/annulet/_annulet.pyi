@@ -103,6 +103,9 @@ class BucketPolicy:
     def merge(self) -> str | None:
         """What reads make of concurrent values: `union`, `max`, `counter` or `lww`; `None`: they
         stand until the application merges them."""
+    @property
+    def grace(self) -> float:
+        """How many seconds tombstones and expired records are kept before they are purged."""
 
 def counter_total(value: Buffer | None) -> int: ...
 def counter_add(value: Buffer | None, amount: int) -> bytes: ...

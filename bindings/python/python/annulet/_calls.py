@@ -173,17 +173,18 @@ class ClientCalls:
         write_level=None,
         ttl=None,
         merge=None,
+        grace=None,
     ):
         """Makes a bucket. Needs the role `admin`."""
         return self._run(
             self._native.create_bucket(
-                name, mode, replicas, durability, read_level, write_level, ttl, merge
+                name, mode, replicas, durability, read_level, write_level, ttl, merge, grace
             )
         )
 
-    def set_bucket(self, name, *, read_level=None, write_level=None, ttl=None):
+    def set_bucket(self, name, *, read_level=None, write_level=None, ttl=None, grace=None):
         """Changes a bucket's policy. Needs the role `admin`."""
-        return self._run(self._native.set_bucket(name, read_level, write_level, ttl))
+        return self._run(self._native.set_bucket(name, read_level, write_level, ttl, grace))
 
     def delete_bucket(self, name):
         """Deletes a bucket with all that is in it, for good. Needs the role `admin`."""

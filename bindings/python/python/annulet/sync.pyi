@@ -75,6 +75,7 @@ class Client:
         write_level: str | None = None,
         ttl: _Duration | None = None,
         merge: Literal["union", "max", "counter", "lww"] | None = None,
+        grace: _Duration | None = None,
     ) -> BucketPolicy: ...
     def set_bucket(
         self,
@@ -83,6 +84,7 @@ class Client:
         read_level: str | None = None,
         write_level: str | None = None,
         ttl: _Duration | None = None,
+        grace: _Duration | None = None,
     ) -> BucketPolicy: ...
     def delete_bucket(self, name: str) -> None: ...
     def buckets(self) -> list[BucketPolicy]: ...

@@ -73,17 +73,20 @@ public final class Client: Sendable {
     ///   - writeLevel: Level of writes that name none; else ``Level/quorum``.
     ///   - ttl: How long a value lives if its writer does not say; else for good.
     ///   - merge: What readers make of concurrent values by themselves.
+    ///   - grace: How long tombstones and expired records are kept, 10 seconds to 365 days. The
+    ///     default is 7 days, or a shorter `ttl` but at least 1 hour.
     /// - Returns: The bucket as it is.
     @discardableResult
     public func createBucket(
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
         readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
-        merge: Merge? = nil
+        merge: Merge? = nil, grace: Duration? = nil
     ) async throws -> BucketPolicy {
         let options = BucketOptions(
             mode: mode?.rawValue, replicas: replicas.map(Int64.init),
             durability: durability?.rawValue, readLevel: readLevel?.rawValue,
-            writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue)
+            writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
+            graceMs: grace?.milliseconds)
         let made = try await run {
             try await self.native.createBucket(token: $0, name: name, options: options)
         }
@@ -96,11 +99,12 @@ public final class Client: Sendable {
     /// - Returns: The bucket as it is now.
     @discardableResult
     public func setBucket(
-        _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil
+        _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
+        grace: Duration? = nil
     ) async throws -> BucketPolicy {
         let changes = BucketChanges(
             readLevel: readLevel?.rawValue, writeLevel: writeLevel?.rawValue,
-            ttlMs: ttl?.milliseconds)
+            ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds)
         let set = try await run {
             try await self.native.setBucket(token: $0, name: name, changes: changes)
         }

@@ -113,6 +113,8 @@ public struct BucketPolicy: Hashable, Sendable {
     public let ttl: Duration?
     /// What readers make of concurrent values; `nil`: they stand until the application merges them.
     public let merge: Merge?
+    /// How long tombstones and expired records are kept before they are purged.
+    public let grace: Duration
 }
 
 extension BucketPolicy {
@@ -125,5 +127,6 @@ extension BucketPolicy {
         writeLevel = Level(rawValue: native.writeLevel)
         ttl = native.ttlMs.map { .milliseconds($0) }
         merge = native.merge.map(Merge.init(rawValue:))
+        grace = .milliseconds(native.graceMs)
     }
 }

@@ -237,7 +237,7 @@ actor Runner {
         _ action: String, _ step: Json, _ client: Client
     ) async throws -> Shown {
         let (read, write) = (level(step, "read_level"), level(step, "write_level"))
-        let ttl = duration(step, "ttl_ms")
+        let (ttl, grace) = (duration(step, "ttl_ms"), duration(step, "grace_ms"))
         switch action {
         case "create_bucket":
             return .policy(
@@ -246,11 +246,12 @@ actor Runner {
                     replicas: whole(step, "replicas"),
                     durability: step["durability"]?.text.map(Durability.init(rawValue:)),
                     readLevel: read, writeLevel: write, ttl: ttl,
-                    merge: step["merge"]?.text.map(Merge.init(rawValue:))))
+                    merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace))
         case "set_bucket":
             let name = try name(step, "name")
             return .policy(
-                try await client.setBucket(name, readLevel: read, writeLevel: write, ttl: ttl))
+                try await client.setBucket(
+                    name, readLevel: read, writeLevel: write, ttl: ttl, grace: grace))
         case "delete_bucket":
             try await client.deleteBucket(name(step, "name"))
             return .nothing

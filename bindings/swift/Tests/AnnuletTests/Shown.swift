@@ -80,6 +80,7 @@ extension BucketPolicy {
             "replicas": .number(Double(replicas)), "durability": .text(durability.rawValue),
             "read_level": .text(readLevel.rawValue), "write_level": .text(writeLevel.rawValue),
             "ttl_ms": ttlMs.map(Part.number) ?? .null, "merge": Part(merge?.rawValue),
+            "grace_ms": .number(grace / .milliseconds(1)),
         ]
     }
 }

@@ -52,6 +52,7 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         store: None,
         known: None,
         peer_address: None,
+        feature_level: annulet_protocol::features::BASE,
     }
 }
 

@@ -5,6 +5,7 @@ use super::messages::{changed, crowded, without_names};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
+use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
@@ -14,10 +15,11 @@ use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
 };
 use annulet_protocol::metadata::{
-    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, Decided,
-    DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListChange, ListPlace, MemberChange,
-    MemberGone, MemberSettings, NextList, Offer, Prepare, Promised, SetBucket, Step,
+    Accept, BucketChange, BucketCommand, BucketGone, BucketGrace, BucketReply, BucketRequest,
+    BucketSettings, ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver,
+    CreateWithGrace, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListChange,
+    ListPlace, MemberChange, MemberGone, MemberSettings, NextList, Offer, Prepare, Promised,
+    SetBucket, SetWithGrace, Step,
 };
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::view::{Member, MemberState};
@@ -122,6 +124,13 @@ pub(super) fn add(seeds: &mut Seeds) {
     let odd = changed(&grown, b"\x06\x05\x01\x07\x05", b"\x06\x05\x07\x07\x05");
     seeds.add("epoch_record", "unknown_list_change", odd);
     seeds.add("epoch_record", "members_and_lists", grown);
+    let (number, grace_ms) = (3, 60_000);
+    let raised = EpochRecord {
+        buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
+        feature_level: Some(PURGE),
+        ..record()
+    };
+    seeds.add("epoch_record", "level_and_grace", encode(&raised));
     add_questions(seeds);
     add_answers(seeds);
     add_buckets(seeds);
@@ -257,6 +266,7 @@ fn add_answers(seeds: &mut Seeds) {
         first: 1,
         fork: false,
         records: vec![record],
+        feature_level: PURGE,
     };
     seeds.add("deltas", "one", encode(&deltas));
     let none = Deltas {
@@ -338,7 +348,23 @@ fn add_buckets(seeds: &mut Seeds) {
         merge: Some(Merge::Union),
         ..Bucket::new(0, &name)
     };
+    let create_with_grace = CreateWithGrace {
+        bucket: merged.clone(),
+        grace_ms: 60_000,
+    };
+    let set_with_grace = SetWithGrace {
+        set: set.clone(),
+        grace_ms: 60_000,
+    };
     for (file, command) in [
+        (
+            "create_with_grace",
+            BucketCommand::CreateWithGrace(create_with_grace),
+        ),
+        (
+            "set_with_grace",
+            BucketCommand::SetWithGrace(set_with_grace),
+        ),
         ("create", BucketCommand::Create(Bucket::new(0, &name))),
         ("create_merged", BucketCommand::Create(merged)),
         ("set", BucketCommand::Set(set)),

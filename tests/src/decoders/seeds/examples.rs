@@ -2,6 +2,7 @@
 
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::features::{Features, PURGE};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
@@ -202,6 +203,7 @@ pub(super) fn hello() -> Hello {
             mark,
         }),
         peer_address: None,
+        feature_level: PURGE,
     }
 }
 
@@ -273,9 +275,16 @@ pub(super) fn view() -> View {
             hash: EpochHash([5; 16]),
             keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
             next_bucket: 9,
-            ..Tip::default()
+            features: features(),
         },
     }
+}
+
+fn features() -> Features {
+    let mut features = Features::default();
+    features.set_level(PURGE);
+    features.set_grace_ms(4, 60_000);
+    features
 }
 
 /// The owner lists of a region, as indices of members.

@@ -1,0 +1,112 @@
+//! The cluster's feature level, and the nodes that hold it up.
+
+use crate::client::Client;
+use crate::net::connection::{Connection, Frames};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_protocol::codec;
+use annulet_protocol::features::Holdout;
+use annulet_protocol::limits::EPOCH_NUMBER_MAX;
+use annulet_protocol::metadata::Deltas;
+use annulet_protocol::view::{Member, MemberState, View};
+use annulet_ring::metadata::features::Reports;
+use futures_util::{StreamExt, stream};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest time that a node has to report its level.
+const REPORT_MAX: Duration = Duration::from_secs(2);
+/// The most nodes that are asked at a time.
+const ASKED_MAX: usize = 512;
+
+/// The cluster's feature level, and how far an upgrade has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FeatureStatus {
+    /// The cluster's feature level.
+    pub level: u32,
+    /// The highest level that any node supports. The cluster rises to it once all nodes do.
+    pub target: u32,
+    /// The nodes that support less than `target` or did not answer. Empty if `level` is `target`.
+    pub holdouts: Vec<Holdout>,
+}
+
+impl Client {
+    /// Asks every node which feature level it supports. New features stay off until an upgrade has
+    /// reached all nodes; the cluster then raises its level by itself.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let status = client.feature_status().await;
+    /// for node in &status.holdouts {
+    ///     println!("{} keeps the cluster at level {}", node.address, status.level);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn feature_status(&self) -> FeatureStatus {
+        let (view, answers) = self.ask_levels().await;
+        let level = view.feature_level();
+        let supported = answers.iter().map(|answer| answer.feature_level);
+        let target = supported.fold(level, u32::max);
+        let holdouts = reports(&view, &answers).holdouts(&view, target).collect();
+        FeatureStatus {
+            level,
+            target,
+            holdouts,
+        }
+    }
+
+    /// Refuses a setting that needs `level` if a node reports a lower one. The request could reach
+    /// that node, which cannot name the nodes to upgrade. All other cases are left to the nodes.
+    pub(super) async fn check_level(&self, setting: &str, level: u32) -> Result<()> {
+        if self.view().feature_level() >= level {
+            return Ok(());
+        }
+        self.shared().check_open()?;
+        let (view, answers) = self.ask_levels().await;
+        let reports = reports(&view, &answers);
+        let is_old = |holdout: Holdout| holdout.level.is_some();
+        if !reports.holdouts(&view, level).any(is_old) {
+            return Ok(());
+        }
+        let why = reports.rejection(&view, setting, level).to_string();
+        Err(Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied))
+    }
+
+    /// The members' answers, and the newest view that they reveal.
+    async fn ask_levels(&self) -> (Arc<View>, Vec<Deltas>) {
+        let members = self.view().members.clone().into_vec().into_iter();
+        let members = members.filter(|member| member.state != MemberState::Lost);
+        let asked = stream::iter(members).map(|member| self.ask_level(member));
+        let answers = asked.buffer_unordered(ASKED_MAX);
+        let answers: Vec<_> = answers.filter_map(std::future::ready).collect().await;
+        let newest = answers.iter().map(|answer| answer.newest.ordinal()).max();
+        if let Err(why) = self.shared().refresh(newest.unwrap_or(0)).await {
+            tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
+        }
+        (self.view(), answers)
+    }
+
+    async fn ask_level(&self, member: Member) -> Option<Deltas> {
+        let asking = async {
+            let tls = Arc::clone(&self.shared().tls);
+            let opened = Connection::open(&member.address, tls, Frames::Short, REPORT_MAX).await;
+            // No record follows this epoch, so the answer is short.
+            let path = format!("/v1/chain?after={EPOCH_NUMBER_MAX}");
+            let (body, _) = opened.ok()?.get_timed(&path, || ()).await.ok()?;
+            codec::decode_deltas(&body).ok()
+        };
+        let answer = tokio::time::timeout(REPORT_MAX, asking).await.ok()?;
+        answer.filter(|answer| answer.node == member.id)
+    }
+}
+
+fn reports(view: &View, answers: &[Deltas]) -> Reports {
+    let mut reports = Reports::default();
+    for answer in answers {
+        reports.record(view, answer.node, answer.feature_level);
+    }
+    reports
+}

@@ -1,0 +1,84 @@
+"""The feature level rises after an upgrade. The release's clients keep working; its nodes do not
+join any more."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+
+import pytest
+
+from harness import NODES, Cluster, execute, lay_out, running, wait_for
+
+pytestmark = pytest.mark.long
+
+HOUR_MS = 3_600_000
+WEEK_MS = 7 * 24 * HOUR_MS
+# Connects, and then follows the log across epochs that it cannot decode.
+OLD_CLIENT = """
+import subprocess, sys
+from annulet import sync
+
+profile, current = sys.argv[1:]
+with sync.connect(profile=profile, timeout=60) as client:
+    client.bucket("default").put("k", "v")
+    for name in ["first", "second"]:
+        create = [current, "bucket", "create", name, "--mode", "lww", "--grace", "10s"]
+        subprocess.run(create, check=True)
+        assert name in [bucket.name for bucket in client.buckets()]
+        client.bucket(name).put("k", "v")
+        assert client.set_bucket(name, ttl=60).ttl == 60
+        assert client.bucket(name).get("k").value == b"v"
+"""
+
+
+def graces(cluster, current):
+    listed = current.run("--json", "bucket", "list", profile=cluster.profile)
+    return {bucket["name"]: bucket["grace_ms"] for bucket in json.loads(listed.stdout)["buckets"]}
+
+
+def test_a_grace_is_refused_until_the_last_node_is_upgraded(current, released, tmp_path):
+    lay_out(released, tmp_path / "cluster", partitions=8)
+    with Cluster(released, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        set_grace = ["bucket", "set", "default", "--grace", "1m"]
+        for node in NODES:
+            refused = current.run(*set_grace, profile=cluster.profile, code=2).stderr
+            named = [other for other in NODES if cluster.addresses[other] in refused]
+            assert named == [other for other in NODES if other >= node], refused
+            # Whichever node proposes it, the old nodes must be able to read this epoch.
+            create = ["bucket", "create", f"before-{node}", "--mode", "lww", "--ttl", "1m"]
+            current.run(*create, profile=cluster.profile)
+            cluster.stop(node)
+            cluster.start(node, build=current)
+        current.run(*set_grace, profile=cluster.profile)
+        # The release's CLI leaves a grace alone, and its new buckets get the default.
+        cluster.cli("bucket", "set", "default", "--ttl", "2h")
+        cluster.cli("bucket", "create", "after", "--mode", "lww", "--ttl", "1m")
+        before = {f"before-{node}": WEEK_MS for node in NODES}
+        assert graces(cluster, current) == {"default": 60_000, **before, "after": HOUR_MS}
+
+
+def test_an_old_client_follows_epochs_of_the_new_level(current, released, tmp_path):
+    lay_out(current, tmp_path / "cluster", partitions=8)
+    with Cluster(current, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        command = [sys.executable, "-c", OLD_CLIENT, str(cluster.profile), str(current.binary)]
+        execute(command, released.env(cluster.profile))
+        assert graces(cluster, current) == {"default": WEEK_MS, "first": 10_000, "second": 10_000}
+
+
+def test_an_old_node_cannot_join_after_the_raise(current, released, tmp_path):
+    lay_out(current, tmp_path / "cluster", partitions=8)
+    with Cluster(current, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        cluster.cli("bucket", "set", "default", "--grace", "1m")
+        cluster.configure_joiner(4)
+        log = tmp_path / "old-joiner"
+        with running(released.command("serve", "--config", cluster.config(4)), log, released.env()):
+            wait_for("advice", lambda: "upgrade the node" in log.with_suffix(".err").read_text())
+            assert len(cluster.cli("cluster", "status")["members"]) == len(NODES)
+        shutil.rmtree(cluster.config(4).parent / "data")
+        cluster.start(4)
+        assert len(cluster.cli("cluster", "status")["members"]) == len(NODES) + 1

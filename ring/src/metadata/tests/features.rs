@@ -1,0 +1,177 @@
+//! Tests of the feature level and of grace periods.
+
+use super::*;
+use crate::metadata::features::Reports;
+use annulet_protocol::features::{BASE, PURGE, SUPPORTED};
+use annulet_protocol::limits::{GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
+use annulet_protocol::members::{LeaveMember, MemberCommand};
+use annulet_protocol::metadata::{BucketGrace, CreateWithGrace, SetWithGrace};
+
+const CHANGE: ChangeId = ChangeId([1; 16]);
+const HOUR_MS: u64 = 3_600_000;
+
+fn reports(view: &View, levels: &[(u64, u32)]) -> Reports {
+    let mut reports = Reports::default();
+    for (node, level) in levels {
+        reports.record(view, NodeId(*node), *level);
+    }
+    reports
+}
+
+fn raised() -> View {
+    let view = first(1);
+    let raise = reports(&view, &[(1, PURGE)]).raise(&view, CHANGE);
+    apply(&view, &raise.unwrap()).unwrap()
+}
+
+fn join(view: &View) -> EpochRecord {
+    let member = Member {
+        id: NodeId(9),
+        address: "host-9:7400".into(),
+        ..view.members[0].clone()
+    };
+    propose_join(view, CHANGE, &member, None).unwrap()
+}
+
+fn with_ttl(ttl_ms: Option<u64>) -> Bucket {
+    Bucket {
+        ttl_ms,
+        ..Bucket::new(0, "new")
+    }
+}
+
+fn set_grace(grace_ms: u64) -> BucketCommand {
+    let set = SetBucket {
+        name: "default".into(),
+        ..SetBucket::default()
+    };
+    BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms })
+}
+
+#[test]
+fn the_level_rises_only_once_every_member_supports_it() {
+    let view = first(3);
+    let check = |levels: &[(u64, u32)], holdouts: &[u64], level| {
+        let reports = reports(&view, levels);
+        let found: Vec<_> = reports.holdouts(&view, PURGE).map(|h| h.id.0).collect();
+        assert_eq!(found, holdouts, "{levels:?}");
+        let raise = reports.raise(&view, CHANGE);
+        let after = raise.map(|raise| apply(&view, &raise).unwrap().feature_level());
+        assert_eq!(after, level, "{levels:?}");
+    };
+    check(&[(1, PURGE), (2, BASE)], &[2, 3], None);
+    check(&[(1, PURGE), (2, PURGE), (7, PURGE)], &[3], None);
+    check(&[(1, PURGE), (2, 99), (3, PURGE)], &[], Some(PURGE));
+    check(&[(1, 99), (2, 99), (3, 99)], &[], Some(SUPPORTED));
+}
+
+#[test]
+fn a_leaving_member_holds_the_level_up_and_a_lost_one_does_not() {
+    let (view, third) = (first(3), LeaveMember { id: NodeId(3) });
+    let reports = reports(&view, &[(1, PURGE), (2, PURGE), (3, BASE)]);
+    let rises_after = |command| {
+        let record = propose_member(&view, CHANGE, &command, &[]).unwrap();
+        let view = apply(&view, &record).unwrap();
+        reports.raise(&view, CHANGE).is_some()
+    };
+    assert!(!rises_after(MemberCommand::Leave(third)));
+    assert!(rises_after(MemberCommand::AcceptLoss(third)));
+}
+
+#[test]
+fn a_node_that_joins_ahead_of_the_raise_holds_it_up() {
+    let view = first(1);
+    let reports = reports(&view, &[(1, PURGE)]);
+    let raise = reports.raise(&view, CHANGE).unwrap();
+    assert_eq!(join(&view).feature_level, None, "old nodes must read it");
+    let joined = apply(&view, &join(&view)).unwrap();
+    apply(&joined, &raise).unwrap_err();
+    assert_eq!(reports.raise(&joined, CHANGE), None);
+}
+
+#[test]
+fn an_older_node_cannot_join_after_the_raise() {
+    let view = raised();
+    apply(&view, &join(&view)).unwrap();
+    // An older node drops the fields of the view that it does not know.
+    let mut known = view.clone();
+    known.tip.features = Default::default();
+    let why = apply(&view, &join(&known)).unwrap_err().to_string();
+    assert!(why.contains("upgrade the node"), "{why}");
+}
+
+#[test]
+fn the_level_neither_falls_nor_exceeds_this_version() {
+    let view = raised();
+    for (level, expected) in [(BASE, "cannot fall"), (SUPPORTED + 1, "newer version")] {
+        let record = EpochRecord {
+            feature_level: Some(level),
+            ..join(&view)
+        };
+        let why = apply(&view, &record).unwrap_err().to_string();
+        assert!(why.contains(expected), "{why}");
+    }
+}
+
+#[test]
+fn a_rejection_names_the_first_nodes_to_upgrade() {
+    let view = first(11);
+    let reports = reports(&view, &[(1, PURGE), (2, BASE)]);
+    let why = reports.rejection(&view, "it", PURGE).to_string();
+    let named = ": host-2:7400 (level 1), host-3:7400 (no answer), ";
+    assert!(why.contains(named) && why.ends_with("and 2 more"), "{why}");
+}
+
+#[test]
+fn no_grace_is_written_before_the_raise() {
+    let view = first(1);
+    for grace_ms in [GRACE_MS_MIN, GRACE_MS] {
+        let why = step(&view, &set_grace(grace_ms)).unwrap_err().to_string();
+        assert!(why.contains("requires feature level 2"), "{why}");
+    }
+    let create = BucketCommand::Create(with_ttl(Some(HOUR_MS)));
+    let record = propose(&view, CHANGE, &create).unwrap();
+    assert!(matches!(record.buckets[..], [BucketChange::Created(_)]));
+}
+
+#[test]
+fn a_new_bucket_takes_its_grace_from_a_shorter_ttl_once() {
+    for (ttl_ms, grace_ms) in [
+        (None, GRACE_MS),
+        (Some(1), HOUR_MS),
+        (Some(2 * HOUR_MS), 2 * HOUR_MS),
+        (Some(GRACE_MS + 1), GRACE_MS),
+    ] {
+        let view = step(&raised(), &BucketCommand::Create(with_ttl(ttl_ms))).unwrap();
+        assert_eq!(view.grace_ms(2), grace_ms, "{ttl_ms:?}");
+        let view = step(&view, &set("new", Some(3 * HOUR_MS))).unwrap();
+        assert_eq!(view.grace_ms(2), grace_ms, "{ttl_ms:?}");
+    }
+    for grace_ms in [GRACE_MS_MIN, GRACE_MS] {
+        let bucket = with_ttl(Some(1));
+        let create = BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms });
+        assert_eq!(step(&raised(), &create).unwrap().grace_ms(2), grace_ms);
+    }
+}
+
+#[test]
+fn a_grace_is_lowered_and_raised_within_its_limits_and_goes_with_its_bucket() {
+    let mut view = raised();
+    for grace_ms in [GRACE_MS_MIN, GRACE_MS_MAX, GRACE_MS, HOUR_MS] {
+        view = step(&view, &set_grace(grace_ms)).unwrap();
+        assert_eq!(view.grace_ms(1), grace_ms);
+        assert_eq!(codec::decode_view(&codec::encode(&view)), Ok(view.clone()));
+    }
+    for grace_ms in [0, GRACE_MS_MIN - 1, GRACE_MS_MAX + 1] {
+        let why = step(&view, &set_grace(grace_ms)).unwrap_err().to_string();
+        assert!(why.contains("10 seconds to 365 days"), "{why}");
+    }
+    let view = step(&view, &delete("default")).unwrap();
+    assert_eq!(view.tip.features, raised().tip.features);
+    let (number, grace_ms) = (1, GRACE_MS);
+    let record = EpochRecord {
+        buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
+        ..join(&view)
+    };
+    apply(&view, &record).unwrap_err();
+}
