@@ -3,6 +3,7 @@
 //! - [`read`](mod@read): returns all siblings and the context for the next write
 //! - [`put`]: one replica assigns the value's dot, and its record is sent to the others
 //! - [`delete`]: every replica removes the siblings that the context covers
+//! - [`touch`]: writes the live values again with a new expiry
 //! - [`resolve`]: the application merges the siblings that remain
 
 pub mod delete;
@@ -11,3 +12,4 @@ pub mod read;
 pub mod resolve;
 #[cfg(test)]
 mod tests;
+pub mod touch;

@@ -23,6 +23,7 @@
 mod faults;
 pub mod merges;
 pub mod message;
+mod partial;
 pub mod wire;
 
 use crate::clock::Stamp;

@@ -17,6 +17,10 @@ impl Bucket {
     /// Gives a value a new time to live from now on, without sending it: renewing a session never
     /// brings an older value back, nor a newer one down. `None` if there is no value.
     ///
+    /// In a bucket of mode `siblings` a touch is a read followed by a put of each live value. The
+    /// version changes, and earlier contexts do not cover the new siblings, so read again before
+    /// the next write. A value that is overwritten or deleted concurrently can remain as a sibling.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
@@ -35,7 +39,7 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put`]; `InvalidInput` in a bucket of mode `siblings`, and for [`Ttl::Bucket`]
+    /// As [`Bucket::put`]; `InvalidInput` in a bucket with merge `lww`, and for [`Ttl::Bucket`]
     /// where the bucket has no time to live.
     pub async fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Result<Option<Written>> {
         let options = WriteOptions {
@@ -87,22 +91,23 @@ impl Bucket {
         shared.check_open().map_err(refused)?;
         let call = self.call(key, options.level, options.timeout);
         let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
-        let is_strong = start.bucket().mode == Mode::Strong;
-        if !is_strong {
-            start.expect(Mode::Lww, "`touch`").map_err(refused)?;
-        }
+        let mode = start.bucket().mode;
         if options.ttl == Ttl::Bucket && start.bucket().ttl_ms.is_none() {
             // Renewing a session must not make it live for good by mistake.
             let why = "the touch has no TTL and the bucket has no default TTL: pass a TTL, or \
                        specify that the value never expires";
             return Err(refused(Error::new(ErrorKind::InvalidInput, why)));
         }
-        if is_strong {
+        if mode == Mode::Strong {
             return self.touch_strong(start, options).await;
         }
         let of_bucket = start.bucket().ttl_ms;
         let expires_at_ms =
             expires_at_ms_of(options.ttl, of_bucket, self.now_ms()).map_err(refused)?;
+        if mode == Mode::Siblings {
+            // Boxed, so that the other modes do not pay for its size.
+            return Box::pin(self.touch_siblings(start, expires_at_ms, options)).await;
+        }
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.touch", bucket = %self.name, level = %start.level);
         let (operation, reading) = self.touching(&start, expires_at_ms)?;

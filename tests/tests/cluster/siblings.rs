@@ -104,7 +104,7 @@ async fn concurrent_values_stand_until_somebody_who_saw_them_writes() {
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     assert_eq!(error.outcome(), Some(Outcome::NotApplied));
     for refused in [
-        left.touch("k", annulet::Ttl::Never).await.map(|_| ()),
+        left.touch("k", annulet::Ttl::Bucket).await.map(|_| ()),
         one.bucket("default")
             .put_with(
                 "k",
