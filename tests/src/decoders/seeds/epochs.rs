@@ -259,6 +259,10 @@ fn add_answers(seeds: &mut Seeds) {
     };
     let short = changed(&encode(&reply), b"\xc4\x10", b"\xc4\x0f");
     seeds.add("chain_reply", "short_cluster", short);
+    add_deltas(seeds, point, record);
+}
+
+fn add_deltas(seeds: &mut Seeds, point: EpochId, record: Bytes) {
     let deltas = Deltas {
         cluster: CLUSTER,
         node: NodeId(9),
