@@ -9,8 +9,9 @@ pub mod durability;
 pub mod layout;
 pub mod memory;
 
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// A column family of the store. All families are written together and lost together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,6 +40,9 @@ pub enum Change {
     Delete(Family, Bytes),
     /// Remove all from the first key on, up to the second, which stays; `None`: to the end.
     DeleteRange(Family, Bytes, Option<Bytes>),
+    /// Remove every entry of a bucket from [`Family::Records`]. Its separate values and its hints
+    /// are not ordered by bucket on disk, so they are deleted key by key.
+    DeleteBucket(u32),
 }
 
 /// Changes that are applied atomically.
@@ -67,8 +71,9 @@ pub enum StoreError {
 /// A key range of one family, to read in key order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Restricts a span of storage keys to one bucket, so that reading it costs only what that
-    /// bucket holds. `None`: all buckets, interleaved in storage key order.
+    /// Restricts a span of [`Family::Records`] to one bucket, so that reading it costs only what
+    /// that bucket holds. `None`: all buckets, interleaved in storage key order, which costs a seek
+    /// for each bucket and fails if the next record of any of them is unreadable.
     pub bucket: Option<u32>,
     /// First key, if it is there.
     pub from: Bytes,
@@ -131,6 +136,11 @@ pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
     Some(after.into())
 }
 
+/// The bucket of a storage key. `None` if the key is too short to be one.
+pub fn bucket_of(key: &[u8]) -> Option<u32> {
+    parse_storage_key(key).map(|(_, bucket, _)| bucket)
+}
+
 /// The entries read from a span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slice {
@@ -146,7 +156,8 @@ pub trait Store {
     /// Each key is read as of a moment of its own.
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>>;
 
-    /// The entries of a span, as of one moment. What the limits leave out need not be readable.
+    /// The entries of a span, as of one moment; but in a span over the records of all buckets, each
+    /// record is read as of a moment of its own. What the limits leave out need not be readable.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] or [`StoreError::Unreadable`] if a part of the rest cannot be read.
@@ -157,6 +168,19 @@ pub trait Store {
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
         let slice = self.range(family, span);
         slice.is_ok_and(|slice| slice.entries.is_empty())
+    }
+
+    /// The numbers of the buckets that have records, in ascending order. It may also list a bucket
+    /// whose records are all gone, until [`Change::DeleteBucket`] removes that bucket.
+    ///
+    /// The default reads every record, so a store of any size overrides it.
+    ///
+    /// # Errors
+    /// As those of [`Store::range`].
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        let all = self.range(Family::Records, &Span::prefix(&[], usize::MAX, usize::MAX))?;
+        let buckets = all.entries.iter().filter_map(|(key, _)| bucket_of(key));
+        Ok(buckets.collect::<BTreeSet<_>>().into_iter().collect())
     }
 
     /// Applies a batch. It is visible at once, and durable after the next sync.

@@ -124,6 +124,10 @@ impl<S: Store> Store for Torn<'_, S> {
         }
     }
 
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        self.store.buckets()
+    }
+
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         self.store.write(batch)
     }

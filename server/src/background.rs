@@ -6,9 +6,11 @@
 //! - this file: starting the tasks, the sweep, and access to the store
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: siblings and
 //!   corruption
+//! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
 
+mod deleted;
 mod health;
 pub(crate) mod hints;
 mod rebalance;
@@ -70,6 +72,7 @@ const PARTS: &[(&str, Part)] = &[
     ("deliver", |state| Box::pin(hints::replay::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep(state))),
+    ("remove_buckets", |state| Box::pin(deleted::run(state))),
     ("reclaim", |state| Box::pin(reclaim(state))),
     ("tend", |state| Box::pin(tend(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),

@@ -207,6 +207,37 @@ pub enum FolderError {
         /// What the store says.
         why: String,
     },
+    /// There is too little free space to migrate it to the current format.
+    #[error(
+        "data directory `{}` must be migrated to disk format 2, which needs {} MiB of free space, \
+         but only {} MiB are free; free some space and start again. The directory is unchanged, so \
+         the previous version can still run on it",
+        folder.display(),
+        needed.div_ceil(1 << 20),
+        free >> 20
+    )]
+    MigrationSpace {
+        /// The folder.
+        folder: PathBuf,
+        /// Bytes that the migration needs.
+        needed: u64,
+        /// Bytes that are free.
+        free: u64,
+    },
+    /// It cannot be migrated to the current format, because some of its records cannot be read.
+    #[error(
+        "cannot migrate data directory `{}` to disk format 2, because part of its store is \
+         unreadable: {why}. The directory is unchanged, so the previous version can still run on \
+         it. If the data is corrupt, {replace}",
+        folder.display(),
+        replace = REPLACE
+    )]
+    MigrationUnreadable {
+        /// The folder.
+        folder: PathBuf,
+        /// The store's error.
+        why: String,
+    },
     /// The folder cannot be made, read or written.
     #[error("data directory `{}`: {source}", folder.display())]
     Io {

@@ -8,7 +8,6 @@ use crate::descriptors;
 use crate::disk::Disk;
 use crate::error::{FolderError, ServerError};
 use crate::http::{State, accept};
-use crate::memory;
 use crate::metadata::first_view::FirstView;
 use crate::metadata::membership::Membership;
 use crate::metadata::served::{Current, ServedView};
@@ -22,12 +21,11 @@ use crate::pipeline::{Parts, Pipeline};
 use crate::random;
 use crate::storage::Engine;
 use crate::storage::identity::{Folder, Identity, Owner};
-use crate::storage::rocks::{RocksStore, Sizes};
+use crate::storage::open::open;
 use crate::storage::wrap::Plain;
 use crate::tls::{Reload, Tls};
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::message::DiskState;
 use annulet_protocol::view::View;
 use annulet_replica::metadata::MetadataLog;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
@@ -222,7 +220,7 @@ impl Server {
         tasks.stop(failed).await;
         let (ended, node) = (state.epochs.ended(), state.node);
         let finished = close(state).await;
-        drop(folder);
+        folder.close(finished.is_none());
         match ended {
             Some(Ended::Forked(why)) => return Err(ServerError::Forked(why)),
             Some(Ended::Refused(why)) => return Err(ServerError::Refused(why)),
@@ -451,38 +449,6 @@ fn first_served(engine: &dyn Engine, view: Arc<View>) -> Result<Arc<ServedView>,
     let noted = noted.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     let served = Arc::new(ServedView::new(view));
     Ok(served.with_unready(noted.unready))
-}
-
-/// Opens the data folder and the store in it.
-fn open(config: &Config, owner: Owner) -> Result<(Folder, Arc<dyn Engine>), FolderError> {
-    let mut folder = Folder::open(&config.data, owner)?;
-    let disk = Disk::new(&config.data, config.disk_bounds());
-    disk.make_room().map_err(|source| FolderError::Io {
-        folder: config.data.clone(),
-        source,
-    })?;
-    let cache = config.cache_bytes.unwrap_or_else(|| memory::cache_bytes(1));
-    let sizes = Sizes {
-        cache,
-        write_buffer: config.write_buffer_bytes,
-        open_files: descriptors::data_files(&config.limits, cache),
-    };
-    let create = !folder.identity().complete;
-    let failed = |why: String| FolderError::Store {
-        folder: config.data.clone(),
-        why,
-    };
-    let store = RocksStore::open(&folder.store(), sizes, create).map_err(failed)?;
-    // After a sync that failed the system takes for written what it has in memory alone, and here
-    // it is read from there. So it is written once more before anything rests on it; a full disk
-    // has no room for that.
-    if disk.state() != DiskState::Full {
-        let settled = store.settle();
-        settled.map_err(|error| failed(error.to_string()))?;
-    }
-    folder.complete()?;
-    disk.take_ballast();
-    Ok((folder, Arc::new(store)))
 }
 
 /// Takes over changed certificates, at times and whenever told to by SIGHUP.

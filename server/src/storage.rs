@@ -2,7 +2,9 @@
 
 mod cache;
 pub mod identity;
+pub(crate) mod open;
 pub mod rocks;
+mod wal;
 pub(crate) mod wrap;
 
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;

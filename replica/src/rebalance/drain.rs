@@ -247,7 +247,7 @@ impl Drain {
         };
         let name = key.slice(key.len() - name.len()..);
         let Some(bucket) = view.bucket(number) else {
-            // The sweep removes what is of no bucket.
+            // The records of a deleted bucket are removed as a whole.
             return;
         };
         let owners = ReplicaSet::of(view, bucket, hash);
@@ -514,7 +514,7 @@ impl Round {
             bytes += entry.bytes;
             let lacks = std::mem::take(&mut entry.lacks);
             if view.bucket(entry.bucket).is_none() {
-                // The sweep removes it.
+                // It is removed with its bucket.
                 entry.passed_over = true;
                 continue;
             }

@@ -305,7 +305,7 @@ pub(super) fn mode_of(view: &View, key: &[u8]) -> Mode {
 ///
 /// # Errors
 /// If it is damaged.
-pub(super) fn apart_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
+pub(crate) fn apart_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
     let entry = entry.clone();
     let bytes = match mode {
         Mode::Lww => layout::decode(entry).map(|stored| stored.value.apart_bytes()),

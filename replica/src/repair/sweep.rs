@@ -1,5 +1,5 @@
-//! The sweep: an incremental pass over a replica's data that finds long-expired values, records of
-//! deleted buckets, and hints that are too old.
+//! The sweep: an incremental pass over a replica's data that finds long-expired values, corrupt
+//! records, and hints that are too old.
 //!
 //! Tombstones and the headers of expired records are not removed. That would need proof that every
 //! replica has them, because a replica that missed one would resurrect the deleted data. The sweep
@@ -14,7 +14,7 @@ use crate::rules::Task;
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::HINT_AGE_MS_MAX;
 use annulet_protocol::record::Kind;
@@ -30,7 +30,7 @@ const STEP_BYTES: usize = 1 << 20;
 pub const EXPIRED_KEPT_MS: u64 = 3_600_000;
 
 /// All of the ring.
-const RING: OwnershipChange = OwnershipChange {
+pub(super) const RING: OwnershipChange = OwnershipChange {
     from: KeyHash(0),
     until: KeyHash(u64::MAX),
     least: 1,
@@ -51,6 +51,8 @@ pub struct Sweep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
+    /// Among the records, at a bucket and ring position chosen by this random number.
+    Anywhere(u64),
     /// Among the records, after this storage key.
     Records(Bytes),
     /// Among the hints of this owner, after this storage key.
@@ -91,7 +93,7 @@ impl Sweep {
     #[must_use]
     pub fn beginning_anywhere(self, random: u64) -> Self {
         Self {
-            place: Place::Records(Bytes::copy_from_slice(&random.to_be_bytes())),
+            place: Place::Anywhere(random),
             is_whole: false,
             ..self
         }
@@ -109,6 +111,13 @@ impl Sweep {
     ) -> Result<Found, StoreError> {
         let start = Place::Records(Bytes::new());
         match std::mem::replace(&mut self.place, start) {
+            Place::Anywhere(random) => {
+                let buckets = store.buckets()?;
+                let index = random.checked_rem(buckets.len() as u64);
+                let bucket = index.map_or(0, |index| buckets[index as usize]);
+                let after = storage_key(KeyHash(random), bucket, &[]);
+                self.records(store, view, now_ms, &after)
+            }
             Place::Records(after) => self.records(store, view, now_ms, &after),
             Place::Hints(owner, after) => self.hints(store, now_ms, owner, &after),
         }
@@ -146,9 +155,6 @@ impl Sweep {
             return;
         };
         let Some(bucket) = view.bucket(number) else {
-            if view.had_bucket(number) {
-                found.tasks.push(Task::Remove { key });
-            }
             return;
         };
         let until_ms = now_ms.saturating_sub(self.expired_kept_ms);
@@ -222,15 +228,14 @@ mod tests {
     use crate::testing::three_of_four;
     use annulet_protocol::bucket::Bucket;
     use annulet_protocol::clock::Stamp;
-    use annulet_protocol::hash::storage_key;
     use annulet_protocol::siblings::Siblings;
     use std::collections::BTreeSet;
 
     /// Steps that it takes to look at all records of [`filled`].
     const STEPS: usize = 10;
 
-    /// Records of a bucket that is no more, all over the ring, and a hint that is too old; and the
-    /// keys of all that is to go.
+    /// Corrupt records all over the ring, and a hint that is too old; and the
+    /// keys of all that is to be found.
     fn filled() -> (MemoryStore, BTreeSet<Bytes>) {
         let store = MemoryStore::default();
         let count = (STEPS * STEP) as u64;
@@ -260,10 +265,10 @@ mod tests {
 
     /// Strikes out what the next step finds, and says whether everything was looked at.
     fn step(sweep: &mut Sweep, store: &MemoryStore, left: &mut BTreeSet<Bytes>) -> bool {
-        let view = three_of_four(vec![Bucket::new(2, "later")]);
+        let view = three_of_four(vec![Bucket::new(1, "swept")]);
         let found = sweep.step(store, &view, 2 * HINT_AGE_MS_MAX).unwrap();
-        for task in &found.tasks {
-            left.remove(task.key());
+        for key in found.tasks.iter().map(Task::key).chain(&found.damaged) {
+            left.remove(key);
         }
         found.over
     }

@@ -1,16 +1,19 @@
 //! Reads the records of a token range on both sides of an unreadable part of the store.
+//!
+//! It reads bucket by bucket, as the records are ordered on disk. A corrupt block therefore hides
+//! only its own records, and not those of other buckets at the same positions of the ring.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::storage::{Family, Slice, Span, Store, StoreError};
-use annulet_protocol::hash::KeyHash;
+use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use bytes::Bytes;
 use std::mem::discriminant;
 
 /// The next part of a token range.
 pub(crate) struct Part {
-    /// Keys and what is under them, in order of keys.
+    /// Storage keys and their entries, ordered by bucket and then by key.
     pub(crate) entries: Vec<(Bytes, Bytes)>,
-    /// The key behind which the rest of the arc lies, if there may be any.
+    /// The storage key to resume after, if more may follow.
     pub(crate) reached: Option<Bytes>,
     /// Where nothing can be read: then there are no entries.
     pub(crate) gap: Option<Gap>,
@@ -25,59 +28,87 @@ pub(crate) struct Gap {
     pub(crate) why: StoreError,
 }
 
-/// Reads on in an arc behind a key, which may be empty: then it begins with the arc. There are so
-/// many entries and bytes at most, and fewer entries where one that follows cannot be read.
+/// Reads the next part of a token range: the rest of the bucket of the storage key `after`, and
+/// then the buckets with higher numbers. An empty `after` starts with the first bucket. The part
+/// ends at the limits, or before a record that cannot be read.
 ///
 /// # Errors
-/// What the store says, unless a part cannot be read.
+/// The store's error, unless it only means that a part cannot be read.
 pub(crate) fn read_on(
     store: &impl Store,
     holding: OwnershipChange,
     after: &Bytes,
     (entries_max, bytes_max): (usize, usize),
 ) -> Result<Part, StoreError> {
-    let mut span = holding.span(entries_max, bytes_max).after(after);
-    loop {
-        let why = match store.range(Family::Records, &span) {
-            Ok(Slice { entries, cut }) => {
-                let last = entries.last().map(|(key, _)| key.clone());
-                return Ok(Part {
-                    entries,
-                    reached: last.filter(|_| cut),
-                    gap: None,
-                });
-            }
-            Err(why @ (StoreError::Damaged(_) | StoreError::Unreadable(_))) => why,
-            Err(error) => return Err(error),
+    let position = parse_storage_key(after).map(|(hash, bucket, _)| (hash, bucket));
+    let mut buckets = store.buckets()?;
+    buckets.retain(|bucket| position.is_none_or(|(_, first)| *bucket >= first));
+    let start_of = |bucket: &u32| storage_key(holding.from, *bucket, &[]);
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    for (index, bucket) in buckets.iter().enumerate() {
+        let span = holding.span(entries_max - entries.len(), bytes_max - bytes);
+        let (span, from) = match position {
+            Some((hash, first)) if first == *bucket => (span.after(after), hash),
+            _ => (span, holding.from),
         };
-        if span.entries_max <= 1 {
-            return Ok(pass_over(store, holding, after, why));
+        let next_bucket = || buckets.get(index + 1).map(start_of);
+        let (reached, gap) = match readable(store, span.in_bucket(*bucket)) {
+            Ok(slice) => {
+                let sizes = slice
+                    .entries
+                    .iter()
+                    .map(|(key, entry)| key.len() + entry.len());
+                bytes += sizes.sum::<usize>();
+                entries.extend(slice.entries);
+                match slice.cut {
+                    true => (entries.last().map(|(key, _)| key.clone()), None),
+                    false if entries.len() < entries_max && bytes < bytes_max => continue,
+                    false => (next_bucket(), None),
+                }
+            }
+            Err(error) if !is_unreadable(&error) => return Err(error),
+            Err(_) if !entries.is_empty() => (Some(start_of(bucket)), None),
+            Err(why) => {
+                let end = holding.until.0.saturating_add(1);
+                let behind = KeyHash(behind(store, *bucket, (from.0, end), &why));
+                let rest = (behind.0 < end).then(|| storage_key(behind, *bucket, &[]));
+                let at = (from, behind);
+                (rest.or_else(next_bucket), Some(Gap { at, why }))
+            }
+        };
+        return Ok(Part {
+            entries,
+            reached,
+            gap,
+        });
+    }
+    Ok(Part {
+        entries,
+        reached: None,
+        gap: None,
+    })
+}
+
+/// Reads a span, or a shorter prefix of it if a later record cannot be read.
+fn readable(store: &impl Store, mut span: Span) -> Result<Slice, StoreError> {
+    loop {
+        match store.range(Family::Records, &span) {
+            Err(error) if is_unreadable(&error) && span.entries_max > 1 => span.entries_max /= 2,
+            result => return result,
         }
-        span.entries_max /= 2;
     }
 }
 
-/// The part of an arc behind a key of which not even the first record can be read.
-fn pass_over(store: &impl Store, holding: OwnershipChange, after: &Bytes, why: StoreError) -> Part {
-    let from = after.first_chunk();
-    let from = from.map_or(holding.from.0, |hash| u64::from_be_bytes(*hash));
-    let end = holding.until.0.saturating_add(1);
-    let behind = behind(store, from, end, &why);
-    let reached = Bytes::copy_from_slice(&behind.to_be_bytes());
-    let at = (KeyHash(from), KeyHash(behind));
-    Part {
-        entries: Vec::new(),
-        reached: (behind < end).then_some(reached),
-        gap: Some(Gap { at, why }),
-    }
+fn is_unreadable(error: &StoreError) -> bool {
+    matches!(error, StoreError::Damaged(_) | StoreError::Unreadable(_))
 }
 
 /// The first position of the ring from which records can be read again, or cannot for another
 /// reason: what is damaged is given up, and nothing else with it. `end` if there is none before it.
 /// `at`: a position from which none can be read, and `why`.
-fn behind(store: &impl Store, at: u64, end: u64, why: &StoreError) -> u64 {
+fn behind(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
     let is_over = |at: u64| {
-        let span = Span::arc(KeyHash(at), KeyHash(u64::MAX), 1, 1);
+        let span = Span::arc(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
         let error = store.range(Family::Records, &span).err();
         error.is_none_or(|error| discriminant(&error) != discriminant(why))
     };
@@ -107,7 +138,6 @@ mod tests {
     use crate::storage::Change;
     use crate::storage::memory::MemoryStore;
     use crate::testing::Torn;
-    use annulet_protocol::hash::storage_key;
 
     /// A hundred records that lie evenly in a part of the ring, and their keys.
     fn filled() -> (MemoryStore, Vec<Bytes>) {
@@ -146,6 +176,19 @@ mod tests {
             let well = keys.iter().filter(|key| !damaged.contains(key));
             assert!(read.iter().eq(well), "{between} between two of 20");
         }
+    }
+
+    #[test]
+    fn corruption_in_one_bucket_hides_no_record_of_another() {
+        let (store, damaged) = filled();
+        let key = |bucket, place: u64| storage_key(KeyHash(place << 50), bucket, b"k");
+        let others = [0, 2, 3].map(|bucket| (1..=100).map(move |place| key(bucket, place)));
+        let others: Vec<_> = others.into_iter().flatten().collect();
+        let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), Bytes::new());
+        store.write(others.iter().map(put).collect()).unwrap();
+        let (read, gaps) = read_all(&Torn::new(&store, &damaged));
+        assert_eq!(read, others);
+        assert_eq!(gaps.len(), 1);
     }
 
     #[test]

@@ -194,6 +194,11 @@ impl Draft {
         self.siblings.insert(key.clone(), Held::default());
     }
 
+    /// Removes every record of a deleted bucket.
+    pub(super) fn remove_bucket(&mut self, bucket: u32) {
+        self.batch.push(Change::DeleteBucket(bucket));
+    }
+
     /// Notes that other owners may not have what was minted under a key by this batch.
     pub(super) fn note_minted(&mut self, key: &Bytes, dot: Dot) {
         self.minted.insert(key.clone(), dot.stamp);

@@ -193,6 +193,7 @@ fn note(
         Task::Discard { .. } => None,
         // They are about records of this server's own.
         Task::Remove { .. }
+        | Task::RemoveBucket { .. }
         | Task::Expire { .. }
         | Task::Restore { .. }
         | Task::RestoreSiblings { .. }

@@ -33,6 +33,10 @@ impl Replica {
                 draft.remove(key);
                 return Ok(Answer::Written(Written::default()));
             }
+            Mutation::Task(Task::RemoveBucket { bucket }) => {
+                draft.remove_bucket(*bucket);
+                return Ok(Answer::Written(Written::default()));
+            }
             Mutation::Task(Task::Spread { key, left }) => {
                 draft.note_left(key, left);
                 return Ok(Answer::Written(Written::default()));

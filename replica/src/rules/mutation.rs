@@ -71,10 +71,15 @@ pub enum Task {
         /// Storage key.
         key: Bytes,
     },
-    /// The record under this key is of a bucket that is no more.
+    /// The record under this key belongs to a deleted bucket, and may have a separate value.
     Remove {
         /// Storage key.
         key: Bytes,
+    },
+    /// This bucket was deleted, and none of its readable records has a separate value any more.
+    RemoveBucket {
+        /// The bucket's number.
+        bucket: u32,
     },
     /// The record under this key has expired by so much that its value is needed no more.
     Expire {
@@ -212,9 +217,11 @@ impl From<Operation> for Demand {
 }
 
 impl Task {
-    /// The storage key, or the key of the note, that it is about.
+    /// The storage key, or the key of the note, that it is about. Empty if it has none.
     pub fn key(&self) -> &Bytes {
+        static NONE: Bytes = Bytes::new();
         match self {
+            Self::RemoveBucket { .. } => &NONE,
             Self::Delivered { key, .. }
             | Self::SetAside { key }
             | Self::Reroute { key, .. }

@@ -13,8 +13,7 @@ use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 
-/// Most entries looked at for one page, those of other buckets among them: what is over is left to
-/// the next page, so that no page takes long.
+/// Most entries examined for one page, listed or not, so that no page takes long.
 const EXAMINED_MAX: usize = 4_096;
 /// Entries read from the store at a time.
 const STEP: usize = 256;
@@ -90,7 +89,8 @@ impl<'a> Reading<'a> {
         let Scan { from, until, .. } = self.scan;
         let mut after = self.scan.after.clone();
         loop {
-            let span = Span::arc(*from, *until, STEP, PAGE_BYTES_MAX as usize).after(&after);
+            let span = Span::arc(*from, *until, STEP, PAGE_BYTES_MAX as usize);
+            let span = span.in_bucket(self.scan.bucket).after(&after);
             let Slice { entries, cut } = store.range(Family::Records, &span)?;
             for (key, entry) in entries {
                 if self.is_full() {
@@ -127,12 +127,9 @@ impl<'a> Reading<'a> {
     }
 
     fn take(&mut self, store: &impl Store, key: Bytes, entry: Bytes) -> Result<(), StoreError> {
-        let Some((_, bucket, name)) = parse_storage_key(&key) else {
+        let Some((_, _, name)) = parse_storage_key(&key) else {
             return Err(StoreError::Damaged("invalid storage key".into()));
         };
-        if bucket != self.scan.bucket {
-            return Ok(());
-        }
         let name = key.slice(key.len() - name.len()..);
         let listed = match self.mode {
             Mode::Lww => return self.take_record(store, (key, name), entry),

@@ -1,9 +1,8 @@
 //! An in-memory store with the same guarantees as the server's, which can simulate crashes.
 
-use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
-use annulet_protocol::hash::parse_storage_key;
+use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// An in-memory store that tracks which writes a crash would lose.
@@ -92,8 +91,13 @@ impl MemoryStore {
     }
 }
 
-fn bucket_of(key: &[u8]) -> Option<u32> {
-    parse_storage_key(key).map(|(_, bucket, _)| bucket)
+impl Inner {
+    /// The keys of all records.
+    fn records(&self) -> impl Iterator<Item = &Bytes> {
+        let places = self.entries.keys();
+        let places = places.take_while(|(family, _)| *family == Family::Records);
+        places.map(|(_, key)| key)
+    }
 }
 
 impl Store for MemoryStore {
@@ -126,6 +130,12 @@ impl Store for MemoryStore {
         Ok(slice)
     }
 
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        let inner = self.lock();
+        let buckets: BTreeSet<_> = inner.records().filter_map(|key| bucket_of(key)).collect();
+        Ok(buckets.into_iter().collect())
+    }
+
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let mut inner = self.lock();
         let mut replaced = Vec::with_capacity(batch.len());
@@ -146,6 +156,14 @@ impl Store for MemoryStore {
                     let within = |key: &Bytes| until.as_ref().is_none_or(|until| key < until);
                     let all = all.take_while(|((of, key), _)| *of == family && within(key));
                     let places: Vec<_> = all.map(|(place, _)| place.clone()).collect();
+                    for place in places {
+                        let before = inner.entries.remove(&place);
+                        replaced.push((place, before));
+                    }
+                }
+                Change::DeleteBucket(bucket) => {
+                    let keys = inner.records().filter(|key| bucket_of(key) == Some(bucket));
+                    let places: Vec<_> = keys.map(|key| (Family::Records, key.clone())).collect();
                     for place in places {
                         let before = inner.entries.remove(&place);
                         replaced.push((place, before));

@@ -390,6 +390,10 @@ mod tests {
             Err(Self::why())
         }
 
+        fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+            Ok(vec![1])
+        }
+
         fn write(&self, _: Batch) -> Result<(), StoreError> {
             Ok(())
         }

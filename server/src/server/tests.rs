@@ -58,6 +58,10 @@ impl Store for Frail {
         self.inner.range(family, span)
     }
 
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        Ok(vec![1])
+    }
+
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
         self.check()?;
         self.inner.write(batch)

@@ -1,6 +1,6 @@
 //! An in-memory cache of recently read and written records, in front of RocksDB.
 //!
-//! Storage keys start with a hash, so the records of one block are unrelated. A block cache alone
+//! Records are ordered by hash within a bucket, so the records of one block are unrelated. A block cache alone
 //! holds about thirty unwanted records for each wanted one, and a lookup goes through an index, a
 //! filter and a search. This cache needs one lookup. It also caches absent keys, because most first
 //! writes look up a record that does not exist.
@@ -127,7 +127,7 @@ impl RecordCache {
                     stripe.open += 1;
                     self.records.remove(&key[..]);
                 }
-                Change::DeleteRange(Family::Records, ..) => {
+                Change::DeleteRange(Family::Records, ..) | Change::DeleteBucket(_) => {
                     self.turn_all(1);
                     self.records.clear();
                 }
@@ -147,7 +147,7 @@ impl RecordCache {
             let (key, record) = match change {
                 Change::Put(Family::Records, key, record) => (key, Some(record)),
                 Change::Delete(Family::Records, key) => (key, None),
-                Change::DeleteRange(Family::Records, ..) => {
+                Change::DeleteRange(Family::Records, ..) | Change::DeleteBucket(_) => {
                     removes_ranges = true;
                     self.turn_all(-1);
                     continue;

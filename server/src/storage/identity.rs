@@ -3,6 +3,8 @@
 //! `identity.toml` is written before any data. Once the store has been opened, the file also
 //! records that a store must exist. Otherwise an empty store in place of a lost one would report
 //! acknowledged writes as absent.
+//!
+//! The file also records why the store may lack writes: see [`Suspicion`].
 
 use crate::error::FolderError;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
@@ -13,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 /// Newest format of the folder that this program knows.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 
 const FILE: &str = "identity.toml";
 const NEW_FILE: &str = "identity.toml.new";
@@ -43,6 +45,23 @@ pub struct Identity {
     /// system tells. In a copy of the folder it is another file. Without this, any file is taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub born_ms: Option<u64>,
+    /// Whether a server has started on it and has not yet made its final sync.
+    #[serde(default)]
+    pub running: bool,
+    /// Why the store may lack writes, until the server has recorded that in the store.
+    #[serde(default, flatten)]
+    pub suspicion: Suspicion,
+}
+
+/// Why a store may lack writes that its node acknowledged. Each fact survives restarts until
+/// [`Folder::clear_suspicion`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Suspicion {
+    /// The tail of the write-ahead log was dropped. It may have been a synced write of any kind.
+    pub torn_tail: bool,
+    /// A run ended without its final sync, so writes of `async` buckets may be lost.
+    pub unclean_stop: bool,
 }
 
 /// Which node is opening a data directory.
@@ -91,7 +110,11 @@ impl Folder {
             source,
         };
         fs::create_dir_all(path).map_err(io)?;
-        let lock = File::create(path.join(LOCK)).map_err(io)?;
+        let lock = File::options()
+            .create(true)
+            .append(true)
+            .open(path.join(LOCK));
+        let lock = lock.map_err(io)?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -100,7 +123,7 @@ impl Folder {
             }
             Err(TryLockError::Error(error)) => return Err(io(error)),
         }
-        let identity = match fs::read_to_string(path.join(FILE)) {
+        let mut identity = match fs::read_to_string(path.join(FILE)) {
             Ok(text) => check(path, &text, owner)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if path.join(STORE).exists() {
@@ -116,6 +139,8 @@ impl Folder {
                     complete: false,
                     start: owner.start,
                     born_ms: None,
+                    running: false,
+                    suspicion: Suspicion::default(),
                 };
                 write(path, &identity).map_err(io)?;
                 identity
@@ -125,6 +150,7 @@ impl Folder {
             }
             Err(error) => return Err(io(error)),
         };
+        identity.suspicion.unclean_stop |= identity.running;
         Ok(Self {
             path: path.to_owned(),
             identity,
@@ -155,6 +181,51 @@ impl Folder {
     /// If the disk does not take the note.
     pub fn complete(&mut self) -> Result<(), FolderError> {
         (self.identity.complete, self.identity.start) = (true, self.start);
+        self.identity.running = true;
+        self.save()
+    }
+
+    /// Records the current format, and that the write-ahead log is torn if so. Call it before
+    /// anything in the store changes.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn prepare(&mut self, torn_tail: bool) -> Result<(), FolderError> {
+        if self.identity.format == FORMAT && !torn_tail {
+            return Ok(());
+        }
+        self.identity.format = FORMAT;
+        self.identity.suspicion.torn_tail |= torn_tail;
+        self.save()
+    }
+
+    /// Why the store may lack acknowledged writes.
+    pub fn suspicion(&self) -> Suspicion {
+        self.identity.suspicion
+    }
+
+    /// Forgets the suspicion. Call it only after syncing to the store what must be recovered.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn clear_suspicion(&mut self) -> Result<(), FolderError> {
+        match std::mem::take(&mut self.identity.suspicion) == Suspicion::default() {
+            true => Ok(()),
+            false => self.save(),
+        }
+    }
+
+    /// Unlocks the directory. `is_synced`: every write is durable and none will follow, so the stop
+    /// is clean. Merely dropping a `Folder` counts as an unclean stop.
+    pub fn close(mut self, is_synced: bool) {
+        self.identity.running = false;
+        if is_synced && let Err(error) = self.save() {
+            tracing::warn!(%error, "failed to record the clean stop; the next start will treat it \
+                                    as a crash");
+        }
+    }
+
+    fn save(&self) -> Result<(), FolderError> {
         write(&self.path, &self.identity).map_err(|source| FolderError::Io {
             folder: self.path.clone(),
             source,

@@ -1,34 +1,37 @@
 //! The on-disk store: RocksDB, with one column family for each of the replica's families.
+//!
+//! # Layout
+//! - this file: opening, point reads and writes; `ranges`: range reads
+//! - `keys`: the order of keys on disk; `migration`: converts the previous order
+//! - `options`: RocksDB's options; `engine`: cached reads, usage and compaction
 
 mod engine;
+mod keys;
+pub(super) mod migration;
 mod options;
+mod ranges;
 
 use crate::clock;
 use crate::storage::Entry;
 use crate::storage::cache::RecordCache;
-use annulet_protocol::hash::parse_storage_key;
-use annulet_protocol::limits::KEY_BYTES_MAX;
-use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
+use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use rocksdb::{
     Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, Error, ErrorKind, Options,
     ReadOptions, ReadTier, WriteBatch,
 };
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
-const RECORDS: &str = "records";
+const RECORDS: &str = "records_by_bucket";
 const VALUES: &str = "values";
 const HINTS: &str = "hints";
 const NOTES: &str = "notes";
 /// RocksDB opens this one whether it is used or not.
 const UNUSED: &str = "default";
-/// Families of the first format; a folder of that time is given the others when it is opened.
-const FIRST: [Family; 2] = [Family::Records, Family::Values];
 
-/// Most deleted or overwritten entries that a look whether there is anything passes over.
-const PASSED_OVER_MAX: u64 = 1_000;
 /// Time between two lines of the log about keys that cannot be read: clients may ask for one of
 /// them thousands of times a second.
 const TOLD_AGAIN: Duration = Duration::from_secs(10);
@@ -47,6 +50,9 @@ pub struct Sizes {
 /// The store, backed by RocksDB.
 pub struct RocksStore {
     db: DB,
+    /// The buckets that may have records. Each also has a note, so that listing them reads no
+    /// record, which could be corrupt or lie behind many deleted ones.
+    buckets: RwLock<BTreeSet<u32>>,
     records: RecordCache,
     cache: Cache,
     anywhere: ReadOptions,
@@ -57,7 +63,8 @@ pub struct RocksStore {
 }
 
 impl RocksStore {
-    /// Opens the store in a folder; with `create` it makes it if there is none.
+    /// Opens the store in a folder; with `create` it makes it if there is none. A store of disk
+    /// format 1 is migrated.
     ///
     /// # Errors
     /// What RocksDB says.
@@ -67,19 +74,25 @@ impl RocksStore {
         }
         let cache = Cache::new_hyper_clock_cache(sizes.cache / 2, 0);
         let mut options = options::database(sizes, create).map_err(String::from)?;
-        if !create {
-            if !path.join("CURRENT").exists() {
-                return Err("the store does not exist, or its file CURRENT is missing".into());
+        let there = match path.join("CURRENT").exists() {
+            true => DB::list_cf(&options, path).map_err(String::from)?,
+            false if create => Vec::new(),
+            false => return Err("the store does not exist, or its file CURRENT is missing".into()),
+        };
+        let has = |family| there.iter().any(|name| name == family);
+        let is_old = has(migration::OLD_RECORDS);
+        for (family, is_there) in [(RECORDS, has(RECORDS) || is_old), (VALUES, has(VALUES))] {
+            if !create && !is_there {
+                return Err(format!("column family `{family}` is missing"));
             }
-            let there = DB::list_cf(&options, path).map_err(String::from)?;
-            for family in FIRST.map(name_of) {
-                if !there.iter().any(|name| name == family) {
-                    return Err(format!("column family `{family}` is missing"));
-                }
-            }
-            options.create_missing_column_families(true);
         }
+        // The first stores had no other families.
+        options.create_missing_column_families(true);
         sync_log(path).map_err(|error| format!("cannot sync the write-ahead log: {error}"))?;
+        if is_old {
+            let migrated = migration::run(path, &options, sizes);
+            migrated.map_err(|error| format!("the migration to disk format 2 stopped: {error}"))?;
+        }
         let family = |family| {
             ColumnFamilyDescriptor::new(name_of(family), options::of(family, sizes, &cache))
         };
@@ -88,15 +101,75 @@ impl RocksStore {
         let db = DB::open_cf_descriptors(&options, path, families).map_err(String::from)?;
         let mut in_memory = ReadOptions::default();
         in_memory.set_read_tier(ReadTier::BlockCache);
-        Ok(Self {
+        let store = Self {
             db,
+            buckets: RwLock::default(),
             records: RecordCache::new(sizes.cache / 2),
             cache,
             anywhere: ReadOptions::default(),
             in_memory,
             space: engine::Space::default(),
             told: Mutex::default(),
-        })
+        };
+        let notes = Span::prefix(&keys::BUCKET_NOTES, usize::MAX, usize::MAX);
+        let notes = store.range(Family::Notes, &notes);
+        let notes = notes.map_err(|error| error.to_string())?.entries;
+        let numbers = notes.iter().filter_map(|(key, _)| key.last_chunk());
+        *store.listed_mut() = numbers.copied().map(u32::from_be_bytes).collect();
+        Ok(store)
+    }
+
+    /// No panic can leave the set half changed, so a poisoned lock is still good.
+    fn listed(&self) -> RwLockReadGuard<'_, BTreeSet<u32>> {
+        self.buckets.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn listed_mut(&self) -> RwLockWriteGuard<'_, BTreeSet<u32>> {
+        self.buckets.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Translates a batch to disk keys, and updates the list of buckets.
+    fn translate(&self, batch: &Batch) -> WriteBatch {
+        let mut changes = WriteBatch::with_capacity_bytes(bytes_of(batch));
+        let notes = self.family(Family::Notes);
+        let mut puts_records = false;
+        for change in batch {
+            match change {
+                Change::Put(family, key, value) => {
+                    let bucket = bucket_of(key).filter(|_| *family == Family::Records);
+                    puts_records |= bucket.is_some();
+                    if let Some(new) = bucket.filter(|bucket| !self.listed().contains(bucket)) {
+                        self.listed_mut().insert(new);
+                        changes.put_cf(notes, keys::bucket_note(new), []);
+                    }
+                    changes.put_cf(self.family(*family), keys::on_disk(*family, key), value);
+                }
+                Change::Delete(family, key) => {
+                    changes.delete_cf(self.family(*family), keys::on_disk(*family, key));
+                }
+                Change::DeleteRange(family, from, until) => {
+                    let span = Span {
+                        from: from.clone(),
+                        until: until.clone(),
+                        ..Span::prefix(&[], 1, 1)
+                    };
+                    for range in self.disk_ranges(*family, &span) {
+                        // Range tombstones slow reads down, and most small buckets need none.
+                        let may_skip = *family == Family::Records && !puts_records;
+                        if !(may_skip && self.is_range_empty(*family, &range)) {
+                            changes.delete_range_cf(self.family(*family), range.0, range.1);
+                        }
+                    }
+                }
+                Change::DeleteBucket(bucket) => {
+                    let (from, until) = keys::bounds(*bucket, &[], None);
+                    changes.delete_range_cf(self.family(Family::Records), from, until);
+                    changes.delete_cf(notes, keys::bucket_note(*bucket));
+                    self.listed_mut().remove(bucket);
+                }
+            }
+        }
+        changes
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -108,13 +181,19 @@ impl RocksStore {
     /// `keeps`: records are kept in memory, since clients ask for them.
     fn read_anywhere(&self, family: Family, keys: &[Bytes], keeps: bool) -> Vec<Entry> {
         let find = |keys: &[Bytes]| {
-            let family = self.family(family);
+            let handle = self.family(family);
+            let on_disk = |key: &Bytes| keys::on_disk(family, key);
             let found = match keys {
                 [] => Vec::new(),
-                [key] => vec![self.db.get_pinned_cf_opt(family, key, &self.anywhere)],
-                keys => self
-                    .db
-                    .batched_multi_get_cf_opt(family, keys, false, &self.anywhere),
+                [key] => vec![
+                    self.db
+                        .get_pinned_cf_opt(handle, on_disk(key), &self.anywhere),
+                ],
+                keys => {
+                    let keys: Vec<_> = keys.iter().map(on_disk).collect();
+                    self.db
+                        .batched_multi_get_cf_opt(handle, &keys, false, &self.anywhere)
+                }
             };
             Some(found.into_iter().map(|found| self.entry(found)).collect())
         };
@@ -167,56 +246,22 @@ impl Store for RocksStore {
     }
 
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError> {
-        let options = reading(span);
-        let mut found = self.db.raw_iterator_cf_opt(self.family(family), options);
-        let mut slice = Slice::default();
-        let mut bytes = 0;
-        found.seek(&span.from);
-        while let Some((key, value)) = found.item() {
-            let bucket = parse_storage_key(key).map(|(_, bucket, _)| bucket);
-            if span.bucket.is_some() && span.bucket != bucket {
-                found.next();
-                continue;
-            }
-            bytes += key.len() + value.len();
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            slice.entries.push((key, value));
-            // What follows is not looked at: it may be damaged, and is not asked for.
-            if slice.entries.len() >= span.entries_max || bytes >= span.bytes_max {
-                slice.cut = true;
-                return Ok(slice);
-            }
-            found.next();
-        }
-        // Whoever asked says so: it may be tried again in parts.
-        let status = found.status();
-        status.map_err(unreadable)?;
-        Ok(slice)
+        self.read_span(family, span)
     }
 
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
-        let mut options = reading(span);
-        // Where there are more, the status is an error.
-        options.set_max_skippable_internal_keys(PASSED_OVER_MAX);
-        let mut found = self.db.raw_iterator_cf_opt(self.family(family), options);
-        found.seek(&span.from);
-        !found.valid() && found.status().is_ok()
+        let ranges = self.disk_ranges(family, span);
+        ranges
+            .iter()
+            .all(|range| self.is_range_empty(family, range))
+    }
+
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        Ok(self.listed().iter().copied().collect())
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut changes = WriteBatch::with_capacity_bytes(bytes_of(&batch));
-        for change in &batch {
-            match change {
-                Change::Put(family, key, value) => changes.put_cf(self.family(*family), key, value),
-                Change::Delete(family, key) => changes.delete_cf(self.family(*family), key),
-                Change::DeleteRange(family, from, until) => {
-                    // No key is as long as this one.
-                    let end = || Bytes::from(vec![u8::MAX; 2 * KEY_BYTES_MAX]);
-                    let until = until.clone().unwrap_or_else(end);
-                    changes.delete_range_cf(self.family(*family), from.clone(), until);
-                }
-            }
-        }
+        let changes = self.translate(&batch);
         self.records.begin(&batch);
         self.db.write(changes).map_err(failed)?;
         self.records.end(batch);
@@ -228,16 +273,6 @@ impl Store for RocksStore {
     }
 }
 
-/// How a span is read. It leaves the cache to single keys: an arc is read once.
-fn reading(span: &Span) -> ReadOptions {
-    let mut options = ReadOptions::default();
-    options.fill_cache(false);
-    if let Some(until) = &span.until {
-        options.set_iterate_upper_bound(until.clone());
-    }
-    options
-}
-
 /// About what a batch takes as RocksDB writes it: else it would be copied again and again as it
 /// grows.
 fn bytes_of(batch: &Batch) -> usize {
@@ -246,9 +281,7 @@ fn bytes_of(batch: &Batch) -> usize {
     let bytes = |change: &Change| match change {
         Change::Put(_, key, value) => key.len() + value.len(),
         Change::Delete(_, key) => key.len(),
-        Change::DeleteRange(_, from, until) => {
-            from.len() + until.as_ref().map_or(2 * KEY_BYTES_MAX, Bytes::len)
-        }
+        Change::DeleteRange(..) | Change::DeleteBucket(_) => 0,
     };
     let changes = batch.iter().map(|change| CHANGE + bytes(change));
     changes.sum::<usize>() + CHANGE

@@ -127,6 +127,10 @@ impl Store for Counted<'_> {
         }
     }
 
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        self.engine.buckets()
+    }
+
     fn write(&self, _: Batch) -> Result<(), StoreError> {
         Err(StoreError::Failed("the store is read-only here".into()))
     }
@@ -150,6 +154,10 @@ impl Store for Plain<'_> {
 
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
         self.0.is_surely_empty(family, span)
+    }
+
+    fn buckets(&self) -> Result<Vec<u32>, StoreError> {
+        self.0.buckets()
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {

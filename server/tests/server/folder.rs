@@ -16,7 +16,7 @@ use std::path::Path;
 const CARTS: u32 = 7;
 
 /// A folder in which a server has run.
-async fn used() -> (tempfile::TempDir, Config) {
+pub(crate) async fn used() -> (tempfile::TempDir, Config) {
     let folder = tempfile::tempdir().unwrap();
     let config = alone(folder.path(), &Authority::new());
     Running::start(config.clone()).await.stop().await.unwrap();
@@ -30,7 +30,7 @@ fn edit(config: &Config, from: &str, to: &str) {
     std::fs::write(path, text.replace(from, to)).unwrap();
 }
 
-async fn refusal(config: &Config) -> FolderError {
+pub(crate) async fn refusal(config: &Config) -> FolderError {
     match Server::bind(config.clone()).await {
         Err(ServerError::Folder(error)) => error,
         other => panic!("{other:?}"),
@@ -42,14 +42,15 @@ async fn a_folder_is_opened_again_by_its_own_server() {
     let (_folder, config) = used().await;
     let before = std::fs::read_to_string(config.data.join("identity.toml")).unwrap();
     assert!(
-        before.contains("format = 1") && before.contains("complete = true"),
+        before.contains("format = 2") && before.contains("complete = true"),
         "{before}"
     );
     let server = Server::bind(config.clone()).await.unwrap();
     assert_eq!(server.node(), NODE);
     let after = std::fs::read_to_string(config.data.join("identity.toml")).unwrap();
     let store = |text: &str| {
-        let of_start = |line: &&str| line.starts_with("start = ") || line.starts_with("born_ms");
+        let names = ["start = ", "born_ms", "running"];
+        let of_start = |line: &&str| names.iter().any(|name| line.starts_with(name));
         let lines = text.lines().filter(|line| !of_start(line));
         lines.map(str::to_owned).collect::<Vec<_>>()
     };
@@ -153,14 +154,14 @@ async fn a_copy_is_refused_until_somebody_says_that_it_is_the_newest() {
 #[tokio::test]
 async fn a_newer_format_is_refused_whatever_else_it_says() {
     let (_folder, config) = used().await;
-    edit(&config, "format = 1", "format = 2\nnovelty = true");
+    edit(&config, "format = 2", "format = 3\nnovelty = true");
     let error = refusal(&config).await;
     assert!(
         matches!(
             error,
             FolderError::NewerFormat {
-                found: 2,
-                known: 1,
+                found: 3,
+                known: 2,
                 ..
             }
         ),

@@ -1,5 +1,6 @@
 //! Tests that the on-disk store gives the same guarantees as the in-memory store.
 
+use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Span, Store};
 use annulet_server::storage::Engine;
@@ -11,13 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tracing::{Event, Metadata, Subscriber, span};
 
-const SIZES: Sizes = Sizes {
+pub(crate) const SIZES: Sizes = Sizes {
     cache: 8 << 20,
     write_buffer: 8 << 20,
     open_files: 64,
 };
 
-fn open(folder: &Path) -> RocksStore {
+pub(crate) fn open(folder: &Path) -> RocksStore {
     RocksStore::open(&folder.join("store"), SIZES, true).unwrap()
 }
 
@@ -225,7 +226,7 @@ fn the_room_of_what_is_deleted_is_given_back() {
 }
 
 /// Names of files in the store's folder that end so.
-fn files(folder: &Path, end: &str) -> BTreeSet<String> {
+pub(crate) fn files(folder: &Path, end: &str) -> BTreeSet<String> {
     let files = std::fs::read_dir(folder.join("store")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(end)).collect()
@@ -435,7 +436,7 @@ fn a_damaged_key_that_is_read_all_the_time_does_not_fill_the_log() {
 fn a_damaged_block_takes_nothing_beside_it_along() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
-    let keys = (0..60u8).map(|number| Bytes::from(vec![number; 8]));
+    let keys = (0..60u8).map(|number| storage_key(KeyHash(number.into()), 1, b"k"));
     let keys: Vec<_> = keys.collect();
     let value = Bytes::from(vec![1; 3000]);
     let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), value.clone());

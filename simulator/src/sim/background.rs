@@ -20,6 +20,7 @@ use annulet_replica::rebalance::drain::{self, Drain};
 use annulet_replica::rebalance::stream::clear::RangeClearer;
 use annulet_replica::rebalance::stream::{PageRequest, Streamer};
 use annulet_replica::repair::corruption::{CorruptionRepair, Inquiry};
+use annulet_replica::repair::deleted::BucketRemover;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::repair::siblings::{Round, SiblingRepair};
 use annulet_replica::repair::sweep::Sweep;
@@ -43,6 +44,7 @@ const CLIENT_HAS_MS: u64 = 500;
 pub(crate) struct Upkeep {
     pub(crate) courier: Replayer,
     sweep: Sweep,
+    remover: BucketRemover,
     restorer: CorruptionRepair,
     spreader: SiblingRepair,
     confirmed: Confirmed,
@@ -93,6 +95,7 @@ impl Upkeep {
             has_lost_nothing: None,
             courier: Replayer::default(),
             sweep: Sweep::new(expired_kept_ms),
+            remover: BucketRemover::default(),
             restorer: CorruptionRepair::new(DAMAGE_WAIT_MS),
             spreader: SiblingRepair::new(CLIENT_HAS_MS),
             confirmed: Confirmed::default(),
@@ -221,7 +224,11 @@ impl World {
         let found = at.upkeep.sweep.step(&at.store, &view, now_ms);
         let found = found.expect("a store in memory does not fail");
         at.upkeep.damaged.extend(found.damaged);
-        self.note_tasks(server, found.tasks);
+        let removals = at.upkeep.remover.step(&at.store, &view);
+        let removals = removals.expect("a store in memory does not fail");
+        let mut tasks = found.tasks;
+        tasks.extend(removals.into_iter().flatten());
+        self.note_tasks(server, tasks);
     }
 
     fn restore(&mut self, server: usize) {
@@ -361,7 +368,7 @@ impl World {
             Task::SetAside { .. } => "set_aside",
             Task::Reroute { .. } => "rerouted",
             Task::Discard { .. } => "discarded",
-            Task::Remove { .. } => "removed",
+            Task::Remove { .. } | Task::RemoveBucket { .. } => "removed",
             Task::Expire { .. } => "expired",
             Task::Restore { .. } => "restored",
             Task::RestoreSiblings { .. } => "siblings_restored",

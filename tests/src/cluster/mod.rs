@@ -33,6 +33,7 @@ pub mod scene;
 #[cfg(target_os = "linux")]
 pub mod space;
 pub mod standstill;
+pub mod wal;
 pub mod wire;
 
 use annulet::{Client, Config, Profile};

@@ -13,6 +13,8 @@ mod hints;
 mod hostile;
 mod loss;
 mod members;
+#[cfg(target_os = "linux")]
+mod migration;
 mod plan;
 mod promises;
 mod recover;
@@ -24,4 +26,5 @@ mod scan;
 mod sessions;
 mod siblings;
 mod strong;
+mod torn;
 mod wire;

@@ -224,11 +224,14 @@ fn records_of_buckets_that_are_gone_go_and_those_of_buckets_to_come_stay() {
     rig.write(&put(GROUP, "k", NOW_MS, Some(vec![7; 5_000].into())));
     rig.write(&put(LAZY, "k", NOW_MS, text("v")));
     rig.view.buckets.retain(|bucket| bucket.number != GROUP);
-    assert_eq!(rig.sweep(), 1);
+    let mut remover = crate::repair::deleted::BucketRemover::default();
+    let tasks = remover.step(&rig.store, &rig.view).unwrap().unwrap();
+    let tasks: Vec<_> = tasks.into_iter().map(Mutation::Task).collect();
+    rig.mutate_all(EPOCH, &tasks);
     assert_eq!(rig.store.entries(Family::Records).len(), 1);
     assert_eq!(rig.store.entries(Family::Values), []);
     rig.view.buckets.clear();
-    assert_eq!(rig.sweep(), 0);
+    assert_eq!(remover.step(&rig.store, &rig.view), Ok(None));
 }
 
 #[test]

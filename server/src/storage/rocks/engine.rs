@@ -1,5 +1,6 @@
 //! The operations that the server needs beyond a plain store: cached reads, usage and compaction.
 
+use super::keys::on_disk;
 use super::{RocksStore, failed, name_of};
 use crate::storage::{Engine, Entry, Health, SHORT_BYTES_MAX, Stall, Usage};
 use annulet_replica::storage::{Family, StoreError};
@@ -91,7 +92,11 @@ impl Engine for RocksStore {
             let family = self.family(Family::Records);
             let mut found = Vec::with_capacity(keys.len());
             for key in keys {
-                match self.db.get_pinned_cf_opt(family, key, &self.in_memory) {
+                match self.db.get_pinned_cf_opt(
+                    family,
+                    on_disk(Family::Records, key),
+                    &self.in_memory,
+                ) {
                     Err(error) if error.kind() == ErrorKind::Incomplete => return None,
                     // It is not copied for nothing.
                     Ok(Some(record)) if record.len() > SHORT_BYTES_MAX => return None,

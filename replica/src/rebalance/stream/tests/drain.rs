@@ -445,24 +445,26 @@ fn what_cannot_be_read_and_may_be_well_is_tried_until_it_can_be() {
 
 #[test]
 fn what_cannot_be_read_keeps_nothing_else_from_being_swept() {
-    let mut cluster = Cluster::new();
+    let cluster = Cluster::new();
     for number in 0..40 {
         cluster.put(1, LWW, &format!("key {number}"), Some("v"));
     }
-    // What is of no bucket any more is removed.
-    cluster.view.buckets.retain(|bucket| bucket.number != LWW);
     let store = &cluster.servers[0].1;
     let entries = store.entries(Family::Records).into_iter();
     let keys: Vec<_> = entries.map(|(key, _)| key).collect();
+    // The sweep reports each of these records that it reaches.
+    for key in &keys {
+        store.damage(Family::Records, key, Vec::clear);
+    }
     let torn = Torn::new(store, &keys[10..20]);
-    let (mut sweep, mut removed, mut over) = (Sweep::default(), 0, false);
+    let (mut sweep, mut reported, mut over) = (Sweep::default(), 0, false);
     while !over {
         if let Ok(found) = sweep.step(&torn, &cluster.view, NOW_MS) {
-            removed += found.tasks.len();
+            reported += found.damaged.len();
             over = found.over;
         }
     }
-    assert_eq!(removed, 30);
+    assert_eq!(reported, 30);
 }
 
 #[test]

@@ -1,0 +1,79 @@
+//! Opens a data directory and its store: checks the write-ahead log, and migrates an older format.
+
+use crate::config::Config;
+use crate::disk::Disk;
+use crate::error::FolderError;
+use crate::storage::Engine;
+use crate::storage::identity::{FORMAT, Folder, Owner};
+use crate::storage::rocks::{RocksStore, Sizes, migration};
+use crate::storage::wal::Inspection;
+use crate::{descriptors, memory};
+use annulet_protocol::message::DiskState;
+use std::sync::Arc;
+
+/// Opens the data directory and the store in it.
+pub(crate) fn open(
+    config: &Config,
+    owner: Owner,
+) -> Result<(Folder, Arc<dyn Engine>), FolderError> {
+    let io = |source| FolderError::Io {
+        folder: config.data.clone(),
+        source,
+    };
+    let failed = |why: String| FolderError::Store {
+        folder: config.data.clone(),
+        why,
+    };
+    let mut folder = Folder::open(&config.data, owner)?;
+    let disk = Disk::new(&config.data, config.disk_bounds());
+    let cache = config.cache_bytes.unwrap_or_else(|| memory::cache_bytes(1));
+    let sizes = Sizes {
+        cache,
+        write_buffer: config.write_buffer_bytes,
+        open_files: descriptors::data_files(&config.limits, cache),
+    };
+    let create = !folder.identity().complete;
+    let log = Inspection::of(&folder.store()).map_err(failed)?;
+    if folder.identity().format < FORMAT && !create {
+        check_migration(config, &folder, &disk, sizes)?;
+    }
+    disk.make_room().map_err(io)?;
+    // A store that was never complete has acknowledged nothing.
+    folder.prepare(log.is_torn && !create)?;
+    log.drop_tail().map_err(io)?;
+    let store = RocksStore::open(&folder.store(), sizes, create).map_err(failed)?;
+    // After a failed sync, the page cache may hold data that the kernel will never write. It was
+    // just read from there, so it is written again before anything depends on it. A full disk has
+    // no space for that.
+    if disk.state() != DiskState::Full {
+        let settled = store.settle();
+        settled.map_err(|error| failed(error.to_string()))?;
+    }
+    folder.complete()?;
+    disk.take_ballast();
+    Ok((folder, Arc::new(store)))
+}
+
+/// Refuses a migration that could not finish, while the previous version can still open the store.
+fn check_migration(
+    config: &Config,
+    folder: &Folder,
+    disk: &Disk,
+    sizes: Sizes,
+) -> Result<(), FolderError> {
+    let unreadable = |why| FolderError::MigrationUnreadable {
+        folder: config.data.clone(),
+        why,
+    };
+    let space = migration::space_needed(&folder.store());
+    let space = space.and_then(|needed| Ok((needed, disk.room()?.free)));
+    let (needed, free) = space.map_err(|error| unreadable(error.to_string()))?;
+    if free < needed {
+        return Err(FolderError::MigrationSpace {
+            folder: config.data.clone(),
+            needed,
+            free,
+        });
+    }
+    migration::verify(&folder.store(), sizes).map_err(unreadable)
+}

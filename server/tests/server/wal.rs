@@ -1,0 +1,152 @@
+//! A torn tail of the write-ahead log is dropped and recorded; earlier damage is refused.
+
+use crate::background::open;
+use crate::folder::{refusal, used};
+use crate::support::{CLUSTER, NODE, Running};
+use annulet_protocol::ids::Incarnation;
+use annulet_replica::storage::{Change, Family, Store};
+use annulet_server::storage::identity::{Claim, Folder, Owner, Suspicion};
+use annulet_server::{Config, Server};
+use bytes::Bytes;
+use std::path::PathBuf;
+
+/// The log of a stopped server: a short record, another, and a last one with this value.
+struct Log {
+    config: Config,
+    path: PathBuf,
+    bytes: Vec<u8>,
+    /// Where the second and the last record start.
+    starts: [usize; 2],
+    _folder: tempfile::TempDir,
+}
+
+const KEYS: [&str; 3] = ["test 1", "test 2", "test 3"];
+
+async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
+    let (folder, config) = used().await;
+    let store = open(&config.data.join("store"));
+    let files = std::fs::read_dir(config.data.join("store")).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let logs = files.filter(|file| file.extension().is_some_and(|end| end == "log"));
+    let path = logs.max().unwrap();
+    let write = |key: &'static str, value: Vec<u8>| {
+        let put = Change::Put(Family::Notes, key.into(), value.into());
+        store.write(vec![put]).unwrap();
+        std::fs::read(&path).unwrap()
+    };
+    let first = write(KEYS[0], vec![1; 100]);
+    let starts = [first.len(), write(KEYS[1], vec![2; 100]).len()];
+    let bytes = write(KEYS[2], last(first));
+    Log {
+        config,
+        path,
+        bytes,
+        starts,
+        _folder: folder,
+    }
+}
+
+fn folder(config: &Config) -> Folder {
+    let owner = Owner {
+        cluster: CLUSTER,
+        claim: Claim::Is(NODE),
+        incarnation: Incarnation::default(),
+        start: Incarnation::default(),
+        now_ms: 0,
+    };
+    Folder::open(&config.data, owner).unwrap()
+}
+
+/// Starts a server on a changed log, and returns how many of the three records remain.
+async fn records_after_start(log: Log) -> usize {
+    std::fs::write(&log.path, &log.bytes).unwrap();
+    drop(Server::bind(log.config.clone()).await.unwrap());
+    assert!(folder(&log.config).suspicion().torn_tail);
+    let store = open(&log.config.data.join("store"));
+    let found = store.read(Family::Notes, &KEYS.map(Bytes::from));
+    found.into_iter().filter_map(Result::unwrap).count()
+}
+
+#[tokio::test]
+async fn a_torn_last_record_is_dropped() {
+    type Tear = fn(&mut Vec<u8>, usize);
+    let tears: [Tear; 6] = [
+        |bytes, last| bytes[last + 7..].fill(0),
+        |bytes, last| bytes[last..].fill(0),
+        |bytes, last| bytes[last..].fill(0x55),
+        |bytes, last| bytes[last + 20] ^= 1,
+        |bytes, last| bytes.truncate(last + 3),
+        |bytes, _| bytes.truncate(bytes.len() - 1),
+    ];
+    for (index, tear) in tears.into_iter().enumerate() {
+        for length in [100, 100_000] {
+            let mut log = log(|_| vec![3; length]).await;
+            tear(&mut log.bytes, log.starts[1]);
+            assert_eq!(records_after_start(log).await, 2, "{index}, {length}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_looks_like_a_log_record_is_not_taken_for_one() {
+    let mut log = log(|record| [record, vec![3; 100]].concat()).await;
+    let length = log.bytes.len();
+    log.bytes[length - 50..].fill(0);
+    assert_eq!(records_after_start(log).await, 2);
+}
+
+#[tokio::test]
+async fn damage_before_the_last_record_is_refused_and_left_in_place() {
+    type Damage = fn(&mut [u8]);
+    let damages: [Damage; 4] = [
+        |record| record[20] ^= 1,
+        // The length then reaches past the end of the file, as that of a truncated record does.
+        |record| record[5] ^= 0x10,
+        |record| record[6] = 0x77,
+        |record| record.fill(0),
+    ];
+    for damage in damages {
+        for length in [100, 100_000] {
+            let mut log = log(|_| vec![3; length]).await;
+            damage(&mut log.bytes[log.starts[0]..log.starts[1]]);
+            std::fs::write(&log.path, &log.bytes).unwrap();
+            let error = refusal(&log.config).await.to_string();
+            assert!(error.contains("before its last record"), "{error}");
+            assert!(std::fs::read(&log.path).unwrap() == log.bytes);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_corrupt_last_record_of_an_older_file_is_refused() {
+    let mut log = log(|_| vec![3; 100]).await;
+    let store = open(&log.config.data.join("store"));
+    let later = Change::Put(Family::Notes, "test 4".into(), Bytes::new());
+    store.write(vec![later]).unwrap();
+    drop(store);
+    log.bytes[log.starts[1] + 20] ^= 1;
+    std::fs::write(&log.path, &log.bytes).unwrap();
+    let error = refusal(&log.config).await.to_string();
+    assert!(error.contains("Corruption"), "{error}");
+}
+
+#[tokio::test]
+async fn a_suspicion_survives_clean_stops_until_it_is_cleared() {
+    let (_folder, config) = used().await;
+    let mut first = folder(&config);
+    assert_eq!(first.suspicion(), Suspicion::default());
+    first.prepare(true).unwrap();
+    first.complete().unwrap();
+    drop(first);
+    folder(&config).close(true);
+    let mut third = folder(&config);
+    let both = Suspicion {
+        torn_tail: true,
+        unclean_stop: true,
+    };
+    assert_eq!(third.suspicion(), both);
+    third.clear_suspicion().unwrap();
+    drop(third);
+    Running::start(config.clone()).await.stop().await.unwrap();
+    assert_eq!(folder(&config).suspicion(), Suspicion::default());
+}

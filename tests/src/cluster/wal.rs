@@ -1,0 +1,45 @@
+//! Damages the write-ahead log of a stopped server, as a power failure can.
+
+use std::path::{Path, PathBuf};
+
+const BLOCK_BYTES: usize = 32 << 10;
+const HEADER_BYTES: usize = 7;
+/// The types of the fragments that start a record.
+const STARTS: [u8; 2] = [1, 2];
+
+/// Tears the last record in the data directory of a killed server: its header was written, its body
+/// was not. The record itself is lost, even if it was synced and acknowledged.
+pub fn tear_last_record(data: &Path) {
+    let path = newest(data);
+    let mut bytes = std::fs::read(&path).expect("reads the log");
+    let (mut at, mut last) = (0, 0);
+    while let Some(&[.., low, high, kind]) = bytes.get(at..at + HEADER_BYTES) {
+        if STARTS.contains(&kind) {
+            last = at;
+        }
+        at += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+        if BLOCK_BYTES - at % BLOCK_BYTES < HEADER_BYTES {
+            at = at.next_multiple_of(BLOCK_BYTES);
+        }
+    }
+    bytes[last + HEADER_BYTES..].fill(0);
+    std::fs::write(path, bytes).expect("writes the log");
+}
+
+/// Appends a torn record that was never synced, so that no earlier write is lost.
+pub fn append_torn_record(data: &Path) {
+    let path = newest(data);
+    let mut bytes = std::fs::read(&path).expect("reads the log");
+    bytes.extend([0xde, 0xad, 0xbe, 0xef, 100, 0, STARTS[0]]);
+    bytes.extend([0; 100]);
+    std::fs::write(path, bytes).expect("writes the log");
+}
+
+/// The newest log file that is not empty. A clean stop leaves none.
+fn newest(data: &Path) -> PathBuf {
+    let files = std::fs::read_dir(data.join("store")).expect("a store");
+    let files = files.map(|file| file.expect("lists the store").path());
+    let logs = files.filter(|file| file.extension().is_some_and(|end| end == "log"));
+    let logs = logs.filter(|file| file.metadata().is_ok_and(|file| file.len() > 0));
+    logs.max().expect("a log with records")
+}
