@@ -22,12 +22,12 @@ from annulet import sync
 
 profile, current = sys.argv[1:]
 with sync.connect(profile=profile, timeout=60) as client:
-    client.bucket("default").put("k", "v")
+    client.bucket("default").put("k", b"v")
     for name in ["first", "second"]:
         create = [current, "bucket", "create", name, "--mode", "lww", "--grace", "10s"]
         subprocess.run(create, check=True)
         assert name in [bucket.name for bucket in client.buckets()]
-        client.bucket(name).put("k", "v")
+        client.bucket(name).put("k", b"v")
         assert client.set_bucket(name, ttl=60).ttl == 60
         assert client.bucket(name).get("k").value == b"v"
 """

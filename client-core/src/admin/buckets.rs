@@ -160,8 +160,8 @@ impl Client {
     /// Like [`Client::create_bucket`], with a grace period of 10 seconds to 365 days: the minimum
     /// time for which tombstones and expired records are kept before their space is reclaimed.
     ///
-    /// Without this call the grace period is 7 days or, if the bucket's TTL is shorter, that TTL but
-    /// at least 1 hour. [`View::grace_ms`](crate::admin::View::grace_ms) returns it.
+    /// Without this call the grace period is 7 days or, if the bucket's TTL is shorter, that TTL
+    /// but at least 1 hour. [`View::grace_ms`](crate::admin::View::grace_ms) returns it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

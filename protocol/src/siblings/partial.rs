@@ -4,8 +4,8 @@ use super::Siblings;
 use crate::ids::OpId;
 
 impl Siblings {
-    /// A context that overwrites these siblings and no others. It has no version vector and no base,
-    /// because those would cover other siblings too.
+    /// A context that overwrites these siblings and no others. It has no version vector and no
+    /// base, because those would cover other siblings too.
     #[must_use]
     pub fn context_of(&self, ops: &[OpId]) -> Self {
         let mut past = self.context().past;

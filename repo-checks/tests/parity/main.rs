@@ -139,6 +139,9 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         "Client",
         &[
             "accept_loss",
+            // In the packages it is an option of `create_bucket`.
+            "create_bucket_with_grace",
+            "feature_status",
             "find_bucket",
             "hints",
             "members",

@@ -1,5 +1,5 @@
-//! Collects the members' feature levels and raises the cluster's. `annulet_ring::metadata::features`
-//! makes the decisions; this module supplies timers and connections.
+//! Collects the members' feature levels and raises the cluster's.
+//! `annulet_ring::metadata::features` decides; this module supplies timers and connections.
 
 use super::propose::{self, NotMade};
 use crate::http::State;
