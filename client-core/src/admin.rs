@@ -9,6 +9,7 @@
 //! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
 //! | Check before a restart | [`safe_to_stop`] | [`StopReply`] |
 //! | Follow an upgrade | [`feature_status`] | [`FeatureStatus`], [`Holdout`] |
+//! | Reclaim disk space now | [`compact`] | [`CompactReply`] |
 //! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
 //!
 //! Most of these types are also available at the crate root, where their paths are deprecated. Nine
@@ -33,10 +34,12 @@
 //! [`plan`]: crate::Client::plan
 //! [`safe_to_stop`]: crate::Client::safe_to_stop
 //! [`feature_status`]: crate::Client::feature_status
+//! [`compact`]: crate::Client::compact
 //! [`recover`]: crate::Client::recover
 
 pub(crate) mod buckets;
 mod changes;
+mod compact;
 mod features;
 mod members;
 mod plan;
@@ -59,7 +62,7 @@ pub use annulet_protocol::metadata::recovery::{
 pub use annulet_protocol::placement::Joint;
 #[doc(inline)]
 pub use annulet_protocol::status::{
-    CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
+    CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
 };
 #[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};

@@ -548,6 +548,21 @@ impl Client {
         connection::accepted(status, body)
     }
 
+    /// Opens a connection to one server, outside the pool.
+    pub(crate) async fn connect_to(
+        &self,
+        address: &str,
+    ) -> std::result::Result<Connection, SendFailure> {
+        let tls = Arc::clone(&self.shared.tls);
+        let opened = Connection::open(address, tls, Frames::Short, PROBE_MAX).await;
+        opened.map_err(|failure| match failure {
+            // What is refused before it is asked anything is not the answer of a server that is
+            // stopping.
+            SendFailure::Rejected(error, _) => SendFailure::NotSent(error.message().to_owned()),
+            failure => failure,
+        })
+    }
+
     /// As `ask`, whatever the status, within a limit.
     pub(crate) async fn ask_any(
         &self,
@@ -555,17 +570,7 @@ impl Client {
         path: &str,
         limit: Duration,
     ) -> std::result::Result<(StatusCode, Bytes), SendFailure> {
-        let tls = Arc::clone(&self.shared.tls);
-        let ask = async {
-            let opened = Connection::open(address, tls, Frames::Short, PROBE_MAX).await;
-            let mut connection = opened.map_err(|failure| match failure {
-                // What is refused before it is asked anything is not the answer of a server that
-                // is stopping.
-                SendFailure::Rejected(error, _) => SendFailure::NotSent(error.message().to_owned()),
-                failure => failure,
-            })?;
-            connection.get_any(path).await
-        };
+        let ask = async { self.connect_to(address).await?.get_any(path).await };
         tokio::time::timeout(limit, ask).await.unwrap_or_else(|_| {
             let why = format!("no response within {} ms", limit.as_millis());
             Err(SendFailure::Unanswered(why))

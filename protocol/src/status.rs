@@ -104,6 +104,34 @@ pub struct CopyState {
     pub over: bool,
 }
 
+/// The result of a full compaction: the reply to `POST /v1/compact`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CompactReply {
+    /// The node that was compacted.
+    pub node: NodeId,
+    /// The size of the store's files before, the write-ahead log included.
+    pub bytes_before: u64,
+    /// Their size afterwards, which includes any writes that arrived meanwhile.
+    pub bytes_after: u64,
+}
+
+impl CompactReply {
+    /// The number of bytes by which the store shrank.
+    pub fn bytes_freed(&self) -> u64 {
+        self.bytes_before.saturating_sub(self.bytes_after)
+    }
+
+    /// Decodes a reply.
+    ///
+    /// # Errors
+    /// If it is malformed.
+    #[doc(hidden)]
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::decode(bytes)
+    }
+}
+
 /// Whether a node is safe to stop: the reply to `GET /v1/safe-to-stop`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopReply {

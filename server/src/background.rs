@@ -7,7 +7,7 @@
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: siblings and
 //!   corruption
 //! - `deleted`: removal of deleted buckets
-//! - `health`: write stalls and background errors of the store
+//! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
 
 mod deleted;
@@ -17,6 +17,7 @@ mod rebalance;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
+pub(crate) mod space;
 
 use crate::clock;
 use crate::config::Limits;
@@ -28,7 +29,6 @@ use crate::storage::{Stall, Usage};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::DiskState;
 use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
@@ -52,15 +52,11 @@ const SWEPT_WITHIN_MS: u64 = 3 * 24 * 3_600_000;
 const STEPS_ALIKE: u32 = 256;
 /// Time between two looks at everything.
 const BETWEEN_SWEEPS: Duration = Duration::from_secs(60);
-/// Time between two looks whether the disk is full.
-const BETWEEN_RECLAIMS: Duration = Duration::from_secs(1);
 /// Pages of copies in the write lane. Those that are there together share a sync, which takes as
 /// long for many as for one.
 const PAGES_WRITTEN_MAX: u32 = 8;
 /// The same beside clients: one that is written, one that is next.
 const PAGES_BESIDE_MAX: u32 = 2;
-/// Time between two looks at the store's files, of which there may be very many.
-const BETWEEN_TENDING: Duration = Duration::from_secs(60);
 /// How long to wait after the write lane had no room.
 const FULL: Duration = Duration::from_secs(1);
 
@@ -73,8 +69,7 @@ const PARTS: &[(&str, Part)] = &[
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep(state))),
     ("remove_buckets", |state| Box::pin(deleted::run(state))),
-    ("reclaim", |state| Box::pin(reclaim(state))),
-    ("tend", |state| Box::pin(tend(state))),
+    ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
     ("spread", |state| Box::pin(repair::siblings::run(state))),
     ("copy", |state| Box::pin(rebalance::run(state))),
@@ -93,6 +88,8 @@ pub(crate) struct Background {
     written: Written,
     /// Held by who lists what was set aside.
     listing: Arc<tokio::sync::Mutex<()>>,
+    /// Held during a requested compaction, so that further requests take no thread.
+    compacting: Arc<tokio::sync::Mutex<()>>,
     /// What was said last about a stop of this server.
     pub(crate) stop: safe_to_stop::Last,
 }
@@ -127,6 +124,7 @@ impl Background {
             gate: rebalance::throttle::StreamThrottle::new(limits.copy_bytes_per_second_min),
             written: Written::default(),
             listing: Arc::default(),
+            compacting: Arc::default(),
             stop: safe_to_stop::Last::default(),
         }
     }
@@ -218,47 +216,6 @@ async fn sweep(state: &Arc<State>) {
                 );
             }
         }
-    }
-}
-
-/// Sees now and then to what the store does in the background.
-async fn tend(state: &Arc<State>) {
-    loop {
-        let tended = in_store(state, |state| state.pipeline.engine().tend());
-        if tended.await.is_none() {
-            return;
-        }
-        tokio::time::sleep(BETWEEN_TENDING).await;
-    }
-}
-
-/// While the disk is full, gives back the room of what is deleted: else deletes would make none
-/// until more is written, and nothing more is.
-async fn reclaim(state: &Arc<State>) {
-    let mut last = None;
-    loop {
-        tokio::time::sleep(BETWEEN_RECLAIMS).await;
-        let reclaimed = in_store(state, move |state| {
-            let engine = state.pipeline.engine();
-            let (disk, changes) = (state.pipeline.disk(), engine.changes());
-            if disk.state() != DiskState::Full || last == Some(changes) {
-                return last;
-            }
-            let room = disk.room().map_or(0, |room| room.free);
-            match engine.reclaim(room) {
-                Ok(true) => {}
-                // There may be room for it later.
-                Ok(false) => return last,
-                Err(error) => {
-                    tracing::error!(%error, "failed to reclaim the disk space of deleted data");
-                }
-            }
-            Some(changes)
-        });
-        last = match reclaimed.await {
-            Some(changes) => changes,
-            None => return,
-        };
     }
 }
 

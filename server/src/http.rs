@@ -8,6 +8,7 @@
 //! | `POST /v1/buckets` | admin | a bucket that was made, changed or deleted |
 //! | `POST /v1/members` | admin; a peer that joins | a member that was admitted or changed |
 //! | `POST /v1/recover` | admin | what was found of the chain, and whether it was begun anew |
+//! | `POST /v1/compact` | admin | the space in use before and after a full compaction |
 //! | `GET /v1/hints` | client, admin, peer; anyone if data is open | what is kept for others |
 //! | `GET /v1/status` | the same | how much is held, and how far copies are |
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
@@ -131,6 +132,7 @@ enum Endpoint {
     Buckets,
     Members,
     Recover,
+    Compact,
     Hello,
     Propose,
     Metrics,
@@ -150,6 +152,7 @@ impl Endpoint {
             "/v1/buckets" => Self::Buckets,
             "/v1/members" => Self::Members,
             "/v1/recover" => Self::Recover,
+            "/v1/compact" => Self::Compact,
             "/v1/peer/hello" => Self::Hello,
             "/v1/peer/chain" => Self::Propose,
             "/metrics" => Self::Metrics,
@@ -162,7 +165,7 @@ impl Endpoint {
     fn method(self) -> Method {
         match self {
             Self::Ops | Self::Hello | Self::Propose => Method::POST,
-            Self::Buckets | Self::Members | Self::Recover => Method::POST,
+            Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
@@ -179,6 +182,7 @@ impl Endpoint {
             Self::Buckets => "buckets",
             Self::Members => "members",
             Self::Recover => "recover",
+            Self::Compact => "compact",
             Self::Hello => "hello",
             Self::Propose => "peer_chain",
             Self::Metrics => "metrics",
@@ -192,7 +196,7 @@ impl Endpoint {
         match self {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
-            Self::Hello | Self::Metrics | Self::Health | Self::Ready => false,
+            Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
         }
     }
 
@@ -204,7 +208,7 @@ impl Endpoint {
             Self::Hints | Self::Status | Self::Stop if open_data => None,
             Self::Ops | Self::View | Self::Chain => Some(ANY_ROLE),
             Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(ANY_ROLE),
-            Self::Buckets | Self::Recover => Some(&[Role::Admin]),
+            Self::Buckets | Self::Recover | Self::Compact => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose => Some(&[Role::Peer]),
@@ -301,6 +305,7 @@ async fn answer(
         Endpoint::Buckets => metadata::change(state, request).await,
         Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
         Endpoint::Recover => metadata::recover(state, request).await,
+        Endpoint::Compact => status::compact(state).await,
         Endpoint::Hello => hello(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {

@@ -42,23 +42,19 @@ pub trait Engine: Store + Send + Sync {
     /// Cancels background work for good, which also fails writes and flushes that wait for it.
     fn cancel(&self) {}
 
-    /// A number that every change makes larger.
-    fn changes(&self) -> u64 {
+    /// The total length of its files, the write-ahead log included.
+    fn disk_bytes(&self) -> u64 {
         0
     }
 
-    /// Gives the disk back what was deleted or overwritten, as far as `room` bytes that are free
-    /// suffice for the work, and says whether they did at all. It may take long; others go on
-    /// reading and writing meanwhile.
+    /// Returns the space of deleted and overwritten data to the disk, in steps that fit into the
+    /// free space that `room` reports. It may take long; reads and writes continue meanwhile.
     ///
     /// # Errors
-    /// If the disk does not take what has to be written for it.
-    fn reclaim(&self, _room: u64) -> Result<bool, StoreError> {
-        Ok(true)
+    /// If a flush or compaction fails.
+    fn reclaim(&self, _urgency: Urgency, _room: &dyn Fn() -> u64) -> Result<Reclaimed, StoreError> {
+        Ok(Reclaimed::Done)
     }
-
-    /// Sees to what it does by itself in the background: to be called now and then.
-    fn tend(&self) {}
 
     /// Writes out what only memory and log hold: then it is durable, be the log synced or not, and
     /// the next start is quick.
@@ -68,6 +64,28 @@ pub trait Engine: Store + Send + Sync {
     fn settle(&self) -> Result<(), StoreError> {
         Ok(())
     }
+}
+
+/// How much work the space of dead data is worth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// Only parts of the store with much garbage are rewritten.
+    Routine,
+    /// A little garbage is enough.
+    DiskFull,
+    /// An operator asked for all of it.
+    Requested,
+}
+
+/// How [`Engine::reclaim`] ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reclaimed {
+    /// Nothing is left that is worth the work.
+    Done,
+    /// The next step needs this many free bytes.
+    NeedsRoom(u64),
+    /// [`Engine::cancel`] was called.
+    Cancelled,
 }
 
 /// The state of a store's background work.

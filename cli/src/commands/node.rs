@@ -1,5 +1,6 @@
 //! `annulet node`: servers join, leave, take each other's place, or get another share of the data.
 
+mod compact;
 mod safe_to_stop;
 
 use super::cluster::status;
@@ -34,6 +35,12 @@ pub(crate) enum NodeCommand {
         /// New capacity, at least 1
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         capacity: u32,
+    },
+    /// Return the space of a node's deleted and overwritten data to its disk now, and print how
+    /// much was freed (requires an admin certificate). Nodes also do this by themselves
+    Compact {
+        /// Node id or address, as shown by `annulet cluster status`
+        node: String,
     },
     /// Check whether a node is safe to stop now. If not, print the reasons and exit with 1
     SafeToStop {
@@ -74,6 +81,7 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
         NodeCommand::Capacity { node, capacity } => {
             set_capacity(&client, &node, capacity, common).await
         }
+        NodeCommand::Compact { node } => compact::run(&client, &node, common).await,
         NodeCommand::SafeToStop { node } => safe_to_stop::run(&client, &node, common)
             .await
             .map_err(Failure::cut_off),

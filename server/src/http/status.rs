@@ -2,7 +2,7 @@
 
 use super::State;
 use super::respond::{self, Refused, Response, refusal};
-use crate::background::{self, safe_to_stop};
+use crate::background::{self, safe_to_stop, space};
 use annulet_protocol::codec;
 use annulet_protocol::message::FailureKind;
 use annulet_replica::storage::StoreError;
@@ -33,6 +33,14 @@ pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused
         false => StatusCode::CONFLICT,
     };
     Ok(message(status, &reply))
+}
+
+/// Compacts the store, and answers when that is done.
+pub(super) async fn compact(state: &Arc<State>) -> Result<Response, Refused> {
+    let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+    let reply = space::compact(state).await;
+    let reply = reply.map_err(|why| refusal(status, kind, why))?;
+    Ok(message(StatusCode::OK, &reply))
 }
 
 fn message(status: StatusCode, message: &impl Serialize) -> Response {

@@ -11,6 +11,7 @@ mod layout;
 mod lost_data;
 mod members;
 mod metadata;
+mod space;
 mod storage;
 mod support;
 mod wal;

@@ -3,8 +3,8 @@
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Span, Store};
-use annulet_server::storage::Engine;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
+use annulet_server::storage::{Engine, Urgency};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -202,29 +202,6 @@ fn long_values_lie_in_files_of_their_own() {
     assert_eq!(blobs.count(), 1);
 }
 
-#[test]
-fn the_room_of_what_is_deleted_is_given_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
-    let key = |at: usize| Bytes::from(format!("k{at}"));
-    let value = Bytes::from(vec![7; 100_000]);
-    let put = |at| Change::Put(Family::Values, key(at), value.clone());
-    store.write((0..40).map(put).collect()).unwrap();
-    store.settle().unwrap();
-    assert!(store.usage().blobs > 4_000_000);
-    let changes = store.changes();
-    let delete = |at| Change::Delete(Family::Values, key(at));
-    store.write((1..40).map(delete).collect()).unwrap();
-    assert!(store.changes() > changes);
-    let in_memory = store.usage().memtables;
-    assert_eq!(store.reclaim(0), Ok(false));
-    assert_eq!(store.usage().memtables, in_memory, "no room to write it");
-    assert_eq!(store.reclaim(1 << 30), Ok(true));
-    let left = store.usage().blobs;
-    assert!(left < 200_000, "{left} bytes are left of one value");
-    assert_eq!(store.read(Family::Values, &[key(0)]), [Ok(Some(value))]);
-}
-
 /// Names of files in the store's folder that end so.
 pub(crate) fn files(folder: &Path, end: &str) -> BTreeSet<String> {
     let files = std::fs::read_dir(folder.join("store")).unwrap();
@@ -259,44 +236,13 @@ fn long_values_that_nobody_overwrites_are_written_once() {
         let puts = (0..100).map(|at| Change::Put(Family::Values, key(at), value.clone()));
         store.write(puts.collect()).unwrap();
         store.settle().unwrap();
-        store.tend();
+        store.reclaim(Urgency::Routine, &|| u64::MAX).unwrap();
         written.extend(files(folder.path(), ".blob"));
     }
     comes_true("compaction", || {
         files(folder.path(), ".sst").len() < ROUNDS / 2
     });
     assert_eq!(files(folder.path(), ".blob"), written);
-}
-
-#[test]
-fn the_room_of_long_values_that_are_overwritten_is_given_back_in_the_background() {
-    const ROUNDS: usize = 40;
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(folder.path());
-    let value = Bytes::from(vec![7; 50_000]);
-    // One value in each file stays, and so would all of the file.
-    for round in 0..ROUNDS {
-        let overwritten = (0..40).map(|at| format!("overwritten/{at}"));
-        let stays = [format!("stays/{round}")];
-        let keys = overwritten.chain(stays).map(Bytes::from);
-        let puts = keys.map(|key| Change::Put(Family::Values, key, value.clone()));
-        store.write(puts.collect()).unwrap();
-        store.settle().unwrap();
-        store.tend();
-    }
-    let alive = (ROUNDS + 40) * value.len();
-    let mut turn = 0;
-    comes_true("room", || {
-        // Compaction is driven on by what is written.
-        let last = Change::Put(Family::Values, Bytes::from("last"), value.clone());
-        store.write(vec![last]).unwrap();
-        turn += 1;
-        if turn % 10 == 0 {
-            store.settle().unwrap();
-        }
-        store.tend();
-        store.usage().blobs < 3 * alive as u64
-    });
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! RocksDB's options, for the database and for each column family.
 
 use super::Sizes;
-use super::engine::{GC_AGE_CUTOFF_USUAL, POINTER_FILES_AT_ONCE};
 use annulet_replica::storage::Family;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use rocksdb::{
@@ -9,6 +8,14 @@ use rocksdb::{
     DataBlockIndexType, Error, Options,
 };
 
+/// The size of the base level, and the most input of a compaction job below it, in files. Level 0
+/// is merged with the whole base level, so both bound the temporary space of a job.
+pub(super) const BASE_LEVEL_FILES: u64 = 2;
+pub(super) const JOB_FILES: u64 = 4;
+/// Files are as large as the write buffer, up to this size.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// The most files of pointers in one compaction job.
+const POINTER_JOB_FILES: u64 = 8;
 /// Bits of filter a key; about one read in a hundred of an absent key still looks into a file.
 const FILTER_BITS: f64 = 10.0;
 /// Size of the log's files together that forces the oldest memtables out, which bounds the time of
@@ -20,7 +27,7 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 const POINTERS_BYTES: u64 = 2 << 20;
 /// Files straight out of memory that compaction waits for.
 const NEWEST_FILES: i32 = 8;
-const INFO_LOG_BYTES_MAX: usize = 10 << 20;
+const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const INFO_LOGS_MAX: usize = 4;
 const BACKGROUND_JOBS_MAX: usize = 4;
 
@@ -49,7 +56,7 @@ pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0);
-    options.set_max_total_wal_size(WAL_BYTES_MAX);
+    options.set_max_total_wal_size(WAL_BYTES_MAX.min(4 * sizes.write_buffer as u64));
     options.set_wal_bytes_per_sync(BYTES_PER_SYNC);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_db_write_buffer_size(sizes.write_buffer);
@@ -90,7 +97,14 @@ fn family_options(sizes: Sizes, cache: &Cache) -> Options {
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_write_buffer_size(sizes.write_buffer / 4);
     options.set_max_write_buffer_number(3);
+    options.set_target_file_size_base(file_bytes(sizes));
+    options.set_max_bytes_for_level_base(BASE_LEVEL_FILES * file_bytes(sizes));
+    options.set_max_compaction_bytes(JOB_FILES * file_bytes(sizes));
     options
+}
+
+fn file_bytes(sizes: Sizes) -> u64 {
+    FILE_BYTES_MAX.min(sizes.write_buffer as u64)
 }
 
 fn records_options(sizes: Sizes, cache: &Cache) -> Options {
@@ -100,8 +114,6 @@ fn records_options(sizes: Sizes, cache: &Cache) -> Options {
     options.set_write_buffer_size(sizes.write_buffer / 4 * 3);
     options.set_level_zero_file_num_compaction_trigger(NEWEST_FILES);
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
-    // Files that are merged are given up afterwards: the reserve of the disk has room for so much.
-    options.set_max_compaction_bytes(4 * sizes.write_buffer as u64);
     // Most writes first look for a record that is not there.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(0.05);
@@ -115,13 +127,11 @@ fn values_options(sizes: Sizes, cache: &Cache, least: u64) -> Options {
     options.set_enable_blob_files(true);
     options.set_min_blob_size(least);
     options.set_blob_compression_type(DBCompressionType::None);
-    // Until there is something to collect.
+    // Garbage is collected only in the steps of `engine::blobs`. The smallest one is one file.
     options.set_enable_blob_gc(false);
-    options.set_blob_gc_age_cutoff(GC_AGE_CUTOFF_USUAL);
-    options.set_blob_gc_force_threshold(0.5);
-    // Compaction of one file moves the old values that it points to, and gives up their room only
-    // afterwards: short files, little room.
+    options.set_blob_file_size(file_bytes(sizes));
     options.set_target_file_size_base(POINTERS_BYTES);
-    options.set_max_compaction_bytes(POINTER_FILES_AT_ONCE * POINTERS_BYTES);
+    options.set_max_bytes_for_level_base(BASE_LEVEL_FILES * POINTERS_BYTES);
+    options.set_max_compaction_bytes(POINTER_JOB_FILES * POINTERS_BYTES);
     options
 }

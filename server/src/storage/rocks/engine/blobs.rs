@@ -1,0 +1,223 @@
+//! Reclaims the space of large values.
+//!
+//! RocksDB deletes a blob file once nothing points into it, and can move live values only out of
+//! the oldest files. A file holds values from the whole key space, so a range of keys frees none.
+//! A step therefore takes as many of the oldest files as there is room for, and compacts all
+//! pointers, which are small.
+
+use super::files::{BlobFile, Counts, Tables};
+use super::garbage::{Limit, share};
+use super::reclaim::{GARBAGE_BYTES_MIN, Halt, Pass};
+use annulet_replica::storage::Family;
+
+impl Pass<'_> {
+    /// Finds the dead values of a family, and rewrites the files that are worth it.
+    pub(super) fn reclaim_blobs(&self, family: Family, counts: Counts) -> Result<(), Halt> {
+        let tables = self.store.tables(family);
+        let files = self.store.blob_files(family);
+        let worth = |files: &[BlobFile]| last_to_rewrite(files, tables.bytes(), self.percent);
+        if worth(&files).is_none() && !self.may_hide_garbage(family, &tables, counts, &files) {
+            return Ok(());
+        }
+        // This accounts for all garbage, and takes all pointers to the last level.
+        self.need(tables.job_bytes(0))?;
+        self.compact(family, None)?;
+        let Some(last) = worth(&self.store.blob_files(family)) else {
+            return Ok(());
+        };
+        let rewritten = self.rewrite_up_to(family, last);
+        self.set(family, &[(GC_ENABLED, "false")]);
+        rewritten
+    }
+
+    /// Whether compacting the pointers is likely to reveal enough dead values to be worth it.
+    fn may_hide_garbage(
+        &self,
+        family: Family,
+        tables: &Tables,
+        counts: Counts,
+        files: &[BlobFile],
+    ) -> bool {
+        let Some((from, until)) = tables.bounds() else {
+            return false;
+        };
+        let bytes = files.iter().map(|file| file.live()).sum();
+        let deleted = share(bytes, counts.deletions, counts.entries);
+        if self.percent == 0
+            || (counts.range_deletions > 0 && bytes > 0)
+            || deleted >= GARBAGE_BYTES_MIN.max(POINTERS_FACTOR * tables.bytes())
+        {
+            return true;
+        }
+        // Each pointer above the last level may replace another.
+        let settled = tables
+            .last_level()
+            .map(|level| self.store.counts(family, Some(level)));
+        let newer = counts
+            .entries
+            .saturating_sub(settled.unwrap_or_default().entries);
+        if bytes < GARBAGE_BYTES_MIN || newer * 100 < counts.entries * self.percent {
+            return false;
+        }
+        let sample = self.store.sample(family, (&from, &until), SAMPLE, true);
+        // A sample of very large values is too small to tell.
+        sample.dead > 0 || (sample.live_bytes >= SAMPLE.bytes && sample.live < SAMPLE.entries / 4)
+    }
+
+    /// Moves the live values out of all files up to number `last`, in steps that fit on the disk.
+    fn rewrite_up_to(&self, family: Family, last: u64) -> Result<(), Halt> {
+        loop {
+            let mut files = self.store.blob_files(family);
+            files.retain(|file| file.number <= last);
+            let Some(oldest) = files.first() else {
+                return Ok(());
+            };
+            let tables = self.store.tables(family);
+            let pointers = tables.job_bytes(0);
+            let room = self.need(pointers + oldest.live())? - pointers;
+            // Every step rewrites all pointers, so a large store takes larger ones.
+            let budget = (room / 2).min(STEP_BYTES.max(POINTERS_FACTOR * tables.bytes()));
+            self.rewrite_step(family, &tables, last_of_step(&files, budget))?;
+            if self
+                .store
+                .blob_files(family)
+                .first()
+                .map(|file| file.number)
+                == Some(oldest.number)
+            {
+                // Some of its pointers were above the last level; the next pass moves them down.
+                return Ok(());
+            }
+        }
+    }
+
+    fn rewrite_step(&self, family: Family, tables: &Tables, last: u64) -> Result<(), Halt> {
+        for range in tables.last_level_ranges(POINTER_FILES_AT_ONCE) {
+            // The cutoff is a fraction of the files, and each compaction changes their number.
+            let files = self.store.blob_files(family);
+            let old = files.partition_point(|file| file.number <= last);
+            if old == 0 {
+                break;
+            }
+            let cutoff = ((old as f64 + 0.5) / files.len() as f64)
+                .min(1.0)
+                .to_string();
+            self.set(family, &[(GC_ENABLED, "true"), (GC_CUTOFF, &cutoff)]);
+            self.compact(family, Some(range))?;
+        }
+        Ok(())
+    }
+
+    /// Changes options. They take effect even if the disk is too full to save them.
+    fn set(&self, family: Family, options: &[(&str, &str)]) {
+        let store = self.store;
+        if let Err(error) = store.db.set_options_cf(store.family(family), options) {
+            tracing::debug!(%error, "failed to save the store's options");
+        }
+    }
+}
+
+/// The newest file of the run of oldest files that is most worth rewriting. A run is worth it if
+/// its garbage is at least `percent` of the run and the pointers together.
+fn last_to_rewrite(files: &[BlobFile], pointer_bytes: u64, percent: u64) -> Option<u64> {
+    let (mut garbage, mut bytes) = (0, pointer_bytes);
+    let (mut best, mut last) = (0, None);
+    for file in files {
+        let is_clutter = files.len() > FILES_MANY && file.bytes < FILE_BYTES_SMALL;
+        garbage += file.garbage + if is_clutter { FILE_BYTES_SMALL } else { 0 };
+        bytes += file.bytes;
+        let gain = (garbage * 100).saturating_sub(bytes * percent);
+        if gain > best && (garbage >= GARBAGE_BYTES_MIN || percent == 0) {
+            (best, last) = (gain, Some(file.number));
+        }
+    }
+    last
+}
+
+/// The newest file of a step that moves at most `budget` bytes, or else only the oldest file.
+fn last_of_step(files: &[BlobFile], budget: u64) -> u64 {
+    let mut moved = 0;
+    let fitting = files.iter().take_while(|file| {
+        moved += file.live();
+        moved <= budget
+    });
+    fitting
+        .last()
+        .or(files.first())
+        .map_or(0, |file| file.number)
+}
+
+const GC_ENABLED: &str = "enable_blob_garbage_collection";
+const GC_CUTOFF: &str = "blob_garbage_collection_age_cutoff";
+/// The most that a step moves in a store with few pointers. Other compactions may wait for it.
+const STEP_BYTES: u64 = 1 << 30;
+/// Compacting all pointers should concern at least this many times their size in values.
+const POINTERS_FACTOR: u64 = 4;
+/// Few enough for one compaction job.
+const POINTER_FILES_AT_ONCE: usize = 4;
+/// An iterator reads the values too. Keys are hashed, so the first ones stand for all.
+const SAMPLE: Limit = Limit {
+    entries: 256,
+    bytes: 16 << 20,
+};
+/// Among more files than this, a small one counts as garbage, because each takes memory and time.
+const FILES_MANY: usize = 1_000;
+const FILE_BYTES_SMALL: u64 = 256 << 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Files of 100 MiB, with so many MiB of garbage.
+    fn files(garbage: &[u64]) -> Vec<BlobFile> {
+        let file = |(number, garbage): (u64, &u64)| BlobFile {
+            number,
+            bytes: 100 * MIB,
+            garbage: garbage * MIB,
+        };
+        (1..).zip(garbage).map(file).collect()
+    }
+
+    #[test]
+    fn old_files_are_rewritten_as_far_as_the_garbage_pays_for_it() {
+        let check = |garbage: &[u64], percent, expected| {
+            assert_eq!(
+                last_to_rewrite(&files(garbage), MIB, percent),
+                expected,
+                "{garbage:?}"
+            );
+        };
+        check(&[0, 0, 0], 0, None);
+        check(&[0, 1, 0], 0, Some(2));
+        check(&[20, 20, 20], 25, None);
+        check(&[80, 80, 10], 25, Some(2));
+        check(&[0, 0, 90, 0], 25, Some(3));
+        check(&[0, 0, 0, 90], 25, None);
+    }
+
+    #[test]
+    fn many_files_are_merged_only_if_they_are_tiny() {
+        let check = |count: usize, bytes, expected| {
+            let file = |number| BlobFile {
+                number,
+                bytes,
+                garbage: 0,
+            };
+            let files: Vec<_> = (0..count as u64).map(file).collect();
+            assert_eq!(last_to_rewrite(&files, MIB, 10).is_some(), expected);
+        };
+        check(FILES_MANY, 5_000, false);
+        check(2 * FILES_MANY, 5_000, true);
+        check(60 * FILES_MANY, 16 * MIB, false);
+    }
+
+    #[test]
+    fn a_step_moves_no_more_than_its_budget_or_one_file() {
+        let files = files(&[80, 80, 0, 80]);
+        for (budget, expected) in [(0, 1), (39, 1), (40, 2), (139, 2), (1_000, 4)] {
+            assert_eq!(last_of_step(&files, budget * MIB), expected, "{budget}");
+        }
+    }
+}

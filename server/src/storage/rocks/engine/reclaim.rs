@@ -1,0 +1,283 @@
+//! One pass that returns the space of dead data to the disk.
+//!
+//! RocksDB compacts only when enough has been written, so by itself it frees nothing on an idle
+//! node or a full disk. A pass flushes the memtables, looks for garbage, and compacts the parts
+//! where that is at least a fixed share, which bounds write amplification. The temporary space of a
+//! compaction job depends on the write buffer and not on the size of the store.
+
+use super::garbage::{Region, Survey};
+use crate::storage::rocks::{RocksStore, failed};
+use crate::storage::{Engine, Reclaimed, Stall, Urgency};
+use annulet_replica::storage::{Family, StoreError};
+use rocksdb::properties::{
+    CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE,
+    NUM_ENTRIES_ACTIVE_MEM_TABLE,
+};
+use rocksdb::{BottommostLevelCompaction, CompactOptions};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Less garbage than this is not worth a compaction.
+pub(super) const GARBAGE_BYTES_MIN: u64 = 256 << 10;
+
+/// The state of space reclamation.
+#[derive(Debug, Default)]
+pub(in crate::storage::rocks) struct Space {
+    /// Locked for the length of a pass.
+    history: Mutex<History>,
+    cancelled: AtomicBool,
+}
+
+/// What earlier passes saw, which spares later ones from looking again.
+#[derive(Debug, Default)]
+struct History {
+    /// RocksDB's sequence number at the start of the last pass.
+    sequence: u64,
+    families: [Seen; Family::ALL.len()],
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Seen {
+    /// The fingerprint of the SST files, and the share of garbage that was looked for in them.
+    files: Option<(u64, u64)>,
+    /// The sequence number and the share of garbage of the last usual survey.
+    survey: Option<(u64, u64)>,
+    range_deletions: u64,
+}
+
+/// A pass in progress.
+pub(super) struct Pass<'a> {
+    pub(super) store: &'a RocksStore,
+    /// The share of garbage that is worth a compaction; 0 compacts everything.
+    pub(super) percent: u64,
+    room: &'a dyn Fn() -> u64,
+    sequence: u64,
+    background_errors: u64,
+}
+
+/// Why a part of a pass ended early.
+pub(super) enum Halt {
+    NeedsRoom(u64),
+    Cancelled,
+    Failed(StoreError),
+}
+
+impl Space {
+    /// Makes a running pass end after its current compaction, and later ones do nothing.
+    pub(super) fn cancel(&self) {
+        self.cancelled.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Waits until no pass is running.
+    pub(super) fn wait(&self) {
+        drop(self.history());
+    }
+
+    /// The history only saves work, so it is still good after a panic.
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See [`Engine::reclaim`].
+pub(super) fn run(
+    store: &RocksStore,
+    urgency: Urgency,
+    room: &dyn Fn() -> u64,
+) -> Result<Reclaimed, StoreError> {
+    let mut history = store.space.history();
+    let (sequence, health) = (store.db.latest_sequence_number(), store.health());
+    let writes = sequence.saturating_sub(std::mem::replace(&mut history.sequence, sequence));
+    let percent = match urgency {
+        Urgency::Requested => 0,
+        Urgency::DiskFull => FULL_PERCENT,
+        // RocksDB's own compactions come first.
+        Urgency::Routine if health.stall != Stall::None => return Ok(Reclaimed::Done),
+        Urgency::Routine if writes > QUIET_WRITES_MAX => BUSY_PERCENT,
+        Urgency::Routine => QUIET_PERCENT,
+    };
+    let pass = Pass {
+        store,
+        percent,
+        room,
+        sequence,
+        background_errors: health.background_errors,
+    };
+    match pass.run(&mut history.families) {
+        Ok(()) => Ok(Reclaimed::Done),
+        Err(Halt::NeedsRoom(bytes)) => Ok(Reclaimed::NeedsRoom(bytes)),
+        Err(Halt::Failed(error)) if !store.space.is_cancelled() => Err(error),
+        Err(Halt::Cancelled | Halt::Failed(_)) => Ok(Reclaimed::Cancelled),
+    }
+}
+
+impl Pass<'_> {
+    /// Checks that `bytes` are free, and gives the free space.
+    pub(super) fn need(&self, bytes: u64) -> Result<u64, Halt> {
+        if self.store.space.is_cancelled() {
+            return Err(Halt::Cancelled);
+        }
+        let room = (self.room)();
+        if room < bytes {
+            Err(Halt::NeedsRoom(bytes))
+        } else {
+            Ok(room)
+        }
+    }
+
+    /// Compacts a range, or all keys, down to and including the last level. RocksDB splits that
+    /// into jobs of bounded size.
+    pub(super) fn compact(
+        &self,
+        family: Family,
+        range: Option<(&[u8], &[u8])>,
+    ) -> Result<(), Halt> {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let (store, (from, until)) = (self.store, range.unzip());
+        store
+            .db
+            .compact_range_cf_opt(store.family(family), from, until, &options);
+        // The call has no result.
+        if store.health().background_errors > self.background_errors {
+            let why = "a compaction failed; see `store/LOG` in the data directory";
+            return Err(Halt::Failed(StoreError::Failed(why.into())));
+        }
+        self.need(0).map(drop)
+    }
+
+    fn run(&self, seen: &mut [Seen]) -> Result<(), Halt> {
+        // A flush that runs out of space stops the node.
+        self.need(self.store.sum(CUR_SIZE_ALL_MEM_TABLES))?;
+        if self.should_release_log() {
+            self.store.settle().map_err(Halt::Failed)?;
+        }
+        let (mut outcome, mut has_new_ranges) = (Ok(()), false);
+        // Records come first, and a range of values is deleted together with its records.
+        for (family, seen) in Family::ALL.into_iter().zip(seen) {
+            if has_new_ranges || self.should_flush(family) {
+                let flushed = self.store.db.flush_cf(self.store.family(family));
+                flushed.map_err(|error| Halt::Failed(failed(error)))?;
+            }
+            match self.reclaim(family, seen, &mut has_new_ranges) {
+                // Another family may free enough for the next pass.
+                Err(Halt::NeedsRoom(bytes)) => outcome = Err(Halt::NeedsRoom(bytes)),
+                other => other?,
+            }
+        }
+        outcome
+    }
+
+    /// Whether to flush all families, which deletes the write-ahead log. While large values keep
+    /// arriving, doing so every time would make many small blob files.
+    fn should_release_log(&self) -> bool {
+        let is_flushed = |family| self.store.number(family, NUM_ENTRIES_ACTIVE_MEM_TABLE) == 0;
+        let (log, usage) = (self.store.file_bytes(".log"), self.store.usage());
+        let is_worth_it = self.percent <= FULL_PERCENT
+            || is_flushed(Family::Records)
+            || is_flushed(Family::Values)
+            || log >= (usage.tables + usage.blobs) / FLUSH_FRACTION;
+        self.percent == 0 || (log >= LOG_BYTES_MIN && is_worth_it)
+    }
+
+    /// Garbage is found only in files. Large values wait until they may replace a fair share.
+    fn should_flush(&self, family: Family) -> bool {
+        let number = |property| self.store.number(family, property);
+        let entries = number(NUM_ENTRIES_ACTIVE_MEM_TABLE);
+        entries > 0
+            && match family {
+                Family::Records => true,
+                Family::Values | Family::Hints => {
+                    number(NUM_DELETES_ACTIVE_MEM_TABLE) > 0
+                        || entries >= number(ESTIMATE_NUM_KEYS) / FLUSH_FRACTION
+                }
+                // They are small, and go with the write-ahead log.
+                Family::Notes => false,
+            }
+    }
+
+    /// Updates `seen` only on success, so that the next pass tries again.
+    fn reclaim(&self, family: Family, seen: &mut Seen, new_ranges: &mut bool) -> Result<(), Halt> {
+        let tables = self.store.tables(family);
+        let fingerprint = tables.fingerprint();
+        let suffices = |percent| self.percent > 0 && percent <= self.percent;
+        if seen
+            .files
+            .is_some_and(|(files, percent)| files == fingerprint && suffices(percent))
+        {
+            return Ok(());
+        }
+        let counts = self.store.counts(family, None);
+        let has_ranges = counts.range_deletions > 0;
+        let has_new_ranges = has_ranges && counts.range_deletions != seen.range_deletions;
+        *new_ranges |= has_new_ranges;
+        let mut next = Seen {
+            files: Some((fingerprint, self.percent)),
+            ..*seen
+        };
+        // The SST files of values hold only pointers.
+        if family != Family::Values {
+            if has_new_ranges && self.percent > 0 {
+                self.reclaim_tables(family, Survey::FINE, true)?;
+            }
+            let is_recent = |(sequence, percent)| {
+                suffices(percent) && self.sequence - sequence <= counts.entries / SURVEY_FRACTION
+            };
+            if !seen.survey.is_some_and(is_recent) {
+                self.reclaim_tables(family, Survey::USUAL, has_ranges)?;
+                next.survey = Some((self.sequence, self.percent));
+            }
+        }
+        if matches!(family, Family::Values | Family::Hints) {
+            self.reclaim_blobs(family, counts)?;
+        }
+        next.range_deletions = match has_ranges {
+            true => self.store.counts(family, None).range_deletions,
+            false => 0,
+        };
+        *seen = next;
+        Ok(())
+    }
+
+    fn reclaim_tables(&self, family: Family, survey: Survey, has_ranges: bool) -> Result<(), Halt> {
+        let tables = self.store.tables(family);
+        let regions = self.store.survey(family, &tables, survey, has_ranges);
+        let garbage_of = |region: &Region| region.dead + region.covered;
+        let mut garbage: u64 = regions.iter().map(garbage_of).sum();
+        let is_worth_it = |region: &Region| {
+            let weighted = region.dead + RANGE_WEIGHT * region.covered;
+            self.percent == 0
+                || (garbage_of(region) >= GARBAGE_BYTES_MIN
+                    && weighted * 100 >= region.bytes * self.percent)
+        };
+        // Neighbours go together, because each call first compacts level 0.
+        for run in regions.chunk_by(|a, b| is_worth_it(a) == is_worth_it(b)) {
+            if is_worth_it(&run[0]) {
+                self.need(self.store.tables(family).job_bytes(garbage))?;
+                self.compact(family, Some((&run[0].from, &run[run.len() - 1].until)))?;
+                garbage -= run.iter().map(garbage_of).sum::<u64>();
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The share of garbage that is worth a compaction: under load, on a quiet node, on a full disk.
+const BUSY_PERCENT: u64 = 25;
+const QUIET_PERCENT: u64 = 10;
+const FULL_PERCENT: u64 = 2;
+/// A deleted range counts this many times: an operator waits for its space, and it is rare.
+const RANGE_WEIGHT: u64 = 10;
+/// The most writes between two passes of a quiet node.
+const QUIET_WRITES_MAX: u64 = 1_000;
+/// A family is surveyed again once the writes exceed its entries divided by this.
+const SURVEY_FRACTION: u64 = 256;
+/// Large values are flushed early once they exceed the stored ones divided by this.
+const FLUSH_FRACTION: u64 = 32;
+/// A shorter write-ahead log is not worth a flush.
+const LOG_BYTES_MIN: u64 = 512 << 10;

@@ -1,0 +1,268 @@
+//! The store returns the space of dead data, in steps that fit on the disk.
+
+use annulet_replica::storage::{Change, Family, Store};
+use annulet_server::storage::rocks::{RocksStore, Sizes};
+use annulet_server::storage::{Engine, Reclaimed, Urgency};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MIB: u64 = 1 << 20;
+const SIZES: Sizes = Sizes {
+    cache: 8 << 20,
+    write_buffer: 4 << 20,
+    open_files: 512,
+};
+
+struct Bench {
+    store: RocksStore,
+    folder: TempDir,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let store = RocksStore::open(folder.path(), SIZES, true).unwrap();
+        Self { store, folder }
+    }
+
+    fn reopened(self) -> Self {
+        let Self { store, folder } = self;
+        drop(store);
+        let store = RocksStore::open(folder.path(), SIZES, false).unwrap();
+        Self { store, folder }
+    }
+
+    fn write(&self, changes: impl Iterator<Item = Change>) {
+        let changes: Vec<_> = changes.collect();
+        for batch in changes.chunks(64) {
+            self.store.write(batch.to_vec()).unwrap();
+        }
+    }
+
+    fn put(&self, family: Family, numbers: Range<u64>, bytes: usize) {
+        let noise = noise();
+        let value = |number| {
+            noise
+                .slice(number as usize * 4_099 % (1 << 20)..)
+                .slice(..bytes)
+        };
+        self.write(numbers.map(|number| Change::Put(family, key(number), value(number))));
+    }
+
+    fn delete(&self, family: Family, numbers: impl Iterator<Item = u64>) {
+        self.write(numbers.map(|number| Change::Delete(family, key(number))));
+    }
+
+    /// Runs a pass after writes, and one on the quiet store. Gives the bytes in use.
+    fn reclaim(&self) -> u64 {
+        for _ in 0..2 {
+            let outcome = self.store.reclaim(Urgency::Routine, &|| u64::MAX);
+            assert_eq!(outcome, Ok(Reclaimed::Done));
+        }
+        self.store.disk_bytes()
+    }
+
+    fn count(&self, family: Family, numbers: Range<u64>) -> usize {
+        let found = self
+            .store
+            .read(family, &numbers.map(key).collect::<Vec<_>>());
+        found.into_iter().filter_map(Result::unwrap).count()
+    }
+
+    fn files(&self, suffix: &str) -> BTreeSet<String> {
+        let files = std::fs::read_dir(self.folder.path()).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| name.ends_with(suffix)).collect()
+    }
+
+    /// Reclaims as on a full disk with `room` bytes free, and checks that it takes no more.
+    fn reclaim_within(&self, room: u64) {
+        let capacity = self.store.disk_bytes() + room;
+        let free = || capacity.saturating_sub(self.store.disk_bytes());
+        let done = AtomicBool::new(false);
+        let (outcome, least) = std::thread::scope(|scope| {
+            let watcher = scope.spawn(|| {
+                let mut least = free();
+                while !done.load(Ordering::Relaxed) {
+                    least = least.min(free());
+                }
+                least
+            });
+            let outcome = self.store.reclaim(Urgency::DiskFull, &free);
+            done.store(true, Ordering::Relaxed);
+            (outcome, watcher.join().unwrap())
+        });
+        assert_eq!(outcome, Ok(Reclaimed::Done));
+        assert!(least > 0, "the disk overflowed");
+    }
+}
+
+fn key(number: u64) -> Bytes {
+    let hash = xxh3_64(&number.to_be_bytes()).to_be_bytes();
+    [&hash[..], &1u32.to_be_bytes(), &number.to_be_bytes()]
+        .concat()
+        .into()
+}
+
+/// Incompressible bytes.
+fn noise() -> Bytes {
+    let words = (0..160_000u64).map(|number| xxh3_64(&number.to_le_bytes()));
+    words.flat_map(u64::to_le_bytes).collect()
+}
+
+#[test]
+fn deleted_records_leave_less_than_ten_bytes_each() {
+    const KEYS: u64 = 100_000;
+    let bench = Bench::new();
+    let empty = bench.store.disk_bytes();
+    bench.put(Family::Records, 0..KEYS, 100);
+    bench.delete(Family::Records, 0..KEYS);
+    let left = bench.reclaim() - empty;
+    assert!(left < 10 * KEYS, "{left}");
+}
+
+#[test]
+fn deleted_hints_and_notes_give_their_space_back() {
+    for (family, bytes) in [
+        (Family::Hints, 500),
+        (Family::Hints, 8_000),
+        (Family::Notes, 500),
+    ] {
+        let bench = Bench::new();
+        let count = 4 * MIB / bytes as u64;
+        bench.put(family, 0..count, bytes);
+        bench.reclaim();
+        bench.delete(family, 0..count);
+        let left = bench.reclaim();
+        assert!(left < MIB, "{family:?}, {bytes}: {left}");
+    }
+}
+
+#[test]
+fn a_few_large_records_among_many_small_ones_are_found_even_after_a_restart() {
+    let bench = Bench::new();
+    bench.put(Family::Records, 0..50_000, 20);
+    bench.put(Family::Records, 50_000..52_000, 4_000);
+    let before = bench.reclaim();
+    bench.put(Family::Records, 50_000..52_000, 20);
+    let bench = bench.reopened();
+    let after = bench.reclaim();
+    assert!(after < before / 2, "{before}, then {after}");
+    assert_eq!(bench.count(Family::Records, 0..52_000), 52_000);
+}
+
+#[test]
+fn overwritten_large_values_give_their_space_back() {
+    let bench = Bench::new();
+    bench.put(Family::Values, 0..200, 50_000);
+    bench.reclaim();
+    bench.write(
+        (0..200)
+            .step_by(2)
+            .map(|n| Change::Put(Family::Values, key(n), "short".into())),
+    );
+    let left = bench.reclaim();
+    assert!(left < 6 * MIB, "{left}");
+    assert_eq!(bench.count(Family::Values, 0..200), 200);
+}
+
+#[test]
+fn a_small_deleted_range_gives_its_space_back() {
+    // The second case leaves all data in the memtables and the write-ahead log.
+    for (records, until, is_settled) in [(20_000, 0x90, true), (1_000, 0xff, false)] {
+        let bench = Bench::new();
+        bench.put(Family::Records, 0..records, 1_000);
+        bench.put(Family::Values, 0..records / 100, 50_000);
+        let before = if is_settled {
+            bench.reclaim()
+        } else {
+            bench.store.disk_bytes()
+        };
+        let range = |family| {
+            let from = Bytes::from(vec![if is_settled { 0x80 } else { 0 }]);
+            Change::DeleteRange(family, from, Some(vec![until].into()))
+        };
+        bench.write([Family::Records, Family::Values].map(range).into_iter());
+        let after = bench.reclaim();
+        assert!(after + MIB * 3 / 4 < before, "{before}, then {after}");
+    }
+}
+
+#[test]
+fn a_store_without_garbage_is_not_compacted() {
+    let bench = Bench::new();
+    for round in 0..3 {
+        bench.put(Family::Records, round * 2_000..(round + 1) * 2_000, 200);
+        bench.put(Family::Values, round * 10..(round + 1) * 10, 50_000);
+        bench.store.settle().unwrap();
+    }
+    let files = || (bench.files(".sst"), bench.files(".blob"));
+    let before = files();
+    bench.reclaim();
+    assert_eq!(
+        bench.store.reclaim(Urgency::DiskFull, &|| u64::MAX),
+        Ok(Reclaimed::Done)
+    );
+    assert_eq!(files(), before);
+}
+
+#[test]
+fn a_little_garbage_waits_for_a_request() {
+    let bench = Bench::new();
+    bench.put(Family::Values, 0..400, 50_000);
+    bench.delete(Family::Values, (0..400).step_by(25));
+    bench.reclaim();
+    let before = bench.store.usage().blobs;
+    assert!(before > 395 * 50_000, "{before}");
+    assert_eq!(
+        bench.store.reclaim(Urgency::Requested, &|| u64::MAX),
+        Ok(Reclaimed::Done)
+    );
+    let after = bench.store.usage().blobs;
+    assert!(after < 386 * 50_000, "{after}");
+}
+
+#[test]
+fn large_values_are_moved_in_steps_much_smaller_than_the_live_data() {
+    let bench = Bench::new();
+    bench.put(Family::Values, 0..4_000, 25_000);
+    bench.reclaim();
+    bench.delete(Family::Values, (0..4_000).step_by(2));
+    bench.reclaim_within(8 * MIB);
+    let left = bench.store.disk_bytes();
+    assert!(left < 52 * MIB, "{left}");
+    assert_eq!(bench.count(Family::Values, 0..4_000), 2_000);
+}
+
+#[test]
+fn records_are_compacted_within_a_reserve_of_ten_write_buffers() {
+    let bench = Bench::new();
+    bench.put(Family::Records, 0..60_000, 2_000);
+    assert_eq!(
+        bench.store.reclaim(Urgency::Requested, &|| u64::MAX),
+        Ok(Reclaimed::Done)
+    );
+    bench.put(Family::Records, 0..20_000, 20);
+    bench.reclaim_within(10 * SIZES.write_buffer as u64);
+    let left = bench.store.disk_bytes();
+    assert!(left < 85 * MIB, "{left}");
+}
+
+#[test]
+fn nothing_is_written_without_room_or_after_cancelling() {
+    let bench = Bench::new();
+    bench.put(Family::Records, 0..100, 1_000);
+    let outcome = bench.store.reclaim(Urgency::Requested, &|| 0);
+    assert!(
+        matches!(outcome, Ok(Reclaimed::NeedsRoom(_))),
+        "{outcome:?}"
+    );
+    bench.store.cancel();
+    let outcome = bench.store.reclaim(Urgency::Requested, &|| u64::MAX);
+    assert_eq!(outcome, Ok(Reclaimed::Cancelled));
+    assert!(bench.files(".sst").is_empty());
+}
