@@ -1,4 +1,4 @@
-//! A server process whose output is blocked or closed, or whose disk does not respond.
+//! One server process: blocked or closed output, a disk that does not respond, and compaction.
 
 use crate::support::{Dev, Place, listens, signal, wait_until};
 use std::cell::RefCell;
@@ -122,4 +122,31 @@ fn sigterm_ends_a_server_that_is_blocked_on_a_file() {
     // This returns once the server has opened the other end.
     let _writer = std::fs::File::options().write(true).open(fifo).unwrap();
     assert_eq!(server.stop(), Some(0));
+}
+
+#[test]
+fn node_compact_prints_the_space_that_it_freed() {
+    let dev = Dev::start_with(&["--nodes", "1", "--ephemeral"], Place::new());
+    let address = dev.servers[0].1.as_str();
+    let value = "v".repeat(100_000);
+    for _ in 0..4 {
+        dev.run(&["put", "k", &value]).expect(0);
+    }
+    dev.run(&["delete", "k"]).expect(0);
+    let reply = dev
+        .run(&["node", "compact", address, "--json"])
+        .expect(0)
+        .object();
+    let bytes = |name: &str| reply[name].as_u64().unwrap();
+    assert_eq!(reply["address"], address);
+    assert_eq!(
+        bytes("bytes_freed"),
+        bytes("bytes_before").saturating_sub(bytes("bytes_after"))
+    );
+    let done = dev.run(&["node", "compact", address]).expect(0);
+    assert!(
+        done.text().starts_with(&format!("compacted {address}: ")),
+        "{done:?}"
+    );
+    assert_ne!(dev.run(&["node", "compact", "nowhere:1"]).code, 0);
 }

@@ -13,6 +13,10 @@ const VALUE_BYTES: usize = 64 << 10;
 
 /// Three servers, each on a small disk of its own. `None` where the test goes without.
 async fn start() -> Option<(Vec<Disk>, Cluster)> {
+    start_with(NODES).await
+}
+
+async fn start_with(nodes: usize) -> Option<(Vec<Disk>, Cluster)> {
     let options = Options {
         settings: format!("write_buffer_bytes = {}", 4 << 20),
         limits: format!(
@@ -20,11 +24,11 @@ async fn start() -> Option<(Vec<Disk>, Cluster)> {
             48 << 20,
             8 << 20
         ),
-        ..Options::servers(NODES)
+        ..Options::servers(nodes)
     };
     let mut cluster = Cluster::prepared(options);
     let mount = |node| Disk::mount(&cluster.data(node), DISK_BYTES);
-    let mounted: Result<Vec<_>, String> = (0..NODES).map(mount).collect();
+    let mounted: Result<Vec<_>, String> = (0..nodes).map(mount).collect();
     match mounted {
         Ok(disks) => {
             cluster.start_all().await;
@@ -176,4 +180,37 @@ async fn a_server_whose_disk_others_filled_comes_up_and_serves() {
     })
     .await;
     assert_eq!(bucket.get("k0").await.unwrap().unwrap().value, "v");
+}
+
+/// Values of this size are stored inside their records, so a delete overwrites them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_full_of_small_values_takes_new_ones_after_deletes_and_stops() {
+    const BATCH: usize = 16;
+    const SMALL_BYTES: usize = 4_000;
+    let Some((_disks, mut cluster)) = start_with(1).await else {
+        return;
+    };
+    let bucket = cluster.client().await.bucket("single");
+    let keys = |batch| (0..BATCH).map(move |at| Bytes::from(format!("{batch}/{at}")));
+    let is_taken = async |batch: usize| {
+        let noise = value(batch);
+        let values = (0..BATCH).map(|at| noise.slice(at * SMALL_BYTES..(at + 1) * SMALL_BYTES));
+        let written = bucket.multi_put(keys(batch).zip(values)).await;
+        written.iter().all(Result::is_ok)
+    };
+    let mut batches = 0;
+    while is_taken(batches).await {
+        batches += 1;
+    }
+    assert!(
+        batches * BATCH * SMALL_BYTES > DISK_BYTES as usize / 4,
+        "{batches}"
+    );
+    for deleted in bucket.multi_delete((0..=batches).flat_map(keys)).await {
+        deleted.unwrap();
+    }
+    for batch in batches + 1..batches * 7 / 4 {
+        until("deletes make room", async || is_taken(batch).await).await;
+    }
+    assert!(cluster.stop(0), "{}", cluster.log(0));
 }

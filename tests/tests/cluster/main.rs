@@ -25,6 +25,7 @@ mod rolling;
 mod scan;
 mod sessions;
 mod siblings;
+mod space;
 mod strong;
 mod torn;
 mod wire;

@@ -1,0 +1,109 @@
+//! Disk space returns by itself on a real server, and at once on request.
+
+use annulet::{Bucket, ErrorKind};
+use annulet_tests::cluster::calls::until_within;
+use annulet_tests::cluster::{Cluster, Options};
+use bytes::Bytes;
+use std::ops::Range;
+use std::time::Duration;
+
+const VALUE_BYTES: u64 = 64 << 10;
+const VALUES: u64 = 500;
+
+/// One server with [`VALUES`] large values.
+async fn filled() -> (Cluster, Bucket) {
+    let options = Options {
+        settings: format!("write_buffer_bytes = {}", 4 << 20),
+        ..Options::servers(1)
+    };
+    let cluster = Cluster::start_with(options).await;
+    let bucket = cluster.client().await.bucket("single");
+    for number in 0..VALUES {
+        bucket.put(key(number), value(number)).await.unwrap();
+    }
+    assert!(used(&cluster) > VALUES * VALUE_BYTES);
+    (cluster, bucket)
+}
+
+fn key(number: u64) -> Bytes {
+    format!("k{number}").into()
+}
+
+/// Large values are stored uncompressed.
+fn value(number: u64) -> Bytes {
+    vec![number as u8; VALUE_BYTES as usize].into()
+}
+
+/// Deletes four of every five values, so that every file keeps some.
+async fn delete_most(bucket: &Bucket) {
+    let keys = (0..VALUES).filter(|number| number % 5 != 0).map(key);
+    for deleted in bucket.multi_delete(keys).await {
+        deleted.unwrap();
+    }
+}
+
+async fn check_the_rest(bucket: &Bucket, numbers: Range<u64>) {
+    for number in numbers {
+        let found = bucket.get(key(number)).await.unwrap();
+        let expected = (number % 5 == 0).then(|| value(number));
+        assert!(found.map(|entry| entry.value) == expected, "{number}");
+    }
+}
+
+fn used(cluster: &Cluster) -> u64 {
+    let files = std::fs::read_dir(cluster.data(0).join("store")).unwrap();
+    let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+    sizes.sum()
+}
+
+#[tokio::test]
+async fn an_idle_server_frees_the_space_of_deleted_large_values() {
+    let (cluster, bucket) = filled().await;
+    delete_most(&bucket).await;
+    until_within(Duration::from_secs(90), "the space returns", async || {
+        used(&cluster) < VALUES * VALUE_BYTES / 4
+    })
+    .await;
+    check_the_rest(&bucket, 0..VALUES).await;
+}
+
+#[tokio::test]
+async fn an_admin_gets_the_space_back_at_once() {
+    let (cluster, bucket) = filled().await;
+    delete_most(&bucket).await;
+    let (client, admin) = (cluster.client().await, cluster.admin().await);
+    let node = admin.view().members[0].id;
+    let refused = client.compact(node).await.unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Unauthorized, "{refused}");
+    let reply = admin.compact(node).await.unwrap();
+    assert!(reply.bytes_after < VALUES * VALUE_BYTES / 4, "{reply:?}");
+    assert!(used(&cluster) < VALUES * VALUE_BYTES / 4);
+    check_the_rest(&bucket, 0..VALUES).await;
+}
+
+#[tokio::test]
+async fn sigterm_during_compactions_stops_the_server_cleanly() {
+    let (mut cluster, bucket) = filled().await;
+    delete_most(&bucket).await;
+    let admin = cluster.admin().await;
+    let node = admin.view().members[0].id;
+    // The requests queue up, so one is running when the first has been answered.
+    let mut requests = tokio::task::JoinSet::new();
+    for _ in 0..50 {
+        let admin = admin.clone();
+        requests.spawn(async move { admin.compact(node).await });
+    }
+    requests.join_next().await.unwrap().unwrap().unwrap();
+    cluster.signal(0, "TERM");
+    assert!(cluster.ended(0).await.success(), "{}", cluster.log(0));
+    for error in requests
+        .join_all()
+        .await
+        .into_iter()
+        .filter_map(Result::err)
+    {
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    }
+    cluster.restart(0).await;
+    check_the_rest(&cluster.client().await.bucket("single"), 0..VALUES).await;
+}
