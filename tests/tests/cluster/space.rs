@@ -107,3 +107,21 @@ async fn sigterm_during_compactions_stops_the_server_cleanly() {
     cluster.restart(0).await;
     check_the_rest(&cluster.client().await.bucket("single"), 0..VALUES).await;
 }
+
+#[tokio::test]
+async fn the_space_of_a_bucket_that_was_just_written_returns_when_it_is_deleted() {
+    let cluster = Cluster::start(1).await;
+    let admin = cluster.admin().await;
+    let bucket = admin.bucket("single");
+    let small = (VALUES..8 * VALUES).map(|number| (key(number), value(number).slice(..2_000)));
+    let large = (0..VALUES / 5).map(|number| (key(number), value(number)));
+    for written in bucket.multi_put(small.chain(large)).await {
+        written.unwrap();
+    }
+    assert!(used(&cluster) > 10 << 20);
+    admin.delete_bucket("single").await.unwrap();
+    until_within(Duration::from_secs(60), "the space returns", async || {
+        used(&cluster) < 1 << 20
+    })
+    .await;
+}
