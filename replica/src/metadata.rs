@@ -20,6 +20,7 @@
 //! - [`open`]: loading the log at startup, and checking it against the cluster file
 //! - `checkpoint`: a stored snapshot of a view, for fast startup
 //! - [`incarnation`]: detecting a lost or rolled-back store
+//! - [`resync`]: recovering from the other voters after a torn write-ahead log
 
 mod checkpoint;
 mod faults;
@@ -27,6 +28,7 @@ mod fence;
 pub mod incarnation;
 mod layout;
 pub mod open;
+pub mod resync;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +71,8 @@ pub struct MetadataLog {
     votes: Acceptor<Bytes>,
     /// The generation that this server is sealed for: it is done with all below; 0: none.
     sealed: u64,
+    /// Whether votes or records may have been lost: see [`resync`].
+    is_recovering: bool,
     /// The view that is stored whole.
     checkpoint: Checkpoint,
     /// Epochs from one view that is stored whole to the next, and so the most that a start applies.
@@ -175,6 +179,11 @@ impl MetadataLog {
         store: &impl Store,
         question: &ChainQuestion,
     ) -> Result<Step, StoreError> {
+        if self.is_recovering
+            && let Some(step) = self.abstain(store, question)
+        {
+            return Ok(step);
+        }
         match question {
             ChainQuestion::Offer(offer) => Ok(self.offer(store, offer)),
             ChainQuestion::Prepare(prepare) => match self.place(store, prepare.of)? {

@@ -322,6 +322,9 @@ async fn answer(
         Endpoint::Ready if state.stopping.load(Ordering::Acquire) => {
             Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "stopping\n"))
         }
+        Endpoint::Ready if state.epochs.is_recovering() => {
+            Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "recovering\n"))
+        }
         Endpoint::Ready if !state.epochs.has_begun() => {
             Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n"))
         }

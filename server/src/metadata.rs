@@ -9,6 +9,7 @@
 //! - `first_view`: where the first view comes from; `served`: the view in effect
 //! - `propose`: turns a change into the next epoch, and completes unfinished epochs
 //! - `recover`: forced reconfiguration, when an operator declares the voters lost
+//! - `resync`: recovers lost votes and records after a torn write-ahead log
 //! - [`follow`]: fetches newer epochs from peers; `reconcile`: proposes automatic changes
 //! - [`membership`]: joins this node to the cluster; [`features`]: raises the feature level
 
@@ -19,6 +20,7 @@ pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod reconcile;
 pub(crate) mod recover;
+mod resync;
 pub(crate) mod served;
 
 use crate::clock;
@@ -64,6 +66,8 @@ pub(crate) struct Metadata {
     chain: Arc<Mutex<MetadataLog>>,
     /// Whether something of the chain could not be stored.
     torn: AtomicBool,
+    /// Whether the durable log is still recovering from a torn write-ahead log.
+    recovering: AtomicBool,
     /// Held by who reads the chain for a caller.
     told: Mutex<()>,
     current: Arc<Current>,
@@ -93,6 +97,7 @@ impl Metadata {
     ) -> Self {
         Self {
             first: chain.first(),
+            recovering: AtomicBool::new(chain.is_recovering()),
             chain: Arc::new(Mutex::new(chain)),
             torn: AtomicBool::new(false),
             told: Mutex::default(),
@@ -140,6 +145,11 @@ impl Metadata {
         self.chain.lock().await.unfinished().is_some()
     }
 
+    /// Whether metadata may have been lost with a torn write-ahead log, and is not recovered yet.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.recovering.load(Ordering::Acquire)
+    }
+
     /// Whether others were asked for newer epochs after the start.
     pub(crate) fn has_begun(&self) -> bool {
         *self.begun.borrow()
@@ -178,6 +188,9 @@ pub(crate) async fn run(state: Arc<State>) {
     state.epochs.introduced.send_replace(true);
     // Not before: who starts at the same time says nothing of its chain until then either.
     follow::ask_majority(&state).await;
+    if resync::run(&state).await.is_err() {
+        return;
+    }
     // The last node to start has heard all others, so a cluster that is ready has its level.
     features::try_raise(&state).await;
     state.epochs.begun.send_replace(true);
@@ -218,7 +231,9 @@ pub(crate) async fn answer(
         return copies(state).await;
     }
     let state = Arc::clone(state);
-    let answering = tokio::spawn(async move { answer_wholly(&state, question).await });
+    let answering = tokio::spawn(async move {
+        apply(&state, move |chain, store| chain.handle(store, &question)).await
+    });
     answering.await.unwrap_or(Err(Failed))
 }
 
@@ -242,11 +257,16 @@ async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
     looked.await.map_err(|_| Failed)
 }
 
-async fn answer_wholly(state: &Arc<State>, question: ChainQuestion) -> Result<ChainAnswer, Failed> {
+/// Takes one step of the log, and makes it durable. The caller must not cancel it while the server
+/// runs.
+async fn apply(
+    state: &Arc<State>,
+    decide: impl FnOnce(&mut MetadataLog, &Plain<'_>) -> Result<Step, StoreError> + Send + 'static,
+) -> Result<ChainAnswer, Failed> {
     let mut chain = state.epochs.chain().await?;
     let within = Arc::clone(state);
     let handled = tokio::task::spawn_blocking(move || {
-        let step = chain.handle(&Plain(within.pipeline.engine()), &question);
+        let step = decide(&mut chain, &Plain(within.pipeline.engine()));
         let view = step.as_ref().ok().and_then(|step| step.installed.clone());
         (chain, step, view.map(ServedView::new).map(Arc::new))
     });
@@ -276,6 +296,8 @@ async fn answer_wholly(state: &Arc<State>, question: ChainQuestion) -> Result<Ch
             return Err(failed);
         }
     }
+    let recovering = chain.is_recovering();
+    state.epochs.recovering.store(recovering, Ordering::Release);
     drop(chain);
     Ok(answer)
 }

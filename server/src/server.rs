@@ -27,9 +27,9 @@ use crate::tls::{Reload, Tls};
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::{Incarnation, NodeId};
 use annulet_protocol::view::View;
-use annulet_replica::metadata::MetadataLog;
 use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
 use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_chain};
+use annulet_replica::metadata::{MetadataLog, resync};
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::rules::Replica;
 use annulet_replica::storage::{Batch, Store, StoreError};
@@ -116,9 +116,10 @@ impl Server {
             start: Incarnation(random::bytes()?),
             now_ms: clock::now_ms(),
         };
-        let (folder, engine) = open(&config, owner)?;
+        let (mut folder, engine) = open(&config, owner)?;
         let node = folder.identity().node;
         let marks = marks_of(&config, &first, folder.identity(), &*engine)?;
+        note_suspicion(&mut folder, &*engine)?;
         let chain = chain_of(&config, first, node, &tls, &*engine).await?;
         let view = Arc::clone(chain.view());
         let membership = Membership::of(&config, folder.identity(), &view);
@@ -358,7 +359,11 @@ fn marks_of(
     };
     let mut marks = StoreIncarnations::load(&store).map_err(failed)?;
     let is_empty = !is_begun(&store).map_err(failed)?;
-    let (node, noted) = (identity.node, marks.of(identity.node));
+    let node = identity.node;
+    let noted = match identity.suspicion.torn_tail {
+        true => incarnation::after_torn_tail(marks.of(node)),
+        false => marks.of(node),
+    };
     let own = incarnation::at_start(
         noted,
         identity.incarnation,
@@ -372,6 +377,16 @@ fn marks_of(
     store.sync().map_err(failed)?;
     marks.set(node, own);
     Ok(marks)
+}
+
+/// Records in the store what must be recovered, so that the data directory can forget why.
+fn note_suspicion(folder: &mut Folder, engine: &dyn Engine) -> Result<(), ServerError> {
+    if folder.suspicion().torn_tail {
+        let noted = engine.write(vec![resync::mark()]);
+        let noted = noted.and_then(|()| engine.sync());
+        noted.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
+    }
+    Ok(folder.clear_suspicion()?)
 }
 
 /// The chain of the store, or a new one with the first view that there is.

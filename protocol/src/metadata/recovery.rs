@@ -41,6 +41,9 @@ pub struct Stands {
     /// That successor; `None`: it has accepted none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Bytes>,
+    /// It may have lost metadata with a torn write-ahead log, and counts in no quorum yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering: bool,
 }
 
 /// Asks a node to run a forced reconfiguration, or a dry run of one.

@@ -55,6 +55,7 @@ fn stands() -> Stands {
             proposer: Incarnation([0xba; 16]),
         },
         accepted: Some(Bytes::from_static(b"record")),
+        recovering: false,
     }
 }
 

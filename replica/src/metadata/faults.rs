@@ -15,6 +15,8 @@ pub enum Fault {
     ActsUnsettled,
     /// A server that is asked to seal itself says where it stands, and seals nothing.
     Unsealed,
+    /// After a torn write-ahead log, one voter too few is merged.
+    RecoversEarly,
 }
 
 impl MetadataLog {
@@ -40,6 +42,13 @@ impl MetadataLog {
     pub(super) fn seals_nothing(&self) -> bool {
         #[cfg(feature = "faults")]
         return self.breaks(Fault::Unsealed);
+        #[cfg(not(feature = "faults"))]
+        false
+    }
+
+    pub(super) fn recovers_early(&self) -> bool {
+        #[cfg(feature = "faults")]
+        return self.breaks(Fault::RecoversEarly);
         #[cfg(not(feature = "faults"))]
         false
     }

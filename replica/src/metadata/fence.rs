@@ -76,6 +76,7 @@ impl MetadataLog {
             },
             ballot: accepted.map_or_else(Default::default, |accepted| accepted.ballot),
             accepted: accepted.map(|accepted| accepted.value.clone()),
+            recovering: self.is_recovering,
         })
     }
 }

@@ -102,6 +102,13 @@ pub fn at_start(noted: Option<StoreMark>, drawn: Incarnation, may_replace: bool)
     })
 }
 
+/// The recorded mark of a node's own store, after the tail of its write-ahead log was dropped. That
+/// record may have been the last increment of the age, which the peers already know. Without it
+/// they would reject the store as an old copy.
+pub fn after_torn_tail(noted: Option<StoreMark>) -> Option<StoreMark> {
+    noted.map(aged)
+}
+
 /// The same data after some more time in use.
 pub fn aged(mark: StoreMark) -> StoreMark {
     StoreMark {

@@ -7,6 +7,7 @@
 //! | `r` | the epoch number (8) | the record |
 //! | `s` | | the number of the newest epoch in effect (8) |
 //! | `c` | | the generation below which this node is fenced (8) |
+//! | `t` | | empty, without a checksum; present while the node is recovering its metadata |
 //! | `v` | an epoch's hash (16) | the votes on its successor |
 //! | `w` | | a hash of the first view's addresses (16), then a later view in wire format |
 //!
@@ -27,6 +28,7 @@ const FIRST: u8 = b'g';
 const RECORD: u8 = b'r';
 const SETTLED: u8 = b's';
 const SEALED: u8 = b'c';
+const RECOVERING: u8 = b't';
 const VOTES: u8 = b'v';
 const CHECKPOINT: u8 = b'w';
 const BALLOT_BYTES: usize = 24;
@@ -41,6 +43,10 @@ pub(super) fn settled_key() -> Bytes {
 
 pub(super) fn sealed_for_key() -> Bytes {
     Bytes::from_static(&[TAG, SEALED])
+}
+
+pub(super) fn recovering_key() -> Bytes {
+    Bytes::from_static(&[TAG, RECOVERING])
 }
 
 pub(super) fn checkpoint_key() -> Bytes {

@@ -65,6 +65,12 @@ pub fn is_begun(store: &impl Store) -> Result<bool, StoreError> {
 /// # Errors
 /// [`OpenError`].
 pub fn open(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, OpenError> {
+    let mut opened = load(store, node, file)?;
+    opened.chain.is_recovering = read(store, layout::recovering_key())?.is_some();
+    Ok(opened)
+}
+
+fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, OpenError> {
     let Some(stored) = read_first(store)? else {
         return file.map(|file| begin(node, file)).ok_or(OpenError::Nothing);
     };
@@ -151,6 +157,7 @@ fn new(node: NodeId, view: Arc<View>) -> MetadataLog {
         held: Vec::new(),
         votes: Acceptor::default(),
         sealed: 0,
+        is_recovering: false,
         #[cfg(feature = "faults")]
         fault: None,
     }

@@ -3,6 +3,7 @@
 mod checkpoint;
 mod file;
 mod recovery;
+mod resync;
 
 use super::open::{OpenError, earlier, open};
 use super::*;

@@ -2,7 +2,8 @@
 //! lost. An operator declares the loss; no node decides that by itself.
 //!
 //! 1. Every node is asked for its log head. If a majority of the voters replies there is nothing to
-//!    recover, unless an earlier recovery is unfinished.
+//!    recover, unless an earlier recovery is unfinished. A voter that cannot recover from a torn
+//!    write-ahead log, because too few others reply, does not count.
 //! 2. Every node that replies is *fenced*: it stops voting on, proposing and learning epochs below
 //!    the new generation, and only then reports its log head. Anything missing from these replies
 //!    can therefore be decided later only with a node that did not reply.
@@ -247,7 +248,12 @@ impl Recovery {
         let keepers = &found.view.tip.keepers;
         let there = keepers.iter().filter(|keeper| self.answers(**keeper));
         let (there, all) = (there.count(), keepers.len());
-        if there > all / 2 && !begun {
+        // A recovering voter votes again only after it has heard from enough of the others.
+        let can_recover = there == all || there > all.div_ceil(2);
+        let stuck = self.stands().filter(|(node, stands, _)| {
+            stands.recovering && !can_recover && keepers.contains(node)
+        });
+        if there - stuck.count() > all / 2 && !begun {
             return self.over(Outcome::Refused(format!(
                 "nothing to recover: {there} of the {all} metadata voters are reachable, which is \
                  a majority"

@@ -167,6 +167,10 @@ pub(super) async fn answer(
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     let deadline = arrived + budget;
+    if state.epochs.is_recovering() {
+        let why = "this node is recovering its metadata after a torn write-ahead log";
+        return Err(overloaded(why));
+    }
     if !state.epochs.begun(deadline).await {
         let why = "this node has just started and is still fetching the newest epoch";
         return Err(overloaded(why));

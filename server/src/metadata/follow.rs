@@ -251,6 +251,8 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
         let offer = ChainQuestion::Offer(Offer::new(records, newest, newest));
         match answer(state, offer).await {
             Ok(ChainAnswer::Holds(point)) if point.number > ours.number => {}
+            // A recovering node stores the records, but gives no receipt.
+            Ok(_) if self::newest(state).await?.number > ours.number => {}
             Ok(other) => return Err(format!("cannot apply the peer's epochs: {other:?}")),
             Err(_) => return Err("this node is shutting down".into()),
         }

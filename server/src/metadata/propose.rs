@@ -171,6 +171,10 @@ pub(super) async fn make(
     let (mut exposed, mut is_newest) = (false, false);
     let mut why = "other changes are in progress".to_owned();
     let unavailable = |why, exposed| Err(NotMade::Unavailable { why, exposed });
+    if state.epochs.is_recovering() {
+        let why = "this node is recovering its metadata after a torn write-ahead log";
+        return unavailable(why.into(), exposed);
+    }
     let Ok(mut turn) = timeout(CHANGE, state.epochs.turn.lock()).await else {
         return unavailable(why, exposed);
     };

@@ -4,6 +4,7 @@ use crate::background::open;
 use crate::folder::{refusal, used};
 use crate::support::{CLUSTER, NODE, Running};
 use annulet_protocol::ids::Incarnation;
+use annulet_replica::metadata;
 use annulet_replica::storage::{Change, Family, Store};
 use annulet_server::storage::identity::{Claim, Folder, Owner, Suspicion};
 use annulet_server::{Config, Server};
@@ -61,8 +62,9 @@ fn folder(config: &Config) -> Folder {
 async fn records_after_start(log: Log) -> usize {
     std::fs::write(&log.path, &log.bytes).unwrap();
     drop(Server::bind(log.config.clone()).await.unwrap());
-    assert!(folder(&log.config).suspicion().torn_tail);
     let store = open(&log.config.data.join("store"));
+    let opened = metadata::open::open(&store, NODE, None).unwrap();
+    assert!(opened.chain.is_recovering());
     let found = store.read(Family::Notes, &KEYS.map(Bytes::from));
     found.into_iter().filter_map(Result::unwrap).count()
 }

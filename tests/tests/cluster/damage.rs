@@ -238,7 +238,8 @@ async fn a_log_that_was_torn_is_read_up_to_there_and_the_rest_comes_from_the_rep
     let client = cluster.client().await;
     let bucket = client.bucket("default");
     assert_eq!(served(&bucket, Level::Quorum).await, KEYS);
-    assert_eq!(served(&bucket, Level::All).await, KEYS);
+    let all_serve = async || served(&bucket, Level::All).await == KEYS;
+    until("it has recovered its metadata", all_serve).await;
     client.close().await;
     cluster.kill(0);
     cluster.kill(1);

@@ -2,11 +2,22 @@
 
 use annulet::Level;
 use annulet_tests::cluster::calls::{until, write_at};
-use annulet_tests::cluster::{Cluster, wal};
+use annulet_tests::cluster::{Cluster, binary, wal, wire};
 use bytes::Bytes;
+use std::process::{Command, Stdio};
 
 fn rows() -> impl Iterator<Item = (Bytes, Bytes)> {
     (0..100).map(|number| (format!("k{number}").into(), format!("v{number}").into()))
+}
+
+/// Waits until `/readyz` of a server answers with this word.
+async fn until_says(cluster: &Cluster, node: usize, word: &str) {
+    let request = wire::http("GET", "/readyz", "text/plain", 0, b"");
+    until(word, async || {
+        let answer = wire::ask(cluster, node, None, &request).await;
+        String::from_utf8_lossy(&answer).contains(&format!("\r\n\r\n{word}"))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -23,7 +34,11 @@ async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged
     }
     for node in 0..3 {
         cluster.restart(node).await;
-        assert!(cluster.log(node).contains("dropping the torn tail"));
+        let said = async || cluster.log(node).contains("dropping the torn tail");
+        until("it says so", said).await;
+    }
+    for node in 0..3 {
+        until_says(&cluster, node, "ready").await;
     }
     let bucket = cluster.client().await.bucket("default");
     until("they serve", async || bucket.get("k0").await.is_ok()).await;
@@ -32,4 +47,80 @@ async fn three_servers_with_torn_tails_all_start_and_keep_what_they_acknowledged
     }
     let admin = cluster.admin().await;
     admin.delete_bucket("single").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_loses_a_synced_record_recovers_only_from_both_other_voters() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.admin().await.delete_bucket("single").await.unwrap();
+    cluster.kill(1);
+    cluster.kill(2);
+    wal::tear_last_record(&cluster.data(2));
+    cluster.restart(2).await;
+    until("it says what it waits for", async || {
+        cluster
+            .log(2)
+            .contains("cannot recover the metadata log yet")
+    })
+    .await;
+    assert!(cluster.stop(2));
+    cluster.restart(2).await;
+    until_says(&cluster, 2, "recovering").await;
+    let refused = cluster.client().await.bucket("default").get("k").await;
+    assert!(refused.is_err(), "it counts in no read quorum");
+    cluster.restart(1).await;
+    until_says(&cluster, 2, "ready").await;
+    cluster.kill(0);
+    cluster
+        .admin()
+        .await
+        .delete_bucket("default")
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_loses_the_note_of_its_own_age_is_not_taken_for_an_old_copy() {
+    let mut cluster = Cluster::start(3).await;
+    assert!(cluster.stop(2));
+    cluster.restart(2).await;
+    // Before it is ready, it has synced its new age and told the others.
+    until_says(&cluster, 2, "ready").await;
+    cluster.kill(2);
+    wal::tear_last_record(&cluster.data(2));
+    cluster.restart(2).await;
+    until_says(&cluster, 2, "ready").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_without_peers_starts_and_says_what_may_be_lost() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.kill(0);
+    wal::append_torn_record(&cluster.data(0));
+    cluster.restart(0).await;
+    until_says(&cluster, 0, "ready").await;
+    until("it says so", async || {
+        cluster.log(0).contains("may be lost")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forced_reconfiguration_ends_a_recovery_that_lacks_a_voter() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill(0);
+    cluster.kill(2);
+    wal::append_torn_record(&cluster.data(2));
+    cluster.restart(2).await;
+    until_says(&cluster, 2, "recovering").await;
+    let profile = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&profile).unwrap();
+    let output = Command::new(binary())
+        .args(["cluster", "recover", "--yes", "--profile"])
+        .arg(&profile)
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    until_says(&cluster, 2, "ready").await;
 }

@@ -7,19 +7,19 @@ use std::collections::VecDeque;
 
 const ID: ChangeId = ChangeId([0xee; 16]);
 
-fn servers(count: u64) -> Vec<Server> {
+pub(super) fn servers(count: u64) -> Vec<Server> {
     let file = view(count, |_| {});
     (1..=count).map(|node| Server::new(node, &file)).collect()
 }
 
-fn seal(server: &mut Server, generation: u64) -> ChainAnswer {
+pub(super) fn seal(server: &mut Server, generation: u64) -> ChainAnswer {
     let after = server.chain.newest();
     server
         .ask(ChainQuestion::Seal(Seal { generation, after }))
         .answer
 }
 
-fn accept(server: &mut Server, number: u64, record: &Bytes) -> ChainAnswer {
+pub(super) fn accept(server: &mut Server, number: u64, record: &Bytes) -> ChainAnswer {
     let of = server.chain.newest();
     let (ballot, record) = (ballot(number), record.clone());
     let accept = Accept { of, ballot, record };
@@ -27,7 +27,7 @@ fn accept(server: &mut Server, number: u64, record: &Bytes) -> ChainAnswer {
 }
 
 /// Servers take a record and act under it.
-fn take(servers: &mut [Server], record: &Bytes) {
+pub(super) fn take(servers: &mut [Server], record: &Bytes) {
     let number = EpochRecord::decode(record).unwrap().number;
     for server in servers {
         server.offer(std::slice::from_ref(record), number);
@@ -35,7 +35,7 @@ fn take(servers: &mut [Server], record: &Bytes) {
 }
 
 /// The server at `at` recovers with those that are there; nobody answers `silent` once sealed.
-fn recover(
+pub(super) fn recover(
     servers: &mut [Server],
     at: usize,
     there: &[usize],
@@ -78,7 +78,7 @@ fn recover(
 }
 
 /// What was begun goes to its keepers and is settled; all that are there hear of it.
-fn spread(servers: &mut [Server], at: usize, there: &[usize]) {
+pub(super) fn spread(servers: &mut [Server], at: usize, there: &[usize]) {
     let Some(Unfinished::Held(record)) = servers[at].chain.unfinished() else {
         panic!("nothing is begun");
     };
@@ -139,6 +139,7 @@ fn who_is_sealed_votes_on_and_learns_nothing_and_says_where_it_stands() {
         records: Vec::new(),
         ballot: ballot(4),
         accepted: Some(record.clone()),
+        recovering: false,
     };
     let stands = ChainAnswer::Stands(Box::new(stands));
     assert_eq!(seal(server, 2), stands);

@@ -409,6 +409,7 @@ fn stands() -> Stands {
         records: vec![record().encode()],
         ballot: ballot(),
         accepted: Some(record().encode()),
+        recovering: false,
     }
 }
 
