@@ -493,6 +493,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         | RefusalKind::BadChecksum
         | RefusalKind::Damaged
         | RefusalKind::Contradiction
+        | RefusalKind::Closed
         | RefusalKind::Full
         | RefusalKind::Unsupported
         | RefusalKind::Other => Verdict::Lost,
@@ -518,6 +519,7 @@ fn is_passing(kind: RefusalKind) -> bool {
         | RefusalKind::BadChecksum
         | RefusalKind::Conflict
         | RefusalKind::Contradiction
+        | RefusalKind::Closed
         | RefusalKind::Unsupported
         | RefusalKind::Other => false,
     }
@@ -560,6 +562,7 @@ pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::Stopping => ErrorKind::Unavailable,
         RefusalKind::BadChecksum
         | RefusalKind::Contradiction
+        | RefusalKind::Closed
         | RefusalKind::Unsupported
         | RefusalKind::Other => ErrorKind::Internal,
     };

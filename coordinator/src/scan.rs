@@ -25,6 +25,7 @@ use super::session::{Session, of_majority};
 use super::{Attempt, Coordinator, Effect, Effects, Response, strong};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
@@ -96,8 +97,8 @@ pub struct ScanOperation {
     pages: Vec<(NodeId, Page)>,
     /// Who was asked for values.
     asked_whole: Nodes,
-    /// Where keys lie that a page must show.
-    must_show: Vec<KeyHash>,
+    /// The positions of keys that a page must show, unless its floor covers the timestamp.
+    must_show: Vec<(KeyHash, Stamp)>,
     /// The level's owners have answered and do not show them: all are asked.
     widened: bool,
     completed: bool,
@@ -145,12 +146,14 @@ impl ScanOperation {
         self.start.level = of_majority(self.start.level, owners);
         self.place()?;
         let seen = session.seen(self.start.bucket().number, self.arc);
-        let unnamed = seen.filter(|(_, key, known)| match known {
-            Known::Version(_) | Known::Siblings(_) => key.is_none(),
+        let unnamed = seen.filter(|(_, key, _)| key.is_none());
+        let must_show = unnamed.filter_map(|(hash, _, known)| match known {
+            Known::Version(version) => Some((hash, version.stamp)),
+            Known::Siblings(record) => Some((hash, record.newest())),
             // A majority shows what was agreed on, whatever a stale read has shown.
-            Known::Register(_) => false,
+            Known::Register(_) => None,
         });
-        self.must_show = unnamed.map(|(hash, ..)| hash).collect();
+        self.must_show = must_show.collect();
         Ok(self)
     }
 
@@ -222,7 +225,12 @@ impl ScanOperation {
             let begun = at[..] >= self.after[..] && **hash <= self.arc.1;
             begun && end.is_none_or(|end| at[..] <= *end)
         };
-        let mut must_show = self.must_show.iter().filter(is_covered).peekable();
+        let floor = self.pages.iter().map(|(_, page)| page.floor).max();
+        let unpurged = self
+            .must_show
+            .iter()
+            .filter(|(_, stamp)| Some(*stamp) > floor);
+        let mut must_show = unpurged.map(|(hash, _)| hash).filter(is_covered).peekable();
         if must_show.peek().is_none() {
             return true;
         }

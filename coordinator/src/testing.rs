@@ -333,6 +333,7 @@ impl<C: Coordinator> Rig<C> {
             Operation::Prepare(_) => "prepare",
             Operation::Accept(_) => "accept",
             Operation::Learn(_) => "learn",
+            Operation::Repair(_) => "repair",
             Operation::Unknown => "unknown",
         };
         let since = self.sent[index..].iter();

@@ -16,6 +16,12 @@ pub struct Ballot {
 }
 
 impl Ballot {
+    /// The highest ballot with this number.
+    pub fn last_of(number: u64) -> Self {
+        let proposer = Incarnation([u8::MAX; 16]);
+        Self { number, proposer }
+    }
+
     /// The first ballot of this proposer that is above this one.
     #[must_use]
     pub fn next(self, proposer: Incarnation) -> Self {

@@ -46,6 +46,7 @@ pub mod placement;
 pub mod rebalance;
 pub mod record;
 pub mod register;
+pub mod repair;
 pub mod scan;
 pub mod session;
 pub mod siblings;

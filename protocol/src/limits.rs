@@ -44,9 +44,6 @@ pub const GRACE_MS_MIN: u64 = 10_000;
 pub const GRACE_MS_MAX: u64 = 365 * 24 * 3_600_000;
 /// The shortest grace period that a new bucket derives from its TTL, in milliseconds (1 hour).
 pub const GRACE_FROM_TTL_MS_MIN: u64 = 3_600_000;
-/// Longest time that a record is kept for an owner that is away: half of the grace, so that it
-/// comes while a later delete is still remembered.
-pub const HINT_AGE_MS_MAX: u64 = GRACE_MS / 2;
 /// Most concurrent values of a key; a put that would make one more is refused.
 pub const SIBLINGS_MAX: usize = 100;
 /// Most concurrent values in one record: each owner of a key may have taken as many as it takes,

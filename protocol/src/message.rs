@@ -5,6 +5,7 @@
 
 use crate::batch::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::bounded;
+use crate::features;
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
 use crate::metadata::{EpochId, generation_of};
@@ -12,6 +13,8 @@ use crate::names::{named, tagged};
 use crate::rebalance::{Copied, CopyArc};
 use crate::record::{Expiry, Head, Record, Version};
 use crate::register::message::{Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister};
+use crate::repair::status::RepairLag;
+use crate::repair::{RepairAnswer, RepairQuestion};
 use crate::scan::{Page, Scan};
 use crate::siblings::message::{Compare, Found as SiblingsFound, Merge, Mint, Minted, Spread};
 use crate::view::View;
@@ -92,6 +95,8 @@ tagged! {
         Learn(Box<Learn>) = "learn",
         /// All that is held in an arc, for one who is to own it: between servers only.
         CopyArc(CopyArc) = "copy_arc",
+        /// An anti-entropy question: between servers only.
+        Repair(RepairQuestion) = "repair",
     }
 }
 
@@ -123,7 +128,7 @@ impl Operation {
             | Self::Prepare(Prepare { bucket, .. }) => Some(*bucket),
             Self::Accept(accept) => Some(accept.bucket),
             Self::Learn(learn) => Some(learn.bucket),
-            Self::CopyArc(_) | Self::Unknown => None,
+            Self::CopyArc(_) | Self::Repair(_) | Self::Unknown => None,
         }
     }
 }
@@ -215,6 +220,19 @@ named! {
         FirstHand = "first_hand",
         /// Brought by a reader that saw it elsewhere.
         Repair = "repair",
+        /// From a hint or a former replica. If it is too late, the refusal is
+        /// [`RefusalKind::Closed`]. Only sent from feature level [`features::PURGE`] on.
+        Handoff = "handoff",
+    }
+}
+
+impl Source {
+    /// The source of hint deliveries and drained records under a view.
+    pub fn of_handoff(view: &View) -> Self {
+        match view.feature_level() >= features::PURGE {
+            true => Self::Handoff,
+            false => Self::Repair,
+        }
     }
 }
 
@@ -277,6 +295,8 @@ tagged! {
         Outbid(Outbid) = "outbid",
         /// A part of an arc, as it is stored.
         Copied(Copied) = "copied",
+        /// The answer to an anti-entropy question.
+        Repair(RepairAnswer) = "repair",
         /// Nothing was done.
         Refused(Refusal) = "refused",
     }
@@ -351,6 +371,8 @@ named! {
         Damaged = "damaged",
         /// Another register was accepted under this very ballot: a fault of its proposer.
         Contradiction = "contradiction",
+        /// A hint or a drained record is older than the replica's `closed` mark: quarantine it.
+        Closed = "closed",
         /// Too much to do: come back after the time given.
         Overloaded = "overloaded",
         /// No room on disk: deletes are taken, and nothing else until an operator makes room.
@@ -446,6 +468,12 @@ pub struct Hello {
         skip_serializing_if = "crate::features::is_base"
     )]
     pub feature_level: u32,
+    /// Its repair lag behind the node that it speaks to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair_lag: Option<RepairLag>,
+    /// Whether it is recovering ranges after a crash, and so counts in fewer quorums.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub recovering: bool,
 }
 
 /// What tells the data of a member from any other that it may have had: an empty disk, or a copy

@@ -4,7 +4,7 @@
 //! round of CASPaxos reads it, applies one of the fixed changes of [`Change`], and has the result
 //! accepted. The **version** is the ballot of the round that made the value, and stays as it is
 //! when a later round only settles what is there. A key that nobody has written has the default
-//! register, a tombstone of version zero; a deleted key keeps a register without a value for ever.
+//! register, a tombstone of version zero; a deleted key keeps a tombstone until it is purged.
 //!
 //! Two checksums: the **client's**, over bucket, key, operation, kind, value and version, is made
 //! by the writer and lasts as long as the value; the **seal**, over all but the value, is made by
@@ -161,6 +161,16 @@ impl Register {
     pub fn unwritten(bucket: u32, key: &[u8]) -> Self {
         let mut register = Self::bare(Kind::Tombstone, Ballot::default(), OpId::default());
         register.head.checksum = register.head.checksum_over(bucket, key, &[]);
+        register.seal(bucket, key);
+        register
+    }
+
+    /// The register of a key whose state up to a ballot may have been purged: a tombstone that
+    /// remembers no operation up to then.
+    pub fn purged(bucket: u32, key: &[u8], ballot: Ballot) -> Self {
+        let mut register = Self::bare(Kind::Tombstone, ballot, OpId::default());
+        register.head.checksum = register.head.checksum_over(bucket, key, &[]);
+        register.log = Log::starting_after(ballot);
         register.seal(bucket, key);
         register
     }

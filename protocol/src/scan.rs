@@ -1,5 +1,6 @@
 //! Reading an arc of the ring in pages, in order of storage keys.
 
+use crate::clock::Stamp;
 use crate::hash::KeyHash;
 use crate::record::Head;
 use bytes::Bytes;
@@ -39,6 +40,9 @@ pub struct Page {
     /// Of a bucket of another mode, in order of storage keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<PageKey>,
+    /// Keys that were deleted at or below this timestamp may be missing from the page.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub floor: Stamp,
 }
 
 /// What is stored under one key.
@@ -62,4 +66,8 @@ pub struct PageKey {
     /// others. `None`: it has one, or a round is under way, and the key is to be read by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absent: Option<u64>,
+}
+
+fn is_zero(stamp: &Stamp) -> bool {
+    stamp.0 == 0
 }

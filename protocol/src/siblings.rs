@@ -197,7 +197,30 @@ impl Write {
     }
 }
 
+impl Sibling {
+    /// The earliest sign of the write: its oldest dot, or the time when it was first sent.
+    pub fn earliest(&self) -> Stamp {
+        let dots = self.minted.iter().map(|minting| minting.dot.stamp);
+        dots.fold(Stamp::at(self.write.op.first_sent_ms), Stamp::min)
+    }
+}
+
 impl Siblings {
+    /// The entries of the version vector, in order of their actors.
+    pub fn vector(&self) -> impl ExactSizeIterator<Item = Dot> {
+        self.vector
+            .iter()
+            .map(|(&actor, &stamp)| Dot { actor, stamp })
+    }
+
+    /// The record with a purge floor as its base, and without the siblings that had expired by then.
+    #[must_use]
+    pub fn trimmed(&self, floor: Stamp) -> Self {
+        let mut trimmed = self.without_expired(floor.millis());
+        trimmed.raise(floor);
+        trimmed
+    }
+
     /// The concurrent values, in order of their operations.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Sibling> {
         self.siblings.values()

@@ -167,7 +167,7 @@ named! {
         Keepers = "keepers",
         /// The node has undelivered hints.
         Hints = "hints",
-        /// The node coordinated `siblings` writes that other replicas may still lack.
+        /// Other replicas may still lack writes that the node has.
         Unspread = "unspread",
         /// The node is still draining token ranges that it no longer replicates.
         HandingOver = "handing_over",

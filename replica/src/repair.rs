@@ -1,14 +1,25 @@
 //! Background repair and cleanup of a node's data.
 //!
 //! # Layout
+//! - [`anti_entropy`]: compares ranges with the other replicas, and recovers them after a crash
+//! - [`fingerprints`]: the incremental summaries that it compares; [`digest`]: one record's part
+//! - [`marks`]: the bounds of purging; [`proof`]: raises them; [`inheritance`]: passes them on
+//! - [`maintenance`]: applies marks, and scans ranges to purge and index them
 //! - [`siblings`]: replicates the `siblings` writes that this node coordinated
 //! - [`corruption`]: restores corrupt records from the other replicas
-//! - [`sweep`]: finds expired values, corrupt records and old hints
+//! - [`sweep`]: finds long-expired values and corrupt records
 //! - [`deleted`]: removes the records of deleted buckets
 //! - `unreadable`: reads past unreadable parts of the store
 
+pub mod anti_entropy;
 pub mod corruption;
 pub mod deleted;
+pub mod digest;
+pub mod fingerprints;
+pub mod inheritance;
+pub mod maintenance;
+pub mod marks;
+pub mod proof;
 pub mod siblings;
 pub mod sweep;
 pub(crate) mod unreadable;

@@ -2,7 +2,7 @@
 //!
 //! | rule | where |
 //! |---|---|
-//! | only the owners of the view answer, at an epoch that knows their lists | `Replica::place` |
+//! | only the owners of the view answer, at an epoch that knows their lists | `place` |
 //! | a record is checked before it is merged or kept | `Replica::admit` |
 //! | the fresher record stays, whatever the order of arrival | `merge` |
 //! | what is damaged is refused, never taken for absent | `decode_stored` |
@@ -11,17 +11,22 @@
 //! | an arc is read in pages | `page` |
 //! | an arc is copied to those who are to own it | `rebalance` |
 //! | what is owned no more, or not yet, goes | `drop_range` |
+//! | a write at or below the `closed` mark is not stored | `late` |
+//! | replicas compare ranges and exchange records | `anti_entropy` |
 //! | promises and what is accepted of a strong bucket's keys | `strong` |
 //!
 //! What they change is named in `mutation`.
 
+mod anti_entropy;
 mod draft;
 mod drop_range;
 mod faults;
 mod hints;
+mod late;
 mod merge;
 mod mutation;
 mod page;
+mod place;
 mod rebalance;
 mod siblings;
 mod strong;
@@ -31,18 +36,19 @@ mod tests;
 use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair;
+use crate::repair::fingerprints::{Fingerprints, Replaced};
+use crate::repair::marks::{RangeMarks, Standing};
 use crate::storage::durability::{DurabilityBarrier, SyncPoint};
 use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Batch, Family, Store, StoreError};
-use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::bucket::{Durability, Mode};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::ids::{Incarnation, NodeId};
-use annulet_protocol::limits::{KEY_BYTES_MAX, SIBLINGS_WARNED};
+use annulet_protocol::limits::SIBLINGS_WARNED;
 use annulet_protocol::message::{
     Absent, Answer, Read, Refusal, RefusalKind, Source, Write, Written,
 };
-use annulet_protocol::metadata::{generation_of, number_of};
 use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::record::{Damage, Head, Kind, Record};
 use annulet_protocol::register::message::Prepare;
@@ -50,13 +56,14 @@ use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::Compare;
 use annulet_protocol::view::View;
-use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use draft::Draft;
 #[cfg(feature = "faults")]
 pub use faults::Fault;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
+use place::Place;
+pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
 pub(crate) use strong::can_read_register;
 
@@ -119,6 +126,8 @@ pub struct Moment<'a> {
     pub view: &'a View,
     /// What that gives the server to own and what it has still to empty.
     pub unready: &'a [OwnershipChange],
+    /// The server's purge marks.
+    pub marks: &'a RangeMarks,
 }
 
 /// Answers to reads, and what they rest on.
@@ -150,9 +159,19 @@ pub struct Decided {
     pub crowded: Vec<u32>,
     /// What the server has emptied by this batch, and answers about once that is durable.
     pub ready: Vec<OwnershipChange>,
+    /// The records that the batch changes one by one.
+    pub replaced: Vec<Replaced>,
 }
 
 impl Decided {
+    /// Updates the fingerprints for the batch.
+    pub fn index(&self, fingerprints: &Fingerprints) {
+        fingerprints.apply(&self.replaced);
+        for cleared in self.ready.iter().filter(|holding| holding.is_whole()) {
+            fingerprints.forget(cleared.from, cleared.until);
+        }
+    }
+
     /// Notes the batch at the gate; call it before the batch is written. Returns what its answers
     /// wait for.
     pub fn enter(&self, gate: &mut DurabilityBarrier) -> SyncPoint {
@@ -163,13 +182,6 @@ impl Decided {
     }
 }
 
-/// A key of a bucket, and where it lies.
-#[derive(Clone, Copy, Debug)]
-struct Place<'a> {
-    bucket: &'a Bucket,
-    hash: KeyHash,
-}
-
 /// A mutation that passed [`Replica::admit`], and the storage key it is about.
 struct Admitted<'a> {
     storage_key: Bytes,
@@ -178,6 +190,14 @@ struct Admitted<'a> {
     mutation: &'a Mutation,
     /// The concurrent values, or the context, that it brings.
     brought: Option<Siblings>,
+}
+
+impl Admitted<'_> {
+    /// This node's standing at the key.
+    fn standing(&self, replica: &Replica, moment: Moment<'_>) -> Standing {
+        let of_task = || replica.standing_at(moment, &self.storage_key);
+        self.place.map_or_else(of_task, |place| place.standing)
+    }
 }
 
 /// Modes of buckets whose records are read, merged and kept without agreement.
@@ -214,26 +234,27 @@ impl Replica {
             let asked = (epoch, MERGED);
             // What is left here of a key that this server does not own, or not yet, is no answer:
             // it may have been deleted since.
-            let (placed, owned) = match self.place(moment, asked, read.bucket, &read.key) {
+            let placed = self.place(moment, asked, read.bucket, &read.key);
+            let (placed, owned) = match placed.and_then(|place| self.readable(place)) {
                 Err(_) if read.hinted => {
                     (self.locate(moment, asked, read.bucket, &read.key), false)
                 }
                 placed => (placed, true),
             };
-            asked_for.push(placed.map(|Place { bucket, hash }| {
-                if bucket.durability == Durability::Group && self.gates_reads() {
-                    touched.push(hash);
+            asked_for.push(placed.map(|place| {
+                if place.bucket.durability == Durability::Group && self.gates_reads() {
+                    touched.push(place.hash);
                 }
-                keys.push(storage_key(hash, read.bucket, &read.key));
-                (read, bucket.mode, owned, keys.len() - 1)
+                keys.push(storage_key(place.hash, read.bucket, &read.key));
+                (read, place, owned, keys.len() - 1)
             }));
         }
         let mut entries = store.read(Family::Records, &keys);
         let mut damaged = Vec::new();
-        let mut answer = |(read, mode, owned, at): (&Read, Mode, bool, usize)| {
+        let mut answer = |(read, place, owned, at): (&Read, Place<'_>, bool, usize)| {
             let entry = std::mem::replace(&mut entries[at], Ok(None));
             let entry = if owned { entry } else { Ok(None) };
-            let answer = answer_read(store, (read, mode), &keys[at], entry);
+            let answer = answer_read(store, (read, place), &keys[at], entry);
             if is_damage(&answer) {
                 damaged.push(keys[at].clone());
             }
@@ -322,7 +343,9 @@ impl Replica {
                 }
                 Ok(admitted) => {
                     let found = records.next().unwrap_or(Ok(None));
+                    let (before, changes) = (found.clone(), draft.changes());
                     let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
+                    draft.note_replaced(&admitted.storage_key, before, changes);
                     if is_damage(&answer) {
                         draft.damaged.push(admitted.storage_key);
                     }
@@ -346,6 +369,12 @@ impl Replica {
         match (admitted.mutation, admitted.place) {
             (Mutation::Task(Task::Copied { entry, .. }), Some(place)) => {
                 self.decide_copied(store, moment, (admitted, place), entry, found, draft)
+            }
+            (Mutation::Task(Task::Repaired { entry, .. }), Some(place)) => {
+                self.decide_repaired(store, (admitted, place), entry, found, draft)
+            }
+            (Mutation::Task(Task::Quarantine { key, digest }), _) => {
+                self.quarantine(store, moment, (key, *digest), found, draft)
             }
             // It is of no bucket any more, or another one's to own.
             (Mutation::Task(Task::Copied { .. }), None) => Ok(Answer::Written(Written::default())),
@@ -371,101 +400,6 @@ impl Replica {
             }
             _ => self.decide_record(moment, admitted, found, draft),
         }
-    }
-
-    /// Where a key lies, if this server answers for it at all. The mode is the one that the
-    /// operation is for.
-    fn place<'a>(
-        &self,
-        moment: Moment<'a>,
-        asked: (u64, &[Mode]),
-        bucket: u32,
-        key: &[u8],
-    ) -> Result<Place<'a>, Refusal> {
-        let place = self.locate(moment, asked, bucket, key)?;
-        if !ReplicaSet::of(moment.view, place.bucket, place.hash).contains(self.node) {
-            let why = format!("node {} is not a replica of this key", self.node);
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
-        }
-        let unready = |holding: &OwnershipChange| holding.covers(place.bucket, place.hash);
-        if moment.unready.iter().any(unready) {
-            let why = "this node is a new replica of the key and is not ready yet";
-            return Err(Refusal::new(RefusalKind::Behind, why));
-        }
-        Ok(place)
-    }
-
-    /// Where a key lies, be it owned here or not.
-    fn locate<'a>(
-        &self,
-        moment: Moment<'a>,
-        asked: (u64, &[Mode]),
-        bucket: u32,
-        key: &[u8],
-    ) -> Result<Place<'a>, Refusal> {
-        let hash = moment.view.hash(bucket, key);
-        let bucket = self.bucket(moment, asked, bucket, hash)?;
-        if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let why = format!(
-                "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
-                key.len()
-            );
-            return Err(Refusal::new(RefusalKind::TooLarge, why));
-        }
-        Ok(Place { bucket, hash })
-    }
-
-    /// The bucket, for a request of an epoch that this server can answer, about buckets of these
-    /// modes, and about what lies there. Only a request about what has other owners by now is out
-    /// of date.
-    fn bucket<'a>(
-        &self,
-        moment: Moment<'a>,
-        (epoch, modes): (u64, &[Mode]),
-        bucket: u32,
-        hash: KeyHash,
-    ) -> Result<&'a Bucket, Refusal> {
-        let view = moment.view;
-        if epoch > view.ordinal() && !self.serves_behind() {
-            let why = format!(
-                "this node is at epoch {}, behind the request's epoch {}",
-                view.epoch,
-                number_of(epoch)
-            );
-            return Err(Refusal::new(RefusalKind::Behind, why));
-        }
-        let lists_epoch = view
-            .table
-            .lists_epoch(hash.partition(view.table.partitions));
-        // Numbers compare within one generation only: epochs of an earlier one may have been lost,
-        // and others have their numbers now.
-        let given_up = generation_of(epoch) < view.tip.generation;
-        if (given_up || number_of(epoch) < lists_epoch) && self.is_fenced() {
-            let why = format!(
-                "the replicas changed in epoch {lists_epoch} of generation {}, but the request is \
-                 for epoch {} of generation {}: refresh the view",
-                view.tip.generation,
-                number_of(epoch),
-                generation_of(epoch)
-            );
-            return Err(Refusal::new(RefusalKind::StaleEpoch, why));
-        }
-        let Some(bucket) = view.bucket(bucket) else {
-            let why = format!("epoch {} has no bucket number {bucket}", view.epoch);
-            let kind = match view.is_bucket_to_come(bucket) {
-                true => RefusalKind::Behind,
-                false => RefusalKind::UnknownBucket,
-            };
-            return Err(Refusal::new(kind, why));
-        };
-        if !modes.contains(&bucket.mode) {
-            let why = format!(
-                "bucket `{}` has mode {}, which does not support this operation",
-                bucket.name, bucket.mode
-            );
-            return Err(Refusal::new(RefusalKind::WrongMode, why));
-        }
-        Ok(bucket)
     }
 
     /// Checks a mutation by itself. What depends on what is stored, as the stamp of a first-hand
@@ -550,6 +484,7 @@ impl Replica {
     ) -> Result<Admitted<'a>, Refusal> {
         let place = match task {
             Task::Copied { since, entry } => self.admit_copied(moment, *since, entry)?,
+            Task::Repaired { since, entry } => Some(self.admit_repaired(moment, *since, entry)?),
             _ => None,
         };
         Ok(Admitted {
@@ -558,22 +493,6 @@ impl Replica {
             mutation,
             brought: None,
         })
-    }
-
-    /// Where a key lies that is either this server's own, or kept for these owners.
-    fn place_for<'a>(
-        &self,
-        moment: Moment<'a>,
-        asked: (u64, &[Mode]),
-        (bucket, key): (u32, &[u8]),
-        owners: &[NodeId],
-    ) -> Result<Place<'a>, Refusal> {
-        if owners.is_empty() {
-            return self.place(moment, asked, bucket, key);
-        }
-        let place = self.locate(moment, asked, bucket, key)?;
-        self.admit_owners(moment, place, owners)?;
-        Ok(place)
     }
 
     /// Whether writes of a key are durable before they are acknowledged.
@@ -593,7 +512,7 @@ impl Replica {
         } = write;
         head.verify_expiry(*bucket, key).map_err(bad)?;
         let over = head.kind == Kind::Value && head.is_expired(moment.now_ms);
-        if over && value.is_empty() && *source == Source::Repair {
+        if over && value.is_empty() && *source != Source::FirstHand {
             return Ok(());
         }
         let why = "the record has no value but has not expired";
@@ -648,7 +567,7 @@ fn decode_stored(
 /// Answers one read from its entry, and from what is kept for others if that is asked for.
 fn answer_read(
     store: &impl Store,
-    (read, mode): (&Read, Mode),
+    (read, place): (&Read, Place<'_>),
     storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
@@ -656,14 +575,16 @@ fn answer_read(
         true => {
             let kept = store::read(store, std::slice::from_ref(storage_key)).pop();
             match kept.unwrap_or(Ok(None)) {
-                Ok(kept) => kept,
+                // A quarantined hint may have been deleted and purged since.
+                Ok(kept) => kept.filter(|kept| !kept.aside),
                 Err(error) => return Answer::Refused(refusal(error)),
             }
         }
         false => None,
     };
-    if mode == Mode::Siblings {
-        return siblings::answer_read(store, read, storage_key, (entry, kept));
+    let floor = place.standing.floor();
+    if place.bucket.mode == Mode::Siblings {
+        return siblings::answer_read(store, (read, floor), storage_key, (entry, kept));
     }
     let kept = kept.and_then(|kept| match kept.record {
         HintRecord::Lww(record) => Some(record),
@@ -675,7 +596,8 @@ fn answer_read(
     };
     let fresher = |kept: &Record| {
         let head = stored.as_ref().map(|stored| &stored.head);
-        head.is_none_or(|head| kept.head.freshness(head) == Ordering::Greater)
+        !place.standing.is_closed(kept.head.version.stamp)
+            && head.is_none_or(|head| kept.head.freshness(head) == Ordering::Greater)
     };
     let heads_only = |bytes: u64| {
         let most = read.value_bytes_max.map(u64::from);
@@ -686,7 +608,7 @@ fn answer_read(
             Answer::FoundHead(record.head)
         }
         (Some(record), _) => Answer::Found(record),
-        (None, None) => Answer::Absent(Absent::default()),
+        (None, None) => Answer::Absent(Absent { floor }),
         (None, Some(stored))
             if stored.value == StoredValue::Gone || heads_only(stored.value_bytes()) =>
         {

@@ -4,8 +4,8 @@
 //!
 //! # Layout
 //! - this file: starting the tasks, the sweep, and access to the store
-//! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: siblings and
-//!   corruption
+//! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: anti-entropy,
+//!   siblings and corruption
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
@@ -45,8 +45,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// All that is stored is looked at in about this time, however much it is: before hints are too
-/// old.
+/// All that is stored is looked at in about this time, however much it is.
 const SWEPT_WITHIN_MS: u64 = 3 * 24 * 3_600_000;
 /// Steps between two looks at how much is stored: the store goes through its files for that.
 const STEPS_ALIKE: u32 = 256;
@@ -72,6 +71,10 @@ const PARTS: &[(&str, Part)] = &[
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
     ("spread", |state| Box::pin(repair::siblings::run(state))),
+    ("anti_entropy", |state| {
+        Box::pin(repair::anti_entropy::run(state))
+    }),
+    ("inherit", |state| Box::pin(repair::inheritance::run(state))),
     ("copy", |state| Box::pin(rebalance::run(state))),
     ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
@@ -92,6 +95,7 @@ pub(crate) struct Background {
     compacting: Arc<tokio::sync::Mutex<()>>,
     /// What was said last about a stop of this server.
     pub(crate) stop: safe_to_stop::Last,
+    pub(crate) repair: repair::anti_entropy::Shared,
 }
 
 /// How many pages are written at a time.
@@ -126,6 +130,7 @@ impl Background {
             listing: Arc::default(),
             compacting: Arc::default(),
             stop: safe_to_stop::Last::default(),
+            repair: repair::anti_entropy::Shared::default(),
         }
     }
 

@@ -4,6 +4,7 @@ use crate::disk::Bounds;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_replica::rebalance::throttle::BYTES_PER_SECOND_MIN;
+use annulet_replica::repair::anti_entropy;
 use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;
 use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
@@ -141,6 +142,8 @@ pub struct Limits {
     /// How long a client has to send on what was minted here before this server does, in
     /// milliseconds.
     pub spread_after_ms: u64,
+    /// The pause between two anti-entropy passes, in milliseconds.
+    pub repair_ms: u64,
     /// Time between two steps of the look at all that is stored, in milliseconds.
     pub sweep_ms: u64,
     /// How long the value of an expired record stays on disk, in milliseconds.
@@ -173,6 +176,7 @@ impl Default for Limits {
             copy_bytes_per_second_min: BYTES_PER_SECOND_MIN,
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
+            repair_ms: anti_entropy::INTERVAL_MS,
             sweep_ms: 100,
             expired_kept_ms: EXPIRED_KEPT_MS,
             damage_wait_ms: DAMAGE_WAIT_MS,
@@ -238,6 +242,12 @@ impl Limits {
                 "limits.deliver_ms",
                 self.deliver_ms as usize,
                 1,
+                TIME_MS_MAX,
+            ),
+            (
+                "limits.repair_ms",
+                self.repair_ms as usize,
+                100,
                 TIME_MS_MAX,
             ),
             ("limits.sweep_ms", self.sweep_ms as usize, 1, TIME_MS_MAX),

@@ -12,6 +12,8 @@
 //! | `GET /v1/hints` | client, admin, peer; anyone if data is open | what is kept for others |
 //! | `GET /v1/status` | the same | how much is held, and how far copies are |
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
+//! | `GET /v1/repair` | the same | repair lag, purge delays and bucket sizes |
+//! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
 //! | `GET /metrics` | any role | the metrics as text |
@@ -30,6 +32,7 @@ mod coalesce;
 mod handshake;
 mod metadata;
 mod ops;
+mod repair;
 mod respond;
 mod room;
 mod status;
@@ -92,7 +95,10 @@ impl State {
         let known = self.known.of(to);
         let served = self.served();
         let peer = served.view.member(to);
+        let (repair_lag, recovering) = self.upkeep.repair.standing_with(to);
         Hello {
+            repair_lag,
+            recovering,
             clock_off: !self.pipeline.trusts_clock(),
             store: self.known.of(self.node),
             known: known.map(|mark| KnownStore { node: to, mark }),
@@ -128,6 +134,8 @@ enum Endpoint {
     Hints,
     Status,
     Stop,
+    Repair,
+    StartRepair,
     Chain,
     Buckets,
     Members,
@@ -148,6 +156,8 @@ impl Endpoint {
             "/v1/hints" => Self::Hints,
             "/v1/status" => Self::Status,
             "/v1/safe-to-stop" => Self::Stop,
+            "/v1/repair" => Self::Repair,
+            "/v1/repair/start" => Self::StartRepair,
             "/v1/chain" => Self::Chain,
             "/v1/buckets" => Self::Buckets,
             "/v1/members" => Self::Members,
@@ -167,6 +177,8 @@ impl Endpoint {
             Self::Ops | Self::Hello | Self::Propose => Method::POST,
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
+            Self::StartRepair => Method::POST,
+            Self::Repair => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -178,6 +190,8 @@ impl Endpoint {
             Self::Hints => "hints",
             Self::Status => "status",
             Self::Stop => "safe_to_stop",
+            Self::Repair => "repair",
+            Self::StartRepair => "repair_start",
             Self::Chain => "chain",
             Self::Buckets => "buckets",
             Self::Members => "members",
@@ -196,6 +210,7 @@ impl Endpoint {
         match self {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
+            Self::Repair | Self::StartRepair => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
         }
     }
@@ -208,7 +223,10 @@ impl Endpoint {
             Self::Hints | Self::Status | Self::Stop if open_data => None,
             Self::Ops | Self::View | Self::Chain => Some(ANY_ROLE),
             Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(ANY_ROLE),
-            Self::Buckets | Self::Recover | Self::Compact => Some(&[Role::Admin]),
+            Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
+                Some(&[Role::Admin])
+            }
+            Self::Repair => Self::Status.roles(open_data),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose => Some(&[Role::Peer]),
@@ -301,6 +319,8 @@ async fn answer(
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Status => status::status(state).await,
         Endpoint::Stop => status::safe_to_stop(state).await,
+        Endpoint::Repair => repair::status(state).await,
+        Endpoint::StartRepair => repair::start(state, request).await,
         Endpoint::Chain => metadata::deltas(state, request.uri(), &request.body().memory).await,
         Endpoint::Buckets => metadata::change(state, request).await,
         Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
@@ -311,6 +331,7 @@ async fn answer(
         Endpoint::Metrics => {
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
+            state.metrics.repair.note(&state.upkeep.repair.report());
             let text = state.metrics.text(under_way, usage, room);
             Ok(respond::of(
                 StatusCode::OK,

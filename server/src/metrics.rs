@@ -1,5 +1,7 @@
 //! What the server counts, in Prometheus' text format.
 
+mod repair;
+
 use crate::disk::Room;
 use crate::log;
 use crate::storage::{Health, Stall, Usage};
@@ -70,6 +72,7 @@ pub(crate) struct Metrics {
     pub(crate) damaged: Counter,
     pub(crate) restored: Counter,
     pub(crate) damaged_waiting: Gauge,
+    pub(crate) repair: repair::RepairMetrics,
     hints: Hints,
     levels: Levels,
     store: StoreHealth,
@@ -152,6 +155,7 @@ impl Metrics {
             damaged: Counter::default(),
             restored: Counter::default(),
             damaged_waiting: Gauge::default(),
+            repair: repair::RepairMetrics::default(),
             hints: Hints::default(),
             levels: Levels::default(),
             store: StoreHealth::default(),
@@ -161,6 +165,7 @@ impl Metrics {
         metrics.register_traffic();
         metrics.register_upkeep();
         metrics.register_levels();
+        metrics.repair.register(&mut metrics.registry);
         metrics.register_health();
         metrics
     }

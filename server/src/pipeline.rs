@@ -16,11 +16,13 @@
 //! - `writer`: the thread of the write lane
 //! - `readers`: the threads that read, and what is read without them
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
+//! - `ranges`: purge marks and fingerprints
 //! - `delay`: what is refused since it would be done too late
 //! - `warnings`: of which bucket it is time to warn
 
 mod delay;
 mod lobby;
+pub(crate) mod ranges;
 mod readers;
 mod split;
 #[cfg(test)]
@@ -41,6 +43,8 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::message::{Answer, DiskState, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Spread;
 use annulet_replica::rebalance::ownership::OwnershipChange;
+use annulet_replica::repair::maintenance::{Maintenance, Progress};
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Moment, Mutation, Replica};
 use annulet_replica::storage::{Batch, StoreError};
@@ -48,6 +52,7 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use delay::Delay;
 use lobby::{Lobby, Rest};
+use ranges::Ranges;
 use readers::{Asked, Found, Readers, Warmth};
 use split::{Split, brings_again, size};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -56,7 +61,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
-use writer::{Install, Job, WriteJob, Writer};
+use writer::{Alone, Install, Job, WriteJob, Writer};
 
 /// What a pipeline is made of.
 pub(crate) struct Parts {
@@ -64,6 +69,7 @@ pub(crate) struct Parts {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) disk: Disk,
     pub(crate) current: Arc<Current>,
+    pub(crate) ranges: Ranges,
     pub(crate) metrics: Arc<Metrics>,
     /// Memory of requests and replies.
     pub(crate) memory: Arc<Budget>,
@@ -86,6 +92,18 @@ struct Shared {
     confirmed: Mutex<Confirmed>,
     failed: AtomicBool,
     failure: watch::Sender<Option<String>>,
+}
+
+/// The view and the marks that one read or one batch of writes is decided under.
+struct Snapshot {
+    served: Arc<ServedView>,
+    marks: Arc<RangeMarks>,
+}
+
+impl Snapshot {
+    fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.served, &other.served) && Arc::ptr_eq(&self.marks, &other.marks)
+    }
 }
 
 /// The lanes.
@@ -111,7 +129,7 @@ pub(crate) struct Answered {
     pub(crate) answers: Vec<Answer>,
     /// Something may have been written, so that the answers must be heard.
     pub(crate) may_have_written: bool,
-    pub(crate) shares: [Option<Share>; 4],
+    pub(crate) shares: [Option<Share>; 5],
 }
 
 /// The store failed: nothing may be answered any more.
@@ -137,8 +155,8 @@ impl Pipeline {
             failed: AtomicBool::new(false),
             failure: watch::Sender::new(None),
         });
-        // One place more than there can be requests: the next view always finds it free.
-        let (writer, write_jobs) = Queue::new(limits.operations_queued + 1);
+        // The next view, and the two tasks that maintain ranges, always find a place.
+        let (writer, write_jobs) = Queue::new(limits.operations_queued + 3);
         let mut threads = Vec::with_capacity(1 + 2 * limits.reader_threads);
         let mut lane = Writer::new(shared.clone(), write_jobs);
         threads.push(thread("writer".into(), move || {
@@ -199,9 +217,11 @@ impl Pipeline {
         let asked = Asked::Scans(std::mem::take(&mut split.scans));
         let (pages, page_share) = self.read_pages(epoch, asked, deadline).await?;
         // Pages for other servers say nothing about how long clients wait.
-        let is_page = !split.copies.is_empty();
+        let is_page = !split.copies.is_empty() || !split.repairs.is_empty();
         let asked = Asked::Copies(std::mem::take(&mut split.copies));
         let (copies, copy_share) = self.read_pages(epoch, asked, deadline).await?;
+        let asked = Asked::Repairs(std::mem::take(&mut split.repairs));
+        let (repairs, repair_share) = self.read_pages(epoch, asked, deadline).await?;
         let may_have_written = matches!(writing, Submitted::Pending(_));
         let written = match writing {
             Submitted::Nothing => Vec::new(),
@@ -211,12 +231,12 @@ impl Pipeline {
         if self.shared.failed.load(Ordering::Acquire) {
             return Err(Failed);
         }
-        let answers = split.join([read, registers, pages, copies, written]);
+        let answers = split.join([read, registers, pages, copies, repairs, written]);
         self.shared.parts.metrics.count_answers(&answers);
         if !is_page {
             self.note_service(clock::since(arrived).as_micros());
         }
-        let shares = [share, register_share, page_share, copy_share];
+        let shares = [share, register_share, page_share, copy_share, repair_share];
         Ok(Answered {
             answers,
             may_have_written,
@@ -314,10 +334,32 @@ impl Pipeline {
             gained,
             reply,
         };
-        match self.writer.send(Job::Install(install)) {
+        match self.writer.send(Job::Alone(Alone::Install(install))) {
             true => done.await.map_err(|_| Failed),
             false => Err(Failed),
         }
+    }
+
+    /// Does one step of maintenance between two batches of writes. At most two calls at a time.
+    ///
+    /// # Errors
+    /// [`Failed`].
+    pub(crate) async fn maintain(&self, work: Maintenance) -> Result<Progress, Failed> {
+        let (reply, done) = oneshot::channel();
+        match self.writer.send(Job::Alone(Alone::Maintain(work, reply))) {
+            true => done.await.map_err(|_| Failed),
+            false => Err(Failed),
+        }
+    }
+
+    /// The purge marks and fingerprints.
+    pub(crate) fn ranges(&self) -> &Ranges {
+        &self.shared.parts.ranges
+    }
+
+    /// This node's rules.
+    pub(crate) fn replica(&self) -> &Replica {
+        &self.shared.parts.replica
     }
 
     /// From here on nothing is answered, for another reason than the store.
@@ -542,24 +584,32 @@ impl Drop for Pipeline {
 }
 
 impl Shared {
+    fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            served: self.parts.current.load(),
+            marks: self.parts.ranges.marks(),
+        }
+    }
+
     /// The moment of a read, which depends on no room on disk.
-    fn moment<'a>(&self, served: &'a ServedView) -> Moment<'a> {
+    fn moment<'a>(&self, at: &'a Snapshot) -> Moment<'a> {
         Moment {
             now_ms: clock::now_ms(),
             stamp: Stamp::default(),
             clock_trusted: self.clock_trusted.load(Ordering::Relaxed),
             disk_full: false,
-            view: &served.view,
-            unready: &served.unready,
+            view: &at.served.view,
+            unready: &at.served.unready,
+            marks: &at.marks,
         }
     }
 
     /// The moment of a batch of writes, whose first stamp is this.
-    fn write_moment<'a>(&self, served: &'a ServedView, stamp: Stamp) -> Moment<'a> {
+    fn write_moment<'a>(&self, at: &'a Snapshot, stamp: Stamp) -> Moment<'a> {
         Moment {
             stamp,
             disk_full: self.parts.disk.state() == DiskState::Full,
-            ..self.moment(served)
+            ..self.moment(at)
         }
     }
 

@@ -17,6 +17,7 @@ use crate::net;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::peers::{self, Peers};
+use crate::pipeline::ranges::Ranges;
 use crate::pipeline::{Parts, Pipeline};
 use crate::random;
 use crate::storage::Engine;
@@ -134,7 +135,9 @@ impl Server {
         };
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
+        let ranges = Ranges::open(&Plain(&*engine), None);
         let parts = Parts {
+            ranges: ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?,
             replica: Replica {
                 hint_bytes_max: config.limits.hint_bytes,
                 ..Replica::new(node, folder.start())

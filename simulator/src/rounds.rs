@@ -21,6 +21,7 @@ use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::register::message::{Learn, ReadRegister};
 use annulet_protocol::register::{Change, Condition};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::{Moment, Mutation, Replica};
 use annulet_replica::storage::Store;
 use annulet_replica::storage::memory::MemoryStore;
@@ -528,6 +529,7 @@ impl World {
             disk_full: false,
             view: &self.view,
             unready: &[],
+            marks: RangeMarks::NONE,
         }
     }
 

@@ -248,7 +248,7 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::Prepare(prepare) => prepare.key.len(),
         Operation::Accept(accept) => accept.key.len() + accept.value.len(),
         Operation::Learn(learn) => learn.key.len() + learn.value.len(),
-        Operation::Unknown => 0,
+        Operation::Repair(_) | Operation::Unknown => 0,
     }
 }
 

@@ -48,6 +48,7 @@ impl Class {
             | Operation::ReadMany(_)
             | Operation::ReadRegister(_)
             | Operation::Scan(_)
+            | Operation::Repair(_)
             | Operation::CopyArc(_)
             | Operation::Unknown => Self::Read,
         }

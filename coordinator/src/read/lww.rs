@@ -7,7 +7,7 @@ use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Source, Write};
-use annulet_protocol::record::{Head, Record, Version};
+use annulet_protocol::record::{Head, Kind, Record, Version};
 use annulet_protocol::session::Known;
 use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
@@ -26,6 +26,8 @@ pub struct LwwReplies {
     must_show: Option<Box<Version>>,
     /// What was at or below this may have been deleted and forgotten.
     floor: Stamp,
+    /// A version that a replica still had when it was asked after that floor was known.
+    confirmed: Option<Box<Version>>,
 }
 
 impl LwwReplies {
@@ -51,6 +53,17 @@ impl LwwReplies {
     fn newest(&self) -> Option<Head> {
         let heads = self.heads.iter().filter_map(|(_, head)| *head);
         heads.max_by(Head::freshness)
+    }
+
+    /// Whether the newest value may have been deleted and purged after its replica answered:
+    /// another replica has nothing, and its floor covers the version. The value is then read again.
+    fn is_doubtful(&self) -> bool {
+        self.floor.0 > 0
+            && self.newest().is_some_and(|head| {
+                head.kind == Kind::Value
+                    && head.version.stamp <= self.floor
+                    && self.confirmed.as_deref() != Some(&head.version)
+            })
     }
 
     /// The record of the freshest head, if an owner sent it.
@@ -95,7 +108,9 @@ impl Replies for LwwReplies {
                 Some(head)
             }
             Answer::Absent(absent) => {
-                self.floor = self.floor.max(absent.floor);
+                if absent.floor > self.floor {
+                    (self.floor, self.confirmed) = (absent.floor, None);
+                }
                 None
             }
             other => {
@@ -103,6 +118,16 @@ impl Replies for LwwReplies {
                     "node {node} sent an unexpected response to a read: {other:?}"
                 ));
             }
+        };
+        let is_old = |head: &Head| head.version.stamp <= self.floor && self.floor.0 > 0;
+        let head = match head.filter(|head| asked.fetched && is_old(head)) {
+            Some(old) if start.owners().contains(node) => {
+                self.confirmed = Some(Box::new(old.version));
+                head
+            }
+            // A fallback's hint from below the floor is never delivered.
+            Some(_) => None,
+            None => head,
         };
         self.forget(node);
         self.heads.push((node, head));
@@ -153,7 +178,7 @@ impl Replies for LwwReplies {
 
     fn is_whole(&self, core: &Core) -> bool {
         let any = core.trusts_digests() && self.record.is_some();
-        self.newest().is_none() || self.record().is_some() || any
+        !self.is_doubtful() && (self.newest().is_none() || self.record().is_some() || any)
     }
 
     fn is_gone(&self) -> bool {

@@ -59,6 +59,7 @@ fn page(mut entries: Vec<PageEntry>, cut: bool) -> Answer {
     entries.sort_by_key(at);
     let reached = entries.last().map(at).filter(|_| cut);
     Answer::Page(Page {
+        floor: Default::default(),
         entries,
         reached,
         keys: Vec::new(),

@@ -49,6 +49,12 @@ const KNOWN_FLAGS: u8 = REFUSED | OTHER_PROPOSER;
 const ENTRY_BYTES_USUAL: usize = 12;
 
 impl Log {
+    /// An empty log that is complete only after this ballot, which must not be zero.
+    pub(super) fn starting_after(ballot: Ballot) -> Self {
+        let bytes = Self::write(ballot, &[]);
+        Self { bytes }
+    }
+
     /// The fate of an operation, if it is remembered.
     pub fn find(&self, op: &OpId) -> Option<Entry> {
         self.iter().filter(|entry| entry.op == *op).last()

@@ -103,6 +103,7 @@ fn scan(after: &'static str) -> Operation {
 
 fn page(record: Record, reached: Option<&'static str>) -> Page {
     Page {
+        floor: Default::default(),
         entries: vec![PageEntry {
             key: "key".into(),
             head: record.head,

@@ -36,6 +36,8 @@ fn greetings_never_change() {
         known: None,
         peer_address: None,
         feature_level: annulet_protocol::features::BASE,
+        repair_lag: None,
+        recovering: false,
     };
     let off = Hello {
         clock_off: true,

@@ -1,12 +1,12 @@
-//! Resolves quarantined hints, which stayed undelivered for too long.
+//! Resolves quarantined hints, which a replica rejected as older than its `closed` mark or as
+//! corrupt.
 //!
-//! Replaying such a hint could resurrect deleted data if every replica has forgotten the delete by
-//! then. That cannot have happened while some replica still holds the very same record, so in that
-//! case the replicas that lack it receive it, as in a read repair at level `all`. A siblings record
-//! cannot resurrect anything, because a replica that overwrote a sibling knows its dot.
+//! Such a hint may be a write that no replica received, or one that was deleted and purged. It is
+//! offered again only while some replica holds the very same `lww` record. A `siblings` record is
+//! always offered again, because the replicas judge each of its values.
 //!
 //! A hint is dropped, and its space freed, once all replicas have its record or a newer one. Any
-//! other hint stays until the key is written again.
+//! other hint stays until the key is written again or an operator discards it.
 
 use crate::hints::store::{self, StoredHint};
 use crate::rebalance::drain::digest::RecordDigest;
@@ -101,6 +101,7 @@ impl Round {
             has: Nodes::new(),
             lacks: Nodes::new(),
             aside: true,
+            late: false,
             done,
         });
     }

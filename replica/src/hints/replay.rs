@@ -11,7 +11,7 @@ use crate::rules::{Demand, Mutation, Sent, Task};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::message::{Answer, Operation, RefusalKind, Source};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
@@ -189,7 +189,10 @@ impl Replayer {
         now_ms: u64,
         random: u64,
     ) -> Vec<Task> {
-        let taken = |answer: &Answer| matches!(answer, Answer::Written(_));
+        let taken = |answer: &Answer| match answer {
+            Answer::Refused(refusal) => refusal.kind == RefusalKind::Closed,
+            answer => matches!(answer, Answer::Written(_)),
+        };
         let answered = answers.unwrap_or_default();
         let stuck = !parcel.items.is_empty() && !answered.iter().any(taken);
         let route = self.routes.entry(parcel.owner).or_default();
@@ -220,8 +223,10 @@ impl Replayer {
             }),
             // This server's view is the older one, or the newer: the owner or this server learns of
             // it, and the record is looked at again. A record that the owner finds damaged will not
-            // become well; people must look at it.
-            Answer::Refused(refusal) if refusal.kind == RefusalKind::BadChecksum => {
+            // become well, and neither will one that is too old; people must look at it.
+            Answer::Refused(refusal)
+                if matches!(refusal.kind, RefusalKind::BadChecksum | RefusalKind::Closed) =>
+            {
                 let key = item.key.clone();
                 Some(Task::SetAside { key })
             }
@@ -255,7 +260,8 @@ impl HintBatch {
         };
         let name = key.slice(key.len() - name.len()..);
         let sent = kept.record.sent();
-        let operation = StreamedEntry::from(kept.record).brings(number, name);
+        let operation =
+            StreamedEntry::from(kept.record).brings(number, name, Source::of_handoff(view));
         let owners = ReplicaSet::of(view, bucket, hash);
         let bytes = key.len() + value_bytes(&operation);
         if owners.contains(self.owner) {

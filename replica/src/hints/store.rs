@@ -88,6 +88,21 @@ impl HintRecord {
         }
     }
 
+    /// The newer of two `lww` records, or the merge of two `siblings` records.
+    #[must_use]
+    pub fn merge(&self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Lww(own), Self::Lww(other)) if own.head.freshness(&other.head).is_ge() => {
+                self.clone()
+            }
+            (Self::Siblings { record, tenure }, Self::Siblings { record: other, .. }) => {
+                let (record, tenure) = (record.merge(&other), *tenure);
+                Self::Siblings { record, tenure }
+            }
+            (_, other) => other,
+        }
+    }
+
     /// What an owner that was sent it has of it.
     pub fn sent(&self) -> Sent {
         match self {
@@ -110,6 +125,7 @@ impl HintRecord {
             Self::Siblings { record, tenure } => {
                 let marks = Marks {
                     tenure: Some(*tenure),
+                    changed: None,
                 };
                 siblings_layout::encode_whole(record, marks)
             }

@@ -14,6 +14,7 @@
 //! yields to the other ranges. An unresponsive replica is skipped for a while if the others
 //! suffice.
 //!
+//! A record that the replicas reject as older than their `closed` mark becomes a quarantined hint.
 //! Quarantined hints are resolved by the same mechanism: see [`crate::hints::quarantine`].
 
 pub(crate) mod digest;
@@ -30,7 +31,7 @@ use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::message::{Answer, Operation, RefusalKind, Source};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
@@ -95,8 +96,8 @@ pub struct Round {
     answered: BTreeMap<NodeId, bool>,
     /// Owners that were asked and did not answer.
     silent: BTreeSet<NodeId>,
-    /// Whether the records themselves are sent.
-    sends: bool,
+    /// The source that the records carry, once they are sent themselves.
+    sends: Option<Source>,
     /// What is to be done besides.
     pub(crate) tasks: Vec<Task>,
     /// Storage keys of damaged records, which stay here.
@@ -128,6 +129,8 @@ pub(crate) struct Entry {
     pub(crate) aside: bool,
     /// Whether nobody can have forgotten a delete of it.
     pub(crate) known: bool,
+    /// A replica rejected it as older than its `closed` mark.
+    pub(crate) late: bool,
     /// What is to be done once a quorum has it.
     pub(crate) done: Vec<Task>,
 }
@@ -299,6 +302,7 @@ impl Drain {
             lacks: Nodes::new(),
             aside: false,
             known: true,
+            late: false,
             done: vec![done],
         });
     }
@@ -400,9 +404,9 @@ impl Round {
             let entries = places.iter().map(|place| &self.entries[*place]);
             let operations = entries.map(|entry| {
                 let (bucket, key) = (entry.bucket, entry.name.clone());
-                match &entry.brought {
-                    Some(brought) if self.sends => brought.brings(bucket, key),
-                    _ => entry.standing.compares(bucket, key),
+                match entry.brought.as_ref().zip(self.sends) {
+                    Some((brought, source)) => brought.brings(bucket, key, source),
+                    None => entry.standing.compares(bucket, key),
                 }
             });
             (*owner, operations.collect())
@@ -420,9 +424,10 @@ impl Round {
             {
                 entry.known |= head.version == own.version;
             }
+            entry.late |= matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Closed);
             let list = match entry.standing.is_held(answer) {
                 Some(true) => &mut entry.has,
-                Some(false) if !self.sends => &mut entry.lacks,
+                Some(false) if self.sends.is_none() => &mut entry.lacks,
                 Some(false) | None => continue,
             };
             if !list.contains(&owner) {
@@ -437,7 +442,7 @@ impl Round {
     /// # Errors
     /// What it came to.
     pub fn end(mut self, store: &impl Store, view: &View) -> Result<Self, Ended> {
-        if !self.sends {
+        if self.sends.is_none() {
             let held_back = self.entries.iter_mut().filter(|entry| !entry.may_go());
             held_back.for_each(|entry| entry.lacks.clear());
         }
@@ -459,7 +464,7 @@ impl Round {
             self.fill(store, view);
         }
         if !self.asked.is_empty() {
-            self.sends = true;
+            self.sends = Some(Source::of_handoff(view));
             return Ok(self);
         }
         let note = self.damage_note();
@@ -468,7 +473,10 @@ impl Round {
         for entry in self.entries.into_iter().filter(|e| !e.passed_over) {
             match entry.quorum.is_met(|node| entry.has.contains(&node)) {
                 true => tasks.extend(entry.done),
-                false => stuck = true,
+                false => {
+                    stuck = true;
+                    tasks.extend(entry.quarantine());
+                }
             }
         }
         tasks.extend(note);
@@ -561,6 +569,17 @@ fn read(store: &impl Store, view: &View, key: &Bytes) -> Result<Option<StreamedE
 }
 
 impl Entry {
+    /// The task that quarantines a drained record, if it was too late.
+    fn quarantine(&self) -> Option<Task> {
+        match self.done.first().filter(|_| self.late)? {
+            Task::Vacate { key, digest } => Some(Task::Quarantine {
+                key: key.clone(),
+                digest: (*digest)?,
+            }),
+            _ => None,
+        }
+    }
+
     /// Whether it may be brought to those who lack it.
     fn may_go(&self) -> bool {
         let answered = self.has.len() + self.lacks.len();

@@ -46,8 +46,7 @@ impl StreamedEntry {
     }
 
     /// What brings it to an owner of the key, as any repair does.
-    pub fn brings(&self, bucket: u32, key: Bytes) -> Operation {
-        let source = Source::Repair;
+    pub fn brings(&self, bucket: u32, key: Bytes, source: Source) -> Operation {
         match self {
             Self::Record(head, value) => Operation::Write(Write {
                 bucket,

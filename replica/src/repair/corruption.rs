@@ -11,6 +11,7 @@
 use crate::rules::{Task, can_read_register};
 use crate::storage::Store;
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -150,9 +151,13 @@ impl CorruptionRepair {
         let mut told = Nodes::new();
         let mut newest: Option<Copy> = None;
         let mut together = Siblings::default();
+        let mut floor = Stamp::default();
         for (node, answer) in answers {
             let copy = match answer {
-                Answer::Absent(_) => None,
+                Answer::Absent(absent) => {
+                    floor = floor.max(absent.floor);
+                    None
+                }
                 Answer::Siblings(Found {
                     record,
                     bare: false,
@@ -180,6 +185,8 @@ impl CorruptionRepair {
             return None;
         }
         self.known.remove(&inquiry.key);
+        // One replica answered before it merged a tombstone, and another after it purged that.
+        let newest = newest.filter(|copy| copy.head.version.stamp > floor);
         let key = inquiry.key.clone();
         Some(match bucket.mode {
             Mode::Siblings => Task::RestoreSiblings {

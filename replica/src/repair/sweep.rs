@@ -1,13 +1,10 @@
-//! The sweep: an incremental pass over a replica's data that finds long-expired values, corrupt
-//! records, and hints that are too old.
+//! The sweep: an incremental scan of a replica's data for long-expired values and corrupt records.
 //!
-//! Tombstones and the headers of expired records are not removed. That would need proof that every
-//! replica has them, because a replica that missed one would resurrect the deleted data. The sweep
-//! removes only the value of an expired `lww` or `siblings` record. If a later TTL renewal reached
-//! other replicas, repair restores the value. Records of `strong` buckets are only checked for
-//! corruption.
+//! It drops the value of an expired `lww` or `siblings` record and keeps the header, so that large
+//! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header later.
+//! If a later TTL renewal reached other replicas, repair restores the value. Records of `strong`
+//! buckets are only checked for corruption.
 
-use crate::hints::store;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::unreadable::{self, Part};
 use crate::rules::Task;
@@ -15,8 +12,6 @@ use crate::storage::layout::{self, Stored, StoredValue};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
-use annulet_protocol::ids::NodeId;
-use annulet_protocol::limits::HINT_AGE_MS_MAX;
 use annulet_protocol::record::Kind;
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -42,21 +37,12 @@ pub(super) const RING: OwnershipChange = OwnershipChange {
 pub struct Sweep {
     /// How long an expired value is kept, in milliseconds.
     pub expired_kept_ms: u64,
-    /// How long a record is kept for an owner that is away, in milliseconds.
-    pub hint_age_ms_max: u64,
-    place: Place,
+    /// The storage key that the sweep has reached.
+    after: Bytes,
+    /// Chooses the bucket and ring position of the first step.
+    random_start: Option<u64>,
     /// It began with the first record, so at the end everything was looked at.
     is_whole: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
-    /// Among the records, at a bucket and ring position chosen by this random number.
-    Anywhere(u64),
-    /// Among the records, after this storage key.
-    Records(Bytes),
-    /// Among the hints of this owner, after this storage key.
-    Hints(NodeId, Bytes),
 }
 
 /// The findings of one step of the sweep.
@@ -81,8 +67,8 @@ impl Sweep {
     pub fn new(expired_kept_ms: u64) -> Self {
         Self {
             expired_kept_ms,
-            hint_age_ms_max: HINT_AGE_MS_MAX,
-            place: Place::Records(Bytes::new()),
+            after: Bytes::new(),
+            random_start: None,
             is_whole: true,
         }
     }
@@ -93,7 +79,7 @@ impl Sweep {
     #[must_use]
     pub fn beginning_anywhere(self, random: u64) -> Self {
         Self {
-            place: Place::Anywhere(random),
+            random_start: Some(random),
             is_whole: false,
             ..self
         }
@@ -109,40 +95,28 @@ impl Sweep {
         view: &View,
         now_ms: u64,
     ) -> Result<Found, StoreError> {
-        let start = Place::Records(Bytes::new());
-        match std::mem::replace(&mut self.place, start) {
-            Place::Anywhere(random) => {
-                let buckets = store.buckets()?;
-                let index = random.checked_rem(buckets.len() as u64);
-                let bucket = index.map_or(0, |index| buckets[index as usize]);
-                let after = storage_key(KeyHash(random), bucket, &[]);
-                self.records(store, view, now_ms, &after)
-            }
-            Place::Records(after) => self.records(store, view, now_ms, &after),
-            Place::Hints(owner, after) => self.hints(store, now_ms, owner, &after),
+        if let Some(random) = self.random_start.take() {
+            let buckets = store.buckets()?;
+            let index = random.checked_rem(buckets.len() as u64);
+            let bucket = index.map_or(0, |index| buckets[index as usize]);
+            self.after = storage_key(KeyHash(random), bucket, &[]);
         }
-    }
-
-    fn records(
-        &mut self,
-        store: &impl Store,
-        view: &View,
-        now_ms: u64,
-        after: &Bytes,
-    ) -> Result<Found, StoreError> {
+        let after = &std::mem::take(&mut self.after);
         let Part {
             entries,
             reached,
             gap,
         } = unreadable::read_on(store, RING, after, (STEP, STEP_BYTES))?;
-        self.place = match reached {
-            Some(reached) => Place::Records(reached),
-            None => Place::Hints(NodeId(0), Bytes::new()),
-        };
+        // The next pass begins with the first record, wherever this one began.
+        let over = reached.is_none() && std::mem::replace(&mut self.is_whole, true);
+        self.after = reached.unwrap_or_default();
         if let Some(gap) = gap {
             return Err(gap.why);
         }
-        let mut found = Found::default();
+        let mut found = Found {
+            over,
+            ..Found::default()
+        };
         for (key, entry) in entries {
             self.look(view, now_ms, key, entry, &mut found);
         }
@@ -161,45 +135,12 @@ impl Sweep {
         let expired = match bucket.mode {
             Mode::Lww => expired_record(&key, entry, until_ms),
             Mode::Siblings => expired_siblings(&key, entry, until_ms),
-            // Promises stay for ever, with whatever the register is.
             Mode::Strong => layout::register::decode(entry).map(|_| None),
         };
         match expired {
             Ok(task) => found.tasks.extend(task),
             Err(_) => found.damaged.push(key),
         }
-    }
-
-    fn hints(
-        &mut self,
-        store: &impl Store,
-        now_ms: u64,
-        owner: NodeId,
-        after: &[u8],
-    ) -> Result<Found, StoreError> {
-        let tally = store::Tally::of(store)?;
-        let Some((&owner, _)) = tally.waiting.range(owner..).next() else {
-            return Ok(Found {
-                // The next look begins with the first record, wherever this one began.
-                over: std::mem::replace(&mut self.is_whole, true),
-                ..Found::default()
-            });
-        };
-        let waiting = store::waiting_for(store, owner, after, STEP)?;
-        let old_ms = now_ms.saturating_sub(self.hint_age_ms_max);
-        let aged = waiting.iter().filter(|waiting| waiting.since_ms < old_ms);
-        let tasks = aged.map(|waiting| Task::SetAside {
-            key: waiting.key.clone(),
-        });
-        let found = Found {
-            tasks: tasks.collect(),
-            ..Found::default()
-        };
-        self.place = match waiting.last().filter(|_| waiting.len() == STEP) {
-            Some(last) => Place::Hints(owner, last.key.clone()),
-            None => Place::Hints(NodeId(owner.0.saturating_add(1)), Bytes::new()),
-        };
-        Ok(found)
     }
 }
 
@@ -222,52 +163,31 @@ fn expired_siblings(key: &Bytes, entry: Bytes, until_ms: u64) -> Result<Option<T
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hints::store::{HintRecord, StoredHint, Tally};
     use crate::storage::memory::MemoryStore;
     use crate::storage::{Change, Family};
     use crate::testing::three_of_four;
     use annulet_protocol::bucket::Bucket;
-    use annulet_protocol::clock::Stamp;
-    use annulet_protocol::siblings::Siblings;
     use std::collections::BTreeSet;
 
     /// Steps that it takes to look at all records of [`filled`].
     const STEPS: usize = 10;
 
-    /// Corrupt records all over the ring, and a hint that is too old; and the
-    /// keys of all that is to be found.
+    /// Corrupt records all over the ring, and their keys.
     fn filled() -> (MemoryStore, BTreeSet<Bytes>) {
         let store = MemoryStore::default();
         let count = (STEPS * STEP) as u64;
         let record = |place: u64| storage_key(KeyHash(u64::MAX / count * place), 1, b"k");
-        let mut keys: BTreeSet<_> = (0..count).map(record).collect();
+        let keys: BTreeSet<_> = (0..count).map(record).collect();
         let put = |key: &Bytes| Change::Put(Family::Records, key.clone(), Bytes::new());
         store.write(keys.iter().map(put).collect()).unwrap();
-        let kept = StoredHint {
-            since_ms: 0,
-            epoch: 1,
-            aside: false,
-            owners: vec![NodeId(2)],
-            record: HintRecord::Siblings {
-                record: Siblings::default(),
-                tenure: Stamp(1),
-            },
-        };
-        let hint = storage_key(KeyHash(7), 2, b"k");
-        let mut tally = Tally::default();
-        tally.add(&hint, &kept);
-        let notes = kept.notes(&hint).chain([(Tally::key(), tally.encode())]);
-        let put = |(note, value)| Change::Put(Family::Notes, note, value);
-        store.write(notes.map(put).collect()).unwrap();
-        keys.insert(hint);
         (store, keys)
     }
 
     /// Strikes out what the next step finds, and says whether everything was looked at.
     fn step(sweep: &mut Sweep, store: &MemoryStore, left: &mut BTreeSet<Bytes>) -> bool {
         let view = three_of_four(vec![Bucket::new(1, "swept")]);
-        let found = sweep.step(store, &view, 2 * HINT_AGE_MS_MAX).unwrap();
-        for key in found.tasks.iter().map(Task::key).chain(&found.damaged) {
+        let found = sweep.step(store, &view, 0).unwrap();
+        for key in &found.damaged {
             left.remove(key);
         }
         found.over

@@ -3,6 +3,8 @@
 use super::Decided;
 use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
+use crate::repair::fingerprints::Replaced;
+use crate::repair::marks::Standing;
 use crate::repair::siblings;
 use crate::storage::layout::register::{self, StoredRegister};
 use crate::storage::layout::siblings::{self as siblings_layout, Apart, Marks};
@@ -30,6 +32,7 @@ pub(super) struct Draft {
     crowded: Vec<u32>,
     ready: Vec<OwnershipChange>,
     batch: Batch,
+    replaced: Vec<Replaced>,
     /// Storage keys at which something was minted, with the last stamp.
     minted: BTreeMap<Bytes, Stamp>,
     /// Records as the batch leaves them.
@@ -47,10 +50,10 @@ pub(super) struct Draft {
 
 /// A record of concurrent values with all its values, and how it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Held {
-    pub(super) record: Siblings,
-    pub(super) apart: Option<Apart>,
-    pub(super) marks: Marks,
+pub(crate) struct Held {
+    pub(crate) record: Siblings,
+    pub(crate) apart: Option<Apart>,
+    pub(crate) marks: Marks,
 }
 
 impl Draft {
@@ -64,6 +67,7 @@ impl Draft {
             crowded: Vec::new(),
             ready: Vec::new(),
             batch: Batch::new(),
+            replaced: Vec::with_capacity(count),
             minted: BTreeMap::new(),
             records: BTreeMap::new(),
             siblings: BTreeMap::new(),
@@ -96,6 +100,32 @@ impl Draft {
             return Err(StoreError::Busy(why.into()));
         }
         Ok(())
+    }
+
+    /// The number of changes so far.
+    pub(super) fn changes(&self) -> usize {
+        self.batch.len()
+    }
+
+    /// Notes for the fingerprints how the changes after the first `changes` left a record.
+    pub(super) fn note_replaced(
+        &mut self,
+        key: &Bytes,
+        before: Result<Option<Bytes>, StoreError>,
+        changes: usize,
+    ) {
+        let after = self.batch[changes..]
+            .iter()
+            .rev()
+            .find_map(|change| match change {
+                Change::Put(Family::Records, _, entry) => Some(Some(entry.clone())),
+                Change::Delete(Family::Records, _) => Some(None),
+                _ => None,
+            });
+        if let Some(after) = after {
+            let key = key.clone();
+            self.replaced.push(Replaced { key, before, after });
+        }
     }
 
     /// The record as the batch left it, if it changed it.
@@ -259,8 +289,15 @@ impl Draft {
 
     /// Writes concurrent values over those that were stored; long ones only if they are others. A
     /// tenure stays without any: the actor that it took the place of must not come back.
-    pub(super) fn put_siblings(&mut self, key: &Bytes, mut after: Held, before: &Held) {
-        if after.record.is_nothing() && after.marks.tenure.is_none() {
+    pub(super) fn put_siblings(
+        &mut self,
+        key: &Bytes,
+        mut after: Held,
+        before: &Held,
+        standing: Standing,
+    ) {
+        after.marks.changed = Some(standing.marks.closed).filter(|closed| closed.0 > 0);
+        if after.record.is_nothing() && after.marks == Marks::default() {
             return self.remove(key);
         }
         if after.record.iter().len() > SIBLINGS_WARNED && after.record != before.record {
@@ -352,6 +389,7 @@ impl Draft {
             damaged: self.damaged,
             crowded: self.crowded,
             ready: self.ready,
+            replaced: self.replaced,
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Deletes the data of a token range that this node has lost, or has gained and must start empty.
 
 use super::draft::Draft;
-use super::{Moment, Replica, Task};
+use super::{Moment, Replica, Task, refusal};
+use crate::hints::{self, store::HintRecord, store::StoredHint};
+use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::ownership::OwnershipChange;
-use crate::storage::StoreError;
+use crate::rebalance::page;
+use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::message::{Answer, Written};
+use annulet_protocol::record::Record;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -59,6 +63,74 @@ impl Replica {
             _ => {}
         }
         Answer::Written(Written::default())
+    }
+
+    /// Turns a drained record that the new replicas rejected into a quarantined hint, because it
+    /// may be a write that no other replica received. The record stays if the hints are full.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`].
+    pub(super) fn quarantine(
+        &self,
+        store: &impl Store,
+        moment: Moment<'_>,
+        (key, digest): (&Bytes, u64),
+        found: Result<Option<Bytes>, StoreError>,
+        draft: &mut Draft,
+    ) -> Result<Answer, StoreError> {
+        let is_meant = matches!(found, Ok(Some(entry)) if xxh3_64(&entry) == digest);
+        let moved = match is_meant && self.may_go(moment, key) && draft.kept(key).is_none() {
+            true => self.move_to_hints(store, moment, key, draft),
+            false => Ok(()),
+        };
+        match moved {
+            Err(failed @ StoreError::Failed(_)) => Err(failed),
+            Err(error) => Ok(Answer::Refused(refusal(error))),
+            Ok(()) => Ok(Answer::Written(Written::default())),
+        }
+    }
+
+    fn move_to_hints(
+        &self,
+        store: &impl Store,
+        moment: Moment<'_>,
+        key: &Bytes,
+        draft: &mut Draft,
+    ) -> Result<(), StoreError> {
+        let view = moment.view;
+        let at = parse_storage_key(key).and_then(|(hash, n, _)| Some((hash, view.bucket(n)?)));
+        let (Some((hash, bucket)), Some(entry)) = (at, page::stored(store, view, key)?) else {
+            return Ok(());
+        };
+        // Every replica once had the writes at or below this node's own floor.
+        let floor = moment.marks.at(bucket.number, hash).floor;
+        let record = match StreamedEntry::read(bucket.mode, &entry).map_err(StoreError::Damaged)? {
+            StreamedEntry::Record(head, Some(value)) if head.version.stamp > floor => {
+                Some(HintRecord::Lww(Record { head, value }))
+            }
+            StreamedEntry::Siblings(record) if record.newest() > floor => {
+                let tenure = moment.stamp;
+                Some(HintRecord::Siblings { record, tenure })
+            }
+            _ => None,
+        };
+        if let Some(record) = record {
+            let current = hints::store::read(store, std::slice::from_ref(key)).pop();
+            let current = current.unwrap_or(Ok(None))?;
+            let record = match &current {
+                Some(current) => current.record.merge(record),
+                None => record,
+            };
+            let owners: Vec<_> = ReplicaSet::of(view, bucket, hash).all().collect();
+            let mut hint = StoredHint::join(current.as_ref(), record, &owners, moment);
+            hint.aside |= current.is_none();
+            if draft.tally(store)?.bytes + hint.bytes(key) > self.hint_bytes_max {
+                return Err(StoreError::Busy("this node's hint storage is full".into()));
+            }
+            draft.put_kept(store, key, current.as_ref(), Some(hint))?;
+        }
+        draft.remove(key);
+        Ok(())
     }
 
     /// Whether a record is nobody's to ask for here.

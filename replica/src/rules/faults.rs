@@ -3,6 +3,7 @@
 
 use super::{Damage, Replica, breaks};
 use annulet_protocol::ids::OpId;
+use annulet_protocol::message::Source;
 use annulet_protocol::siblings::Siblings;
 use std::borrow::Cow;
 
@@ -45,6 +46,34 @@ pub enum Fault {
     /// A server answers under the view that it has, whatever the request's epoch, and says that it
     /// is as far.
     BehindServes,
+    /// A write at or below the `closed` mark is stored.
+    ClosedIgnored,
+    /// A hint or a drained record at or below the `closed` mark is stored.
+    LateHintsTaken,
+    /// A purged record is stored again if it was renewed after the `closed` mark.
+    JudgedByRenewal,
+    /// A record is renewed although the `closed` mark has passed its expiry.
+    ExpiredRenewed,
+    /// A majority of the replicas is enough for each step of the proof.
+    ProvedByMajority,
+    /// A replica reports a timestamp as merged from replicas that have not closed it.
+    SourceOpen,
+    /// A replica raises its floor without waiting for the others to merge.
+    FloorAlone,
+    /// Marks take effect without being stored.
+    ClosedVolatile,
+    /// A future replica serves and streams without the marks.
+    MarksNotInherited,
+    /// A replica keeps records whose tombstones the others may have purged.
+    OldRecordsKept,
+    /// A corrupt record at or below the floor is not restored.
+    RestoredAboveFloor,
+    /// A purged `strong` key looks as if it had never been written.
+    PurgeForgotten,
+    /// A replica serves before it has recovered.
+    UnrecoveredServes,
+    /// One other replica is enough for a recovery.
+    RecoveredFromOne,
 }
 
 impl Replica {
@@ -113,6 +142,45 @@ impl Replica {
     }
     pub(super) fn leaves_promises(&self) -> bool {
         breaks!(self, PromisesLeft)
+    }
+    pub(super) fn ignores_closed(&self, source: Source) -> bool {
+        breaks!(self, ClosedIgnored) || source == Source::Handoff && breaks!(self, LateHintsTaken)
+    }
+    pub(crate) fn judges_by_renewal(&self) -> bool {
+        breaks!(self, JudgedByRenewal)
+    }
+    pub(crate) fn renews_expired(&self) -> bool {
+        breaks!(self, ExpiredRenewed)
+    }
+    pub(crate) fn proves_by_majority(&self) -> bool {
+        breaks!(self, ProvedByMajority)
+    }
+    pub(crate) fn merges_from_open_replicas(&self) -> bool {
+        breaks!(self, SourceOpen)
+    }
+    pub(crate) fn raises_floor_alone(&self) -> bool {
+        breaks!(self, FloorAlone)
+    }
+    pub(crate) fn forgets_marks(&self) -> bool {
+        breaks!(self, ClosedVolatile)
+    }
+    pub(crate) fn skips_inheritance(&self) -> bool {
+        breaks!(self, MarksNotInherited)
+    }
+    pub(crate) fn keeps_old_records(&self) -> bool {
+        breaks!(self, OldRecordsKept)
+    }
+    pub(crate) fn restores_above_floor(&self) -> bool {
+        breaks!(self, RestoredAboveFloor)
+    }
+    pub(crate) fn forgets_purges(&self) -> bool {
+        breaks!(self, PurgeForgotten)
+    }
+    pub(crate) fn serves_unrecovered(&self) -> bool {
+        breaks!(self, UnrecoveredServes)
+    }
+    pub(crate) fn recovers_from_one(&self) -> bool {
+        breaks!(self, RecoveredFromOne)
     }
     pub(super) fn forgive(&self, damage: Damage) -> Result<(), Damage> {
         if breaks!(self, ChecksumIgnored) {

@@ -200,6 +200,8 @@ fn note(
         | Task::ExpireSiblings { .. }
         | Task::Spread { .. }
         | Task::Copied { .. }
+        | Task::Repaired { .. }
+        | Task::Quarantine { .. }
         | Task::Vacate { .. }
         | Task::Ready { .. }
         | Task::Handed { .. }

@@ -1,6 +1,7 @@
 //! Changes to the replica's own records: the fresher of two stays.
 
 use super::draft::Draft;
+use super::late::{self, Lateness};
 use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, refusal};
 use crate::repair::corruption::Copy;
 use crate::storage::StoreError;
@@ -53,7 +54,12 @@ impl Replica {
         }
         Ok(match admitted.mutation {
             Mutation::Task(Task::Restore { copy, .. }) => {
-                restore(key, copy.as_ref(), current, draft);
+                // A key that is absent by now was purged after the copy was read.
+                let floor = admitted.standing(self, moment).floor();
+                let is_purged = matches!(current, Ok(None)) || self.restores_above_floor();
+                let copy = copy.as_ref();
+                let copy = copy.filter(|copy| !is_purged || copy.head.version.stamp > floor);
+                restore(key, copy, current, draft);
                 Answer::Written(Written::default())
             }
             mutation => match current {
@@ -74,12 +80,21 @@ impl Replica {
         let key = &admitted.storage_key;
         let durable = admitted.place.is_some_and(|place| self.is_durable(place));
         let hash = admitted.place.filter(|_| durable).map(|place| place.hash);
+        let standing = admitted.place.map(|place| place.standing);
+        let standing = standing.unwrap_or_default();
+        let held = current.as_ref().map(|stored| &stored.head);
         let changed = match mutation {
             Mutation::Write(write) => {
                 if let Some(refusal) = self.refuse_write(moment, write, current.as_ref()) {
                     return Answer::Refused(refusal);
                 }
-                self.merge(key, write, current.as_ref(), draft)
+                match self.lateness(moment, standing, (write.source, &write.record.head), held) {
+                    Lateness::InTime => self.merge(key, write, current.as_ref(), draft),
+                    Lateness::Covered => false,
+                    Lateness::Late => {
+                        return Answer::Refused(late::refuse(moment, standing, write.source));
+                    }
+                }
             }
             Mutation::Touch(touch) => {
                 let stamp = touch.expiry.stamp.max(touch.version.stamp);
@@ -91,6 +106,10 @@ impl Replica {
                     Touched::Lacking => return Answer::Lacking(Lacking {}),
                     Touched::Unchanged => false,
                     Touched::Changed(stored) => {
+                        let renewal = (Source::FirstHand, &stored.head);
+                        if self.lateness(moment, standing, renewal, held) == Lateness::Late {
+                            return Answer::Refused(late::refuse(moment, standing, renewal.0));
+                        }
                         draft.put_head(key, stored);
                         true
                     }

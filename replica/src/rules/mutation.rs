@@ -9,6 +9,7 @@ use annulet_protocol::message::{Hint, Operation, Read, Touch, Write};
 use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
 use annulet_protocol::record::Head;
 use annulet_protocol::register::message::{Accept, Learn, Prepare, ReadRegister};
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::message::{Compare, Merge, Mint, Spread};
@@ -52,7 +53,7 @@ pub enum Task {
         /// What was sent.
         sent: Sent,
     },
-    /// The record kept under this key is too old to be handed over, or damaged.
+    /// The record kept under this key was rejected as too old or as corrupt.
     SetAside {
         /// Storage key.
         key: Bytes,
@@ -123,6 +124,20 @@ pub enum Task {
         /// What it holds.
         entry: CopiedEntry,
     },
+    /// Anti-entropy pulled this record from another replica.
+    Repaired {
+        /// The epoch that set the lists.
+        since: u64,
+        /// The record.
+        entry: CopiedEntry,
+    },
+    /// The new replicas rejected a drained record as too old. It becomes a quarantined hint.
+    Quarantine {
+        /// Storage key.
+        key: Bytes,
+        /// xxh3 of the entry that is meant.
+        digest: u64,
+    },
     /// What is under this key is not owned any more, or was gained and is to begin with empty.
     Vacate {
         /// Storage key.
@@ -181,6 +196,8 @@ pub enum Demand {
     Scan(Scan),
     /// All that is held in an arc, to be owned by another.
     CopyArc(CopyArc),
+    /// An anti-entropy question.
+    Repair(RepairQuestion),
     /// What was promised and accepted.
     ReadRegister(ReadRegister),
     /// To change what is stored.
@@ -197,6 +214,7 @@ impl From<Operation> for Demand {
             Operation::Read(read) => return Self::Read(read),
             Operation::Scan(scan) => return Self::Scan(scan),
             Operation::CopyArc(asked) => return Self::CopyArc(asked),
+            Operation::Repair(question) => return Self::Repair(question),
             Operation::ReadRegister(read) => return Self::ReadRegister(read),
             // What is about many keys is unfolded before it comes here.
             Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
@@ -232,9 +250,10 @@ impl Task {
             | Self::RestoreSiblings { key, .. }
             | Self::ExpireSiblings { key, .. }
             | Self::Spread { key, .. }
+            | Self::Quarantine { key, .. }
             | Self::Vacate { key, .. }
             | Self::Note { key, .. } => key,
-            Self::Copied { entry, .. } => &entry.key,
+            Self::Copied { entry, .. } | Self::Repaired { entry, .. } => &entry.key,
             Self::Ready { note, .. } | Self::Handed { note, .. } => note,
         }
     }

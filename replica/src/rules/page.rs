@@ -1,7 +1,8 @@
 //! Arcs, read in pages.
 
-use super::{Moment, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings, strong};
-use crate::rebalance::ownership::OwnershipChange;
+use super::{
+    Moment, Place, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings, strong,
+};
 use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Family, Slice, Span, Store, StoreError};
 use annulet_protocol::bucket::{Durability, Mode};
@@ -10,7 +11,6 @@ use annulet_protocol::limits::{PAGE_BYTES_MAX, PAGE_ENTRIES_MAX};
 use annulet_protocol::message::{Refusal, RefusalKind};
 use annulet_protocol::scan::{Page, PageEntry, Scan};
 use annulet_protocol::view::View;
-use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 
 /// Most entries examined for one page, listed or not, so that no page takes long.
@@ -38,17 +38,13 @@ impl Replica {
             let why = "the token range is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        if !ReplicaSet::of(moment.view, bucket, scan.from).contains(self.node) {
-            let why = format!("node {} is not a replica of this token range", self.node);
-            return Err(Refusal::new(RefusalKind::NotOwner, why));
-        }
-        let unready = |holding: &OwnershipChange| holding.covers(bucket, scan.from);
-        if moment.unready.iter().any(unready) {
-            let why = "this node is a new replica of the token range and is not ready yet";
-            return Err(Refusal::new(RefusalKind::Behind, why));
-        }
+        let place = self.stand(moment, Place::new(bucket, scan.from))?;
+        let floor = self.readable(place)?.standing.floor();
         let page = Reading::new(scan, bucket.mode).read(store, &mut read.damaged);
-        let page = page.map_err(refusal)?;
+        let page = Page {
+            floor,
+            ..page.map_err(refusal)?
+        };
         let synced = bucket.durability == Durability::Group || bucket.mode == Mode::Strong;
         if synced && self.gates_reads() {
             let keys = page.entries.iter().map(|entry| &entry.key);

@@ -10,11 +10,12 @@ use super::strong::decode_register;
 use super::{Admitted, Moment, Place, Replica, decode_stored, merge, refusal};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
+use crate::repair::marks::Loss;
 use crate::storage::layout::Stored;
 use crate::storage::layout::register::StoredRegister;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::bucket::Mode;
+use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::KEY_BYTES_MAX;
@@ -23,6 +24,7 @@ use annulet_protocol::metadata::generation_of;
 use annulet_protocol::rebalance::{CopiedEntry, CopyArc};
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Lists, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
@@ -63,6 +65,14 @@ impl Replica {
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
         self.refuse_since(moment, asked.from, asked.since)?;
+        let has_lost = |bucket: &Bucket| {
+            let marks = moment.marks.at(bucket.number, asked.from);
+            moment.marks.loss_in(bucket, marks) == Some(Loss::Synced)
+                && ReplicaSet::of(view, bucket, asked.from).contains(self.node)
+        };
+        if view.buckets.iter().any(has_lost) && !self.serves_unrecovered() {
+            return Err(super::place::recovering());
+        }
         let between = Between {
             view,
             source: self.node,
@@ -100,17 +110,7 @@ impl Replica {
         since: u64,
         entry: &CopiedEntry,
     ) -> Result<Option<Place<'a>>, Refusal> {
-        let Some((hash, number, name)) = parse_storage_key(&entry.key) else {
-            return Err(Refusal::new(
-                RefusalKind::BadChecksum,
-                "invalid storage key",
-            ));
-        };
-        let belongs = moment.view.hash(number, name) == hash;
-        if !belongs || name.is_empty() || name.len() > KEY_BYTES_MAX {
-            let why = "the key is invalid or does not match its hash";
-            return Err(Refusal::new(RefusalKind::BadChecksum, why));
-        }
+        let (hash, number) = check_key(moment.view, &entry.key)?;
         self.refuse_since(moment, hash, since)?;
         let Some(bucket) = moment.view.bucket(number) else {
             if moment.view.had_bucket(number) {
@@ -139,7 +139,8 @@ impl Replica {
         if let Some(refusal) = self.refuse_room(moment, is_owner && !stays) {
             return Err(refusal);
         }
-        Ok(is_owner.then_some(Place { bucket, hash }))
+        let place = is_owner.then(|| self.stand(moment, Place::new(bucket, hash)));
+        place.transpose()
     }
 
     /// Merges what was copied into what the store has `found`.
@@ -165,7 +166,9 @@ impl Replica {
         let key = &admitted.storage_key;
         let changed = match brought {
             StreamedEntry::Record(head, value) => copy_record(key, head, value, found, draft),
-            StreamedEntry::Siblings(record) => copy_siblings(store, key, &record, found, draft),
+            StreamedEntry::Siblings(record) => {
+                copy_siblings(store, (key, place), &record, found, draft)
+            }
             StreamedEntry::Register(promised, accepted) => {
                 self.copy_register(key, promised, accepted, found, draft)
             }
@@ -236,6 +239,16 @@ impl Replica {
     }
 }
 
+/// The position and bucket number of a storage key that another node sent.
+pub(super) fn check_key(view: &View, key: &[u8]) -> Result<(KeyHash, u32), Refusal> {
+    let parsed = parse_storage_key(key).filter(|(hash, number, name)| {
+        view.hash(*number, name) == *hash && (1..=KEY_BYTES_MAX).contains(&name.len())
+    });
+    let why = "the storage key is invalid or does not match its hash";
+    let parsed = parsed.ok_or_else(|| Refusal::new(RefusalKind::BadChecksum, why));
+    parsed.map(|(hash, number, _)| (hash, number))
+}
+
 /// Merges a record. Says whether that changed anything.
 fn copy_record(
     key: &Bytes,
@@ -262,7 +275,7 @@ fn copy_record(
 
 fn copy_siblings(
     store: &impl Store,
-    key: &Bytes,
+    (key, place): (&Bytes, Place<'_>),
     record: &Siblings,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,
@@ -282,6 +295,6 @@ fn copy_siblings(
         let why = "merging the replicas' siblings of a key would exceed the limits";
         return Err(StoreError::Busy(why.into()));
     }
-    draft.put_siblings(key, after, &held);
+    draft.put_siblings(key, after, &held, place.standing);
     Ok(true)
 }

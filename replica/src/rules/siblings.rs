@@ -9,8 +9,10 @@
 //! | a merge drops nothing that its writer has not seen | `Siblings::merge` |
 
 use super::draft::{Draft, Held};
+use super::late::{self, Lateness};
 use super::{AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, Replica, Task, bad, refusal};
 use crate::hints::store::{HintRecord, StoredHint};
+use crate::repair::marks::Standing;
 use crate::storage::layout::siblings::{self as layout, Marks};
 use crate::storage::{Family, Store, StoreError};
 use annulet_protocol::clock::Stamp;
@@ -21,7 +23,7 @@ use annulet_protocol::message::{Answer, Lacking, Read, Refusal, RefusalKind, Sou
 use annulet_protocol::record::Damage;
 use annulet_protocol::scan::PageKey;
 use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted};
-use annulet_protocol::siblings::{Actor, Put, PutError, Siblings};
+use annulet_protocol::siblings::{Actor, Put, PutError, Sibling, Siblings};
 use bytes::Bytes;
 
 /// What a mutation brings along.
@@ -31,6 +33,8 @@ struct Brought<'a> {
     source: Source,
     /// Whether it adds values, which take room.
     adds: bool,
+    /// This node's standing at the key. `None`: it stores a hint.
+    standing: Option<Standing>,
 }
 
 impl Replica {
@@ -137,19 +141,29 @@ impl Replica {
         &self,
         moment: Moment<'_>,
         admitted: &Admitted<'_>,
-        held: Held,
+        mut held: Held,
         draft: &mut Draft,
     ) -> Answer {
         let key = &admitted.storage_key;
         let nothing = Siblings::default();
         let brought = admitted.brought.as_ref().unwrap_or(&nothing);
+        let standing = admitted.standing(self, moment);
+        if let Mutation::Compare(Compare { fingerprint, .. }) = admitted.mutation {
+            self.note_touched(admitted, false, draft);
+            return match held.record.fingerprint() == *fingerprint {
+                true => Answer::Written(Written::default()),
+                false => Answer::Lacking(Lacking {}),
+            };
+        }
+        let is_purged = standing.complete && held == Held::default();
+        held.record.raise(standing.floor());
         let mut after = held.clone();
         let answer = match admitted.mutation {
             Mutation::Mint(mint) => {
                 let tenure = held.marks.tenure.map(|stamp| stamp.0);
                 let tenure = tenure.unwrap_or_else(|| lists_epoch(moment, admitted));
-                let put = self.mint(moment, mint, brought, tenure, &mut after.record);
-                match put {
+                let context = (brought, Some(standing));
+                match self.mint(moment, mint, context, tenure, &mut after.record) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(Put::Minted(dot)) => draft.note_minted(key, dot),
                     Ok(Put::Known) => {}
@@ -158,25 +172,10 @@ impl Replica {
                 minted(mint, &after.record)
             }
             Mutation::Merge(merge) => {
-                let brought = Brought {
-                    record: brought,
-                    source: merge.source,
-                    adds: brought.iter().len() > 0,
-                };
-                if let Some(refusal) = self.refuse_brought(moment, brought, &held.record) {
-                    return Answer::Refused(refusal);
-                }
-                after.record.absorb(&self.heeded(brought.record));
-                after.record.forget_past(moment.now_ms);
-                if let Some(refusal) = refuse_size(moment, brought, &after.record) {
-                    return Answer::Refused(refusal);
-                }
-                Answer::Written(Written::default())
-            }
-            Mutation::Compare(Compare { fingerprint, .. }) => {
-                match held.record.fingerprint() == *fingerprint {
-                    true => Answer::Written(Written::default()),
-                    false => Answer::Lacking(Lacking {}),
+                let brought = (merge.source, brought);
+                match self.absorb(moment, standing, brought, &mut after.record) {
+                    Err(refusal) => return Answer::Refused(refusal),
+                    Ok(answer) => answer,
                 }
             }
             Mutation::Task(task) => {
@@ -187,12 +186,44 @@ impl Replica {
             // They are about other modes and families.
             _ => return Answer::Written(Written::default()),
         };
-        let changed = after.record != held.record;
-        if changed || after.marks != held.marks {
-            draft.put_siblings(key, after, &held);
+        // A higher base alone tells a replica nothing about a key that it does not have.
+        let changed = after.record != held.record && !(is_purged && after.record.is_nothing());
+        if changed {
+            draft.put_siblings(key, after, &held, standing);
         }
         self.note_touched(admitted, changed, draft);
         answer
+    }
+
+    /// Merges a record from a client, a hint or another replica. Returns the answer to give once
+    /// the result is stored.
+    fn absorb(
+        &self,
+        moment: Moment<'_>,
+        standing: Standing,
+        (source, record): (Source, &Siblings),
+        held: &mut Siblings,
+    ) -> Result<Answer, Refusal> {
+        let brought = Brought {
+            record,
+            source,
+            adds: record.iter().len() > 0,
+            standing: Some(standing),
+        };
+        if let Some(refusal) = self.refuse_brought(moment, brought, held) {
+            return Err(refusal);
+        }
+        let answer = match self.siblings_lateness(standing, (source, record), held) {
+            Lateness::Late => return Err(late::refuse(moment, standing, source)),
+            // The newer values are merged, and the sender quarantines the record for the old one.
+            Lateness::Covered if source == Source::Handoff => {
+                Answer::Refused(late::refuse(moment, standing, source))
+            }
+            Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
+        };
+        held.absorb(&self.heeded(record));
+        held.forget_past(moment.now_ms);
+        refuse_size(moment, brought, held).map_or(Ok(answer), Err)
     }
 
     /// Puts what is damaged here together anew, under another tenure: it may have lost what was
@@ -209,6 +240,7 @@ impl Replica {
             apart: None,
             marks: Marks {
                 tenure: Some(moment.stamp),
+                changed: None,
             },
         };
         restored.record.forget_past(moment.now_ms);
@@ -218,7 +250,8 @@ impl Replica {
         }
         // Whatever lies apart belongs to what was damaged.
         draft.remove_value(&admitted.storage_key);
-        draft.put_siblings(&admitted.storage_key, restored, &Held::default());
+        let standing = admitted.standing(self, moment);
+        draft.put_siblings(&admitted.storage_key, restored, &Held::default(), standing);
         self.note_touched(admitted, true, draft);
         Answer::Written(Written::default())
     }
@@ -243,7 +276,7 @@ impl Replica {
         &self,
         moment: Moment<'_>,
         mint: &Mint,
-        context: &Siblings,
+        (context, standing): (&Siblings, Option<Standing>),
         tenure: u64,
         record: &mut Siblings,
     ) -> Result<Put, Refusal> {
@@ -251,6 +284,7 @@ impl Replica {
             record: context,
             source: Source::FirstHand,
             adds: true,
+            standing,
         };
         if let Some(refusal) = self.refuse_brought(moment, brought, record) {
             return Err(refusal);
@@ -258,6 +292,12 @@ impl Replica {
         let first_sent = Stamp::at(mint.write.op.first_sent_ms);
         if let Some(refusal) = self.refuse_stamp(moment, first_sent, None) {
             return Err(refusal);
+        }
+        // An earlier attempt may have been applied, overwritten and purged.
+        let standing = standing.unwrap_or_default();
+        if self.is_late(standing, Source::FirstHand, first_sent) && !record.has_done(&mint.write.op)
+        {
+            return Err(late::refuse(moment, standing, Source::FirstHand));
         }
         let actor = Actor {
             node: self.node,
@@ -277,7 +317,8 @@ impl Replica {
         // The stamps of a server whose clock was ahead stay there when it is set right: others
         // would refuse what they are under.
         let latest = Stamp::at(moment.now_ms.saturating_add(self.skew_ms_max));
-        let put = record.put(context, write, (actor, moment.stamp.min(latest)), most);
+        let stamp = moment.stamp.min(latest).max(standing.marks.closed.next());
+        let put = record.put(context, write, (actor, stamp), most);
         let put = put.map_err(put_refusal)?;
         // A context may bring actors, and put with those that are here they may be too many.
         match record.fits() {
@@ -298,10 +339,20 @@ impl Replica {
             record,
             source,
             adds,
+            standing,
         } = brought;
-        let latest_ms = moment.now_ms.saturating_sub(GRACE_MS) + self.skew_ms_max;
-        if record.base().millis() > latest_ms && !self.accepts_skew() {
-            let why = "the siblings record's base timestamp is too recent for this node's clock";
+        // Every base is some replica's floor, so this replica has closed it. Only a range whose
+        // replicas were all lost can have lower marks, and there an old base covers nothing.
+        let latest = match standing {
+            Some(standing) => {
+                let old_ms = moment.now_ms.saturating_sub(GRACE_MS) + self.skew_ms_max;
+                standing.marks.closed.max(Stamp::at(old_ms))
+            }
+            None => Stamp::at(moment.now_ms + self.skew_ms_max),
+        };
+        if record.base().millis() > latest.millis() && !self.accepts_skew() {
+            let why = "the context's base is newer than this replica's closed mark: read the key \
+                       again, and write with the new context";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
         if source != Source::FirstHand {
@@ -333,9 +384,19 @@ impl Replica {
             }
             None => (Siblings::default(), moment.stamp),
         };
+        let is_forgotten = |one: &Sibling| {
+            let mut dots = one.minted.iter().map(|minting| minting.dot.stamp);
+            dots.any(|dot| record.base() < dot && dot <= brought.base())
+                && !brought.has_done(&one.write.op)
+        };
+        if record.iter().any(is_forgotten) {
+            // The merge would drop a value that no replica may have seen.
+            let why = "this node has an older hint for the key: use another fallback node";
+            return Err(Refusal::new(RefusalKind::Full, why));
+        }
         let (owners, answer) = match admitted.mutation {
             Mutation::Mint(mint) => {
-                self.mint(moment, mint, &brought, tenure.0, &mut record)?;
+                self.mint(moment, mint, (&brought, None), tenure.0, &mut record)?;
                 record.forget_past(moment.now_ms);
                 (&mint.owners, minted(mint, &record))
             }
@@ -344,6 +405,7 @@ impl Replica {
                     record: &brought,
                     source: merge.source,
                     adds: brought.iter().len() > 0,
+                    standing: None,
                 };
                 if let Some(refusal) = self.refuse_brought(moment, brought, &record) {
                     return Err(refusal);
@@ -366,7 +428,7 @@ impl Replica {
         let mut kept = StoredHint::join(current, record, owners, moment);
         let changed = current.is_some_and(|before| before.record != kept.record);
         if kept.aside || changed {
-            // What was too old is handed over with what is new: a base tells what is over.
+            // The replicas take the new values, and reject the hint again for the old ones.
             (kept.aside, kept.since_ms) = (false, moment.now_ms);
         }
         Ok((kept, answer))
@@ -428,7 +490,7 @@ fn put_refusal(error: PutError) -> Refusal {
 }
 
 /// Reads a record with its values, wherever they lie.
-pub(super) fn load(
+pub(crate) fn load(
     store: &impl Store,
     key: &Bytes,
     entry: Option<Bytes>,
@@ -458,17 +520,20 @@ pub(super) fn load(
 /// Answers a read from the entry, and from what is kept for others.
 pub(super) fn answer_read(
     store: &impl Store,
-    read: &Read,
+    (read, floor): (&Read, Stamp),
     storage_key: &Bytes,
     (entry, kept): (Result<Option<Bytes>, StoreError>, Option<StoredHint>),
 ) -> Answer {
     let answered = entry.and_then(|entry| {
         let bare_will_do = read.head_only && kept.is_none();
         if let (Some(entry), true) = (&entry, bare_will_do) {
-            let stored = layout::decode(entry.clone()).map_err(StoreError::Damaged)?;
+            let mut stored = layout::decode(entry.clone()).map_err(StoreError::Damaged)?;
+            stored.record.raise(floor);
             return Ok((stored.record.bare(), true));
         }
+        // An absent key is a record with the floor as its base, which covers what was purged.
         let mut record = load_again(store, storage_key, entry)?;
+        record.raise(floor);
         if let Some(HintRecord::Siblings { record: kept, .. }) = kept.map(|kept| kept.record) {
             record = record.merge(&kept);
         }

@@ -3,12 +3,17 @@
 //!
 //! A promise that got lost would break what was agreed on, so nothing here is ever made up: an
 //! acceptor whose record is damaged answers nothing for that key any more.
+//!
+//! The range's `closed` mark is a promise for every key in it. An absent key reads as unwritten, so
+//! a read needs no round and stores nothing. In a round, it is a tombstone accepted at the floor
+//! whose log starts there, because an earlier operation may have been purged with it.
 
 use super::draft::Draft;
 use super::{
     AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, ReadAnswers, Replica, is_damage, refusal,
 };
 use crate::acceptor::{Accepted, Acceptor, Rejection};
+use crate::repair::digest::register_dead_at;
 use crate::storage::layout::register::{self, Stored, StoredRegister};
 use crate::storage::layout::{INLINE_VALUE_BYTES_MAX, StoredValue};
 use crate::storage::{Family, Store, StoreError};
@@ -16,7 +21,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{parse_storage_key, storage_key};
-use annulet_protocol::message::{Answer, Lacking, Refusal, RefusalKind, Written};
+use annulet_protocol::message::{Answer, Lacking, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::record::Kind;
 use annulet_protocol::register::message::{
     Accept, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
@@ -44,20 +49,20 @@ impl Replica {
         for (epoch, asked) in reads {
             match self.place(moment, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
                 Err(refusal) => read.answers.push(Answer::Refused(refusal)),
-                Ok(Place { hash, .. }) => {
+                Ok(Place { hash, standing, .. }) => {
                     if self.gates_reads() {
                         read.touched.push(hash);
                     }
                     keys.push(storage_key(hash, asked.bucket, &asked.key));
-                    found.push((read.answers.len(), asked));
+                    found.push((read.answers.len(), asked, standing.floor()));
                     read.answers.push(Answer::Unknown);
                 }
             }
         }
         let entries = store.read(Family::Records, &keys);
-        for (((at, asked), key), entry) in found.into_iter().zip(keys).zip(entries) {
+        for (((at, asked, floor), key), entry) in found.into_iter().zip(keys).zip(entries) {
             let wanted = (asked.value_bytes_max, asked.with_log);
-            let answer = show(store, wanted, key.clone(), entry);
+            let answer = show(store, (wanted, floor), key.clone(), entry);
             read.answers[at] = answer.unwrap_or_else(|error| Answer::Refused(refusal(error)));
             if is_damage(&read.answers[at]) {
                 read.damaged.push(key);
@@ -139,9 +144,23 @@ impl Replica {
             Err(error) => return Ok(Answer::Refused(refusal(error))),
             Ok(current) => current,
         };
-        let mut acceptor = current.clone();
+        let standing = admitted.standing(self, moment);
+        let before = unless_dead(current.clone(), standing.floor());
+        let mut acceptor = before.clone();
+        let is_late =
+            |ballot: Ballot| self.is_late(standing, Source::FirstHand, Stamp(ballot.number));
+        let outbid = || {
+            let promised = Ballot::last_of(standing.marks.closed.0).max(before.promised());
+            Answer::Outbid(Outbid { promised })
+        };
         let answer = match admitted.mutation {
-            Mutation::Prepare(prepare) => self.promise(moment, prepare, &mut acceptor),
+            Mutation::Prepare(prepare) if is_late(prepare.ballot) => outbid(),
+            Mutation::Accept(accept) if is_late(accept.ballot) => outbid(),
+            // A majority that accepted it would have passed it on before it closed the ballot.
+            Mutation::Learn(learn) if is_late(learn.ballot) => Answer::Written(Written::default()),
+            Mutation::Prepare(prepare) => {
+                self.promise(moment, (prepare, standing.floor()), &mut acceptor)
+            }
             Mutation::Accept(accept) => self.accept(moment, accept, &mut acceptor),
             Mutation::Learn(learn) => match refuse_ballot(moment, learn.ballot, &acceptor) {
                 Some(refusal) => Answer::Refused(refusal),
@@ -159,7 +178,7 @@ impl Replica {
         if !self.acks_before_sync() && !forgets {
             draft.touched.extend(admitted.place.map(|place| place.hash));
         }
-        if acceptor != current {
+        if acceptor != before {
             draft.needs_sync |= !self.acks_before_sync() && !forgets;
             let value = match admitted.mutation {
                 Mutation::Accept(accept) => Some(&accept.value),
@@ -171,7 +190,12 @@ impl Replica {
         Ok(answer)
     }
 
-    fn promise(&self, moment: Moment<'_>, prepare: &Prepare, acceptor: &mut Stored) -> Answer {
+    fn promise(
+        &self,
+        moment: Moment<'_>,
+        (prepare, floor): (&Prepare, Stamp),
+        acceptor: &mut Stored,
+    ) -> Answer {
         if let Some(refusal) = refuse_ballot(moment, prepare.ballot, acceptor) {
             return Answer::Refused(refusal);
         }
@@ -180,9 +204,11 @@ impl Replica {
             Ok(()) => {
                 let accepted = acceptor.accepted();
                 let most = u64::from(prepare.value_bytes_max).min(INLINE_VALUE_BYTES_MAX as u64);
+                let accepted = accepted.map(|accepted| shown(accepted, Some(most), true));
+                let has_floor = floor.0 > 0 && !self.forgets_purges();
                 Answer::Promise(Box::new(Promise {
                     promised: acceptor.promised(),
-                    accepted: accepted.map(|accepted| shown(accepted, Some(most), true)),
+                    accepted: accepted.or_else(|| has_floor.then(|| purged(prepare, floor))),
                 }))
             }
         }
@@ -222,6 +248,28 @@ impl Replica {
             Ok(()) => Answer::Accepted(Default::default()),
             Err(rejection) => rejected(rejection),
         }
+    }
+}
+
+/// An acceptor that the next scan will purge counts as purged already, so that replicas with the
+/// same floor agree.
+fn unless_dead(acceptor: Stored, floor: Stamp) -> Stored {
+    match register_dead_at(&acceptor) <= floor {
+        true => Stored::default(),
+        false => acceptor,
+    }
+}
+
+/// The tombstone that stands for a key that is absent below a floor.
+fn purged(prepare: &Prepare, floor: Stamp) -> Shown {
+    let ballot = Ballot::last_of(floor.0);
+    let Register { head, log } = Register::purged(prepare.bucket, &prepare.key, ballot);
+    Shown {
+        ballot,
+        next: None,
+        head,
+        log: Some(log),
+        value: Some(Bytes::new()),
     }
 }
 
@@ -370,7 +418,7 @@ fn shown(
 pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool {
     let keys = std::slice::from_ref(storage_key);
     let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
-    let read = show(store, (None, false), storage_key.clone(), entry);
+    let read = show(store, ((None, false), Stamp(0)), storage_key.clone(), entry);
     let (Ok(Answer::Promise(promise)), Some((_, bucket, key))) =
         (read, parse_storage_key(storage_key))
     else {
@@ -386,7 +434,7 @@ pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool
 /// both are read again.
 fn show(
     store: &impl Store,
-    (value_bytes_max, with_log): (Option<u32>, bool),
+    ((value_bytes_max, with_log), floor): ((Option<u32>, bool), Stamp),
     storage_key: Bytes,
     mut entry: Result<Option<Bytes>, StoreError>,
 ) -> Result<Answer, StoreError> {
@@ -396,7 +444,7 @@ fn show(
     let keys = [storage_key];
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
-        let stored = decode_register(entry, &keys[0])?;
+        let stored = unless_dead(decode_register(entry, &keys[0])?, floor);
         let promised = stored.promised();
         let accepted = stored.accepted();
         let mut promise = Promise {

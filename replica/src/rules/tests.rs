@@ -13,12 +13,15 @@
 use super::*;
 use crate::storage::Change;
 use crate::storage::memory::MemoryStore;
+use annulet_protocol::bucket::Bucket;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ClusterId, Incarnation, OpId};
+use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_protocol::message::{Hint, Source, Touch, Written};
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::record::{Kind, Origin, Version};
 use annulet_protocol::view::{Member, MemberState, Tip};
+use annulet_ring::placement::replicas::ReplicaSet;
 
 mod arcs;
 mod hinted;
@@ -70,6 +73,7 @@ impl Rig {
             disk_full: self.disk_full,
             view: &self.view,
             unready: &[],
+            marks: RangeMarks::NONE,
         }
     }
 

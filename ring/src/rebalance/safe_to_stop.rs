@@ -5,7 +5,8 @@
 //! - The other replicas can still form every quorum that the node is part of: within its region,
 //!   across all regions, and in both lists of a joint partition.
 //! - The metadata voters keep a majority.
-//! - The node holds no data that it has yet to deliver to other nodes.
+//! - The node holds no data that it has yet to deliver to other nodes, and every reachable replica
+//!   has pulled the node's writes recently.
 //!
 //! Partitions that the node does not replicate are ignored, because stopping it does not affect
 //! them. A replica that is reachable but rejects writes does not count towards write quorums.
@@ -15,6 +16,7 @@ use crate::quorum::majority;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{DiskState, Hello};
 use annulet_protocol::metadata::{number_of, ordinal};
+use annulet_protocol::repair::status::RepairLag;
 use annulet_protocol::view::View;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,12 @@ pub struct StopInput<'a> {
     pub handing_over: usize,
     /// Whether it is not known here what became of a vote for the next epoch.
     pub undecided: bool,
+    /// The repair lag of reachable peers behind this node.
+    pub lags: &'a BTreeMap<NodeId, RepairLag>,
 }
+
+/// A peer whose repair lag is longer may lack writes that only the stopping node has.
+pub const REPAIR_LAG_MS_MAX: u64 = 60_000;
 
 /// Why a reachable node rejects client writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +55,8 @@ pub enum WriteBlock {
     Disk,
     /// Its clock is off its peers'.
     Clock,
+    /// It is recovering ranges after a crash.
+    Recovery,
 }
 
 impl WriteBlock {
@@ -55,7 +64,9 @@ impl WriteBlock {
     #[must_use]
     pub fn of(hello: &Hello) -> Option<Self> {
         let disk = (hello.disk == DiskState::Full).then_some(Self::Disk);
-        disk.or(hello.clock_off.then_some(Self::Clock))
+        let clock = hello.clock_off.then_some(Self::Clock);
+        disk.or(clock)
+            .or(hello.recovering.then_some(Self::Recovery))
     }
 }
 
@@ -94,6 +105,8 @@ pub enum Reason {
     },
     /// Records were minted here that other owners may lack.
     Unspread(u64),
+    /// This peer has not pulled this node's writes for so many milliseconds, or since it started.
+    RepairLag(NodeId, Option<u64>),
     /// Arcs have still to be handed over to those who own them now.
     HandingOver(usize),
     /// It is not known here what became of a vote for the next epoch.
@@ -145,6 +158,11 @@ pub fn reasons(known: &StopInput<'_>) -> Vec<Reason> {
     if known.unspread > 0 {
         reasons.push(Reason::Unspread(known.unspread));
     }
+    let lagging = known.lags.iter();
+    let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.lag_ms > REPAIR_LAG_MS_MAX);
+    reasons.extend(
+        lagging.map(|(peer, lag)| Reason::RepairLag(*peer, lag.compared.then_some(lag.lag_ms))),
+    );
     if known.handing_over > 0 {
         reasons.push(Reason::HandingOver(known.handing_over));
     }
@@ -289,6 +307,7 @@ impl Reason {
                 match hindrance {
                     WriteBlock::Disk => "free space on its disk first",
                     WriteBlock::Clock => "correct its clock first",
+                    WriteBlock::Recovery => "wait until it has recovered from its crash",
                 }
             ),
             Self::Keepers { others, keepers } => format!(
@@ -302,6 +321,15 @@ impl Reason {
             Self::Unspread(records) => format!(
                 "{records} siblings writes that the node coordinated may not have reached all \
                  replicas: background replication sends them shortly"
+            ),
+            Self::RepairLag(peer, None) => format!(
+                "{} has not yet been compared with the node since it started: try again in a moment",
+                place(peer)
+            ),
+            Self::RepairLag(peer, Some(lag_ms)) => format!(
+                "{} may lack the node's writes of the last {} s: run `annulet cluster repair --wait`",
+                place(peer),
+                lag_ms / 1_000
             ),
             Self::HandingOver(arcs) => format!(
                 "the node has yet to drain {arcs} token ranges that it no longer replicates: this \

@@ -3,6 +3,7 @@
 
 pub(crate) mod throttle;
 
+use super::repair::inheritance;
 use super::request::ask;
 use super::{in_store, note};
 use crate::clock;
@@ -12,9 +13,10 @@ use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};
 use annulet_protocol::rebalance::Copied;
 use annulet_replica::rebalance::drain::{Drain, Ended, Round};
-use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
 use annulet_replica::rebalance::stream::clear::RangeClearer;
 use annulet_replica::rebalance::stream::{PAGE_BYTES, PageRequest, Streamer};
+use annulet_replica::repair::inheritance::Inheritance;
 use annulet_replica::rules::Mutation;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -70,7 +72,8 @@ pub(super) async fn run(state: &Arc<State>) {
             state.metrics.copied_bytes.get(),
         );
         state.upkeep.pace().sample(now_ms as u64, states, bytes);
-        while let Some(errand) = next(state) {
+        let unready = unready(state);
+        while let Some(errand) = next(state, &unready) {
             let state = Arc::clone(state);
             under_way.spawn(async move { fetch(&state, errand).await });
         }
@@ -110,10 +113,20 @@ async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeCle
 }
 
 /// The next page to ask for.
-fn next(state: &State) -> Option<PageRequest> {
-    let served = state.served();
+fn next(state: &State, unready: &[OwnershipChange]) -> Option<PageRequest> {
     let mut copier = state.upkeep.copier();
-    copier.next(state.node, &served.unready, clock::now_ms())
+    copier.next(state.node, unready, clock::now_ms())
+}
+
+/// The token ranges that must be cleared, or inherit their marks, before they are streamed.
+fn unready(state: &State) -> Vec<OwnershipChange> {
+    let mut unready = state.served().unready.to_vec();
+    unready.extend(
+        inheritance::pending(state)
+            .iter()
+            .flat_map(Inheritance::pending),
+    );
+    unready
 }
 
 /// A page that is on the way: if nothing comes of it, it is put off.

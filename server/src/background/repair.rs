@@ -1,5 +1,6 @@
-//! The background repair tasks: `corruption` restores corrupt records from other replicas, and
-//! `siblings` replicates the `siblings` writes that this node coordinated.
+//! Anti-entropy and purging, background replication of siblings, and repair of corrupt records.
 
+pub(crate) mod anti_entropy;
 pub(crate) mod corruption;
+pub(crate) mod inheritance;
 pub(crate) mod siblings;

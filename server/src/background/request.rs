@@ -33,8 +33,12 @@ pub(super) async fn ask(
         operations,
     };
     let message = ("/v1/ops", codec::encode(&request));
-    let limits = (time, answer_bytes_max);
+    let (limits, sent_bytes) = ((time, answer_bytes_max), message.1.len());
     let body = state.links.post(view, owner, message, limits).await?;
+    if matches!(request.operations[0], Operation::Repair(_)) {
+        let bytes = sent_bytes + body.len();
+        state.metrics.repair.bytes.inc_by(bytes as u64);
+    }
     let reply = codec::decode_reply(&body).map_err(|error| error.to_string())?;
     if reply.node != owner || reply.results.len() != count {
         return Err(format!("unexpected reply from node {}", reply.node));

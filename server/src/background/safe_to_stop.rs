@@ -61,6 +61,9 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     // Of who does not say how it is, it is not known that it takes writes.
     peers.retain(|node, _| hellos.iter().any(|hello| hello.node == *node));
     let hindered = hindered(state, &hellos);
+    let lags = hellos.iter();
+    let lags = lags.filter_map(|hello| Some((hello.node, hello.repair_lag?)));
+    let lags = lags.collect();
     let undecided = state.epochs.is_undecided().await;
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
@@ -77,6 +80,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
             unspread: siblings::unspread(&store, before_ms, covered)?,
             handing_over: RangeOwnership::load(&store)?.lost.len(),
             undecided,
+            lags: &lags,
         };
         let reasons = safe_to_stop::reasons(&known)
             .into_iter()
@@ -108,7 +112,7 @@ fn kind(reason: &Reason) -> StopReasonKind {
         Reason::Quorum { .. } | Reason::Hindered(..) => StopReasonKind::Quorum,
         Reason::Keepers { .. } => StopReasonKind::Keepers,
         Reason::Hints { .. } => StopReasonKind::Hints,
-        Reason::Unspread(_) => StopReasonKind::Unspread,
+        Reason::Unspread(_) | Reason::RepairLag(..) => StopReasonKind::Unspread,
         Reason::HandingOver(_) => StopReasonKind::HandingOver,
         Reason::Undecided => StopReasonKind::Undecided,
     }

@@ -32,13 +32,18 @@ const AGAIN_MS: u32 = 50;
 /// The part of their time that pages may wait.
 const PAGE_WAITS: u32 = 3;
 
+/// Whether a request streams or compares token ranges.
+fn is_between_nodes(operations: &[Operation]) -> bool {
+    let mut operations = operations.iter();
+    operations.any(|operation| matches!(operation, Operation::CopyArc(_) | Operation::Repair(_)))
+}
+
 /// Only other servers may ask for pages.
 fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
-    let is_page = |operation: &Operation| matches!(operation, Operation::CopyArc(_));
-    if !operations.iter().any(is_page) {
+    if !is_between_nodes(operations) {
         return Ok(());
     }
-    let why = "streaming a token range requires role peer";
+    let why = "streaming or comparing a token range requires role peer";
     let (status, kind) = (StatusCode::FORBIDDEN, FailureKind::Unauthorized);
     Err(refusal(status, kind, why))
 }
@@ -47,6 +52,7 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
 fn page_bytes(operations: &[Operation]) -> usize {
     let pages = operations.iter().map(|operation| match operation {
         Operation::CopyArc(asked) => (asked.bytes_max as usize).min(PAGE_BYTES),
+        Operation::Repair(question) => question.cost_bytes(),
         _ => 0,
     });
     pages.sum()
@@ -74,6 +80,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             HEAD_BYTES + values.map(bytes).sum::<usize>()
         }
         Answer::Copied(page) => HEAD_BYTES + page.bytes(),
+        Answer::Repair(answer) => HEAD_BYTES + answer.bytes(),
         Answer::Written(_) | Answer::Absent(_) | Answer::Accepted(_) => NAMES_BYTES,
         _ => HEAD_BYTES,
     }
@@ -163,7 +170,7 @@ pub(super) async fn answer(
     let _timed = Timed {
         metrics: &state.metrics,
         arrived,
-        is_page: page_bytes(&request.operations) > 0,
+        is_page: is_between_nodes(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     let deadline = arrived + budget;
@@ -244,6 +251,7 @@ async fn work(
     if let Some(passed) = passed {
         let bytes = |answer: &Answer| match answer {
             Answer::Copied(page) => page.bytes(),
+            Answer::Repair(answer) => answer.bytes(),
             _ => 0,
         };
         passed.had(answered.answers.iter().map(bytes).sum());

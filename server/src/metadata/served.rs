@@ -86,6 +86,8 @@ impl ServedView {
             known: None,
             peer_address: None,
             feature_level: features::SUPPORTED,
+            repair_lag: None,
+            recovering: false,
         }
     }
 }

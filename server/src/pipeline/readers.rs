@@ -1,14 +1,14 @@
 //! What is read: from memory on the caller's task, else by a small pool of threads.
 
 use super::delay::Delay;
-use super::{Failed, Queue, Shared, overloaded, refuse_all, run_lane, stopping};
+use super::{Failed, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping};
 use crate::budget::{Budget, Share};
 use crate::clock;
-use crate::metadata::served::ServedView;
 use crate::storage::wrap::{Counted, InMemory};
 use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::register::message::ReadRegister;
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_replica::rules::ReadAnswers;
 use annulet_replica::storage::Store;
@@ -27,6 +27,7 @@ pub(super) enum Asked {
     Registers(Vec<ReadRegister>),
     Scans(Vec<Scan>),
     Copies(Vec<CopyArc>),
+    Repairs(Vec<RepairQuestion>),
 }
 
 impl Asked {
@@ -37,6 +38,7 @@ impl Asked {
             Self::Registers(reads) => reads.len(),
             Self::Scans(scans) => scans.len(),
             Self::Copies(copies) => copies.len(),
+            Self::Repairs(questions) => questions.len(),
         }
     }
 
@@ -46,32 +48,30 @@ impl Asked {
             // What is kept for others is always looked for on disk.
             Self::Reads(reads) => !reads.iter().any(|read| read.hinted),
             Self::Registers(_) => true,
-            Self::Scans(_) | Self::Copies(_) => false,
+            Self::Scans(_) | Self::Copies(_) | Self::Repairs(_) => false,
         };
         possible && self.count() <= IN_MEMORY_MAX
     }
 
     fn answer(&self, shared: &Shared, epoch: u64, store: &impl Store) -> ReadAnswers {
-        let served = shared.parts.current.load();
-        let read = self.read(shared, &served, epoch, store);
-        // Where a view that came meanwhile has taken an arc away, what lay there may be gone, and
-        // was not missing. Nothing is removed before that view is the current one.
-        let now = shared.parts.current.load();
-        match Arc::ptr_eq(&served, &now) {
+        let before = shared.snapshot();
+        let read = self.read(shared, &before, epoch, store);
+        // A key may be absent because a newer view took its range away, or a higher floor purged
+        // it. Nothing is removed before that view or floor is in effect.
+        let now = shared.snapshot();
+        match before.is(&now) {
             true => read,
             false => self.read(shared, &now, epoch, store),
         }
     }
 
-    fn read(
-        &self,
-        shared: &Shared,
-        served: &ServedView,
-        epoch: u64,
-        store: &impl Store,
-    ) -> ReadAnswers {
-        let (replica, moment) = (&shared.parts.replica, shared.moment(served));
+    fn read(&self, shared: &Shared, at: &Snapshot, epoch: u64, store: &impl Store) -> ReadAnswers {
+        let (replica, moment) = (&shared.parts.replica, shared.moment(at));
         match self {
+            Self::Repairs(questions) => {
+                let questions = questions.iter().map(|question| (epoch, question));
+                replica.answer_repairs(store, moment, &shared.parts.ranges.fingerprints, questions)
+            }
             Self::Reads(reads) => replica.read(store, moment, reads.iter().map(|r| (epoch, r))),
             Self::Registers(reads) => {
                 let reads = reads.iter().map(|read| (epoch, read));

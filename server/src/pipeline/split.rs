@@ -4,6 +4,7 @@ use annulet_protocol::message::{Answer, Operation, Read, Refusal, RefusalKind, S
 use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::register::Log;
 use annulet_protocol::register::message::ReadRegister;
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::siblings::message::Spread;
 use annulet_replica::rules::{Demand, Mutation, Task};
@@ -22,6 +23,8 @@ pub(super) struct Split {
     scan_at: Vec<usize>,
     pub(super) copies: Vec<CopyArc>,
     copy_at: Vec<usize>,
+    pub(super) repairs: Vec<RepairQuestion>,
+    repair_at: Vec<usize>,
     pub(super) spreads: Vec<Spread>,
     pub(super) mutations: Vec<Mutation>,
     pub(super) mutation_at: Vec<usize>,
@@ -60,6 +63,10 @@ impl Split {
                 Demand::CopyArc(asked) => {
                     split.copies.push(asked);
                     split.copy_at.push(at);
+                }
+                Demand::Repair(question) => {
+                    split.repairs.push(question);
+                    split.repair_at.push(at);
                 }
                 Demand::Spread(spread) => {
                     split.spreads.push(spread);
@@ -104,8 +111,9 @@ impl Split {
         }
     }
 
-    /// Puts the answers of each lane in their places: reads, registers, scans, copies, writes.
-    pub(super) fn join(mut self, answers: [Vec<Answer>; 5]) -> Vec<Answer> {
+    /// Puts the answers of each lane in their places: reads, registers, scans, copies, repair
+    /// questions and writes.
+    pub(super) fn join(mut self, answers: [Vec<Answer>; 6]) -> Vec<Answer> {
         if self.answers.is_empty() {
             let [reads, ..] = answers;
             return reads;
@@ -115,6 +123,7 @@ impl Split {
             self.register_at,
             self.scan_at,
             self.copy_at,
+            self.repair_at,
             self.mutation_at,
         ];
         for (places, answers) in places.into_iter().zip(answers) {
@@ -129,10 +138,12 @@ impl Split {
 /// Whether a mutation brings values that another server or a reader has.
 pub(super) fn brings_again(mutation: &Mutation) -> bool {
     match mutation {
-        Mutation::Write(write) => write.source == Source::Repair && !write.record.value.is_empty(),
-        Mutation::Hint(hint) => hint.source == Source::Repair && !hint.record.value.is_empty(),
+        Mutation::Write(write) => {
+            write.source != Source::FirstHand && !write.record.value.is_empty()
+        }
+        Mutation::Hint(hint) => hint.source != Source::FirstHand && !hint.record.value.is_empty(),
         // What was only deleted is not told from values without reading it, and can wait with them.
-        Mutation::Merge(merge) => merge.source == Source::Repair,
+        Mutation::Merge(merge) => merge.source != Source::FirstHand,
         Mutation::Touch(_)
         | Mutation::Mint(_)
         | Mutation::Compare(_)
@@ -155,7 +166,7 @@ pub(super) fn size(mutation: &Mutation) -> usize {
         Mutation::Prepare(prepare) => prepare.key.len(),
         Mutation::Accept(accept) => register_size(&accept.key, &accept.log, &accept.value),
         Mutation::Learn(learn) => register_size(&learn.key, &learn.log, &learn.value),
-        Mutation::Task(Task::Copied { entry, .. }) => entry.bytes(),
+        Mutation::Task(Task::Copied { entry, .. } | Task::Repaired { entry, .. }) => entry.bytes(),
         Mutation::Task(_) => TASK_BYTES,
     }
 }

@@ -180,6 +180,7 @@ impl Bench {
         file.buckets = vec![lazy, strong];
         let probe = Arc::new(Probe::default());
         let parts = Parts {
+            ranges: Ranges::default(),
             replica: Replica::new(node, Incarnation::default()),
             engine: probe.clone(),
             disk: Disk::new(std::path::Path::new("/"), bounds),
@@ -304,6 +305,7 @@ fn kinds(answers: &[Answer]) -> Vec<&'static str> {
         Answer::Lacking(_) => "lacking",
         Answer::Page(_) => "page",
         Answer::Copied(_) => "copied",
+        Answer::Repair(_) => "repair",
         Answer::Promise(_) => "promise",
         Answer::Accepted(_) => "accepted",
         Answer::Outbid(_) => "outbid",

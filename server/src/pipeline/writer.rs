@@ -11,6 +11,7 @@ use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::OwnershipChange;
+use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Batch, Store, StoreError};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
@@ -29,7 +30,13 @@ const ASYNC_SYNC: Duration = Duration::from_millis(10);
 /// What the lane is given to do.
 pub(super) enum Job {
     Write(WriteJob),
+    Alone(Alone),
+}
+
+/// Work that runs between two batches.
+pub(super) enum Alone {
     Install(Install),
+    Maintain(Maintenance, oneshot::Sender<Progress>),
 }
 
 /// Notes to make durable, then a view that takes effect.
@@ -93,14 +100,14 @@ impl Writer {
             while !self.stop {
                 self.round()?;
             }
-            Ok(())
+            self.save_fingerprints()
         });
     }
 
     /// Takes what is queued, writes it, and answers it.
     fn round(&mut self) -> Result<(), StoreError> {
         let mut jobs = Vec::new();
-        let install = self.gather(&mut jobs);
+        let alone = self.gather(&mut jobs);
         let oldest = jobs.first().map(|job| job.queued);
         let now = clock::now();
         *self.shared.at_work() = Some(now);
@@ -112,8 +119,11 @@ impl Writer {
         if !jobs.is_empty() {
             self.write(jobs)?;
         }
-        if let Some(install) = install {
-            self.install(install)?;
+        match alone {
+            Some(Alone::Install(install)) => self.install(install)?,
+            // A caller that gave up waiting needs no answer.
+            Some(Alone::Maintain(work, reply)) => drop(reply.send(self.maintain(work)?)),
+            None => {}
         }
         if let Some(oldest) = oldest {
             self.shared.write_delay.note(oldest);
@@ -129,8 +139,8 @@ impl Writer {
     }
 
     /// Waits for a job, but not longer than unsynced writes may; then takes all that are there, up
-    /// to a new view: what was queued before that is written first.
-    fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Install> {
+    /// to one that runs alone: what was queued before that is written first.
+    fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Alone> {
         let first = match self.unsynced {
             Some(since) => self.jobs.recv_deadline(since + ASYNC_SYNC),
             None => self.jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -147,7 +157,7 @@ impl Writer {
         while let Some(job) = next {
             let job = match job {
                 Job::Write(job) => job,
-                Job::Install(install) => return Some(install),
+                Job::Alone(alone) => return Some(alone),
             };
             operations += job.mutations.len();
             bytes += job.bytes;
@@ -185,6 +195,36 @@ impl Writer {
         Ok(())
     }
 
+    /// New marks are durable before they take effect or are reported.
+    fn maintain(&mut self, work: Maintenance) -> Result<Progress, StoreError> {
+        let shared = self.shared.clone();
+        let (parts, at) = (&shared.parts, shared.snapshot());
+        let store = Plain(&*parts.engine);
+        let fingerprints = &parts.ranges.fingerprints;
+        let done = parts
+            .replica
+            .maintain(&store, shared.moment(&at), fingerprints, work)?;
+        if !done.batch.is_empty() {
+            store.write(done.batch)?;
+        }
+        if let Some(marks) = done.marks {
+            self.sync()?;
+            parts.ranges.marks.store(Arc::new(marks));
+        }
+        Ok(done.progress)
+    }
+
+    /// Saves the next start a scan of all records, unless the disk is nearly out of space.
+    fn save_fingerprints(&mut self) -> Result<(), StoreError> {
+        let parts = &self.shared.parts;
+        let batch = parts.ranges.fingerprints.save();
+        if batch.is_empty() || !parts.disk.takes_copies() {
+            return Ok(());
+        }
+        Plain(&*parts.engine).write(batch)?;
+        self.sync()
+    }
+
     fn write(&mut self, jobs: Vec<WriteJob>) -> Result<(), StoreError> {
         let shared = self.shared.clone();
         let parts = &shared.parts;
@@ -194,9 +234,10 @@ impl Writer {
             .flat_map(|job| job.mutations.iter().map(|m| (job.epoch, m)));
         let count = jobs.iter().map(|job| job.mutations.len() as u64).sum();
         let stamp = self.clock.reserve(clock::now_ms(), count);
-        let served = parts.current.load();
-        let moment = shared.write_moment(&served, stamp);
+        let at = shared.snapshot();
+        let (served, moment) = (&at.served, shared.write_moment(&at, stamp));
         let decided = parts.replica.decide(&store, moment, mutations)?;
+        decided.index(&parts.ranges.fingerprints);
         shared.note_damaged(&decided.damaged);
         self.note_crowded(&decided.crowded, &served.view);
         let mutations = jobs.iter().flat_map(|job| &job.mutations);

@@ -107,19 +107,18 @@ async fn what_is_kept_for_a_server_goes_to_it_once_it_is_there() {
 }
 
 #[tokio::test]
-async fn what_was_kept_for_too_long_is_set_aside_and_told_until_all_owners_have_it() {
+async fn a_hint_that_an_earlier_release_quarantined_is_listed_until_all_replicas_have_it() {
     let mut cluster = Many::prepare(2, |mut config| {
         config.limits.deliver_ms = 20;
-        config.limits.sweep_ms = 10;
         config
     });
     cluster.start(0).await;
     cluster.stop(0).await;
     let old = record("old", None);
     let kept = StoredHint {
-        since_ms: now_ms() - annulet_protocol::limits::HINT_AGE_MS_MAX - 60_000,
+        since_ms: now_ms() - annulet_protocol::limits::GRACE_MS,
         epoch: 1,
-        aside: false,
+        aside: true,
         owners: vec![NodeId(1)],
         record: HintRecord::Lww(old.clone()),
     };

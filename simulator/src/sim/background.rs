@@ -375,6 +375,8 @@ impl World {
             Task::ExpireSiblings { .. } => "siblings_expired",
             Task::Spread { .. } => "spread",
             Task::Copied { .. } => "copied",
+            Task::Repaired { .. } => "repaired",
+            Task::Quarantine { .. } => "quarantined",
             Task::Vacate { .. } => "vacated",
             Task::Ready { .. } => "ready",
             Task::Handed { .. } => "handed",

@@ -23,6 +23,7 @@ use annulet_protocol::message::{Operation, Request};
 use annulet_protocol::register::message::{Accept, Prepare};
 use annulet_protocol::register::{Change, Condition, Register, Turn};
 use annulet_protocol::siblings::{Actor, Siblings, Write};
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::{Moment, Mutation};
 use annulet_replica::storage::layout::siblings::{self as layout, Marks};
 use annulet_replica::storage::{self, Family, Store};
@@ -240,6 +241,7 @@ impl World {
             disk_full: false,
             view: &at.view,
             unready: &[],
+            marks: RangeMarks::NONE,
         };
         let epoch = at.view.epoch;
         let mutations = mutations.iter().map(|mutation| (epoch, mutation));

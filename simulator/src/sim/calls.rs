@@ -263,6 +263,7 @@ impl World {
             Answer::Lacking(_) => "lacking",
             Answer::Page(_) => "page",
             Answer::Copied(_) => "copied",
+            Answer::Repair(_) => "repair",
             Answer::Promise(_) => "promise",
             Answer::Accepted(_) => "accepted",
             Answer::Outbid(_) => "outbid",

@@ -19,6 +19,7 @@ use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::{Answer, Read, RefusalKind};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Offer};
 use annulet_protocol::view::View;
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::Moment;
 use annulet_replica::storage::Store;
 use annulet_ring::metadata::Relation;
@@ -202,6 +203,7 @@ impl World {
             disk_full: at.disk_full,
             view: &at.view,
             unready: &at.unready,
+            marks: RangeMarks::NONE,
         };
         let read = Read::new(GROUP, key_bytes(0));
         let read = at.replica.read(&at.store, moment, [(epoch, &read)]);

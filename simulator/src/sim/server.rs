@@ -24,6 +24,7 @@ use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::OwnershipChange;
+use annulet_replica::repair::marks::RangeMarks;
 use annulet_replica::rules::{Demand, Moment, Mutation, ReadAnswers, Replica};
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
@@ -362,6 +363,7 @@ impl World {
             disk_full: at.disk_full,
             view: &at.view,
             unready: &at.unready,
+            marks: RangeMarks::NONE,
         };
         // Each by itself, in the order of the request: as one moment it is all the same.
         let mut all = Vec::new();
@@ -406,6 +408,7 @@ impl World {
             disk_full: at.disk_full,
             view: &view,
             unready: &at.unready,
+            marks: RangeMarks::NONE,
         };
         let kept = Kept::before(&at.store, &view, writes);
         let decided = at.replica.decide(
@@ -515,6 +518,7 @@ impl World {
                 Operation::Write(write) => match write.source {
                     Source::FirstHand => "write_first_hand",
                     Source::Repair => "write_repair",
+                    Source::Handoff => "write_handoff",
                 },
                 Operation::Hint(_) => "hint",
                 Operation::Mint(mint) if mint.owners.is_empty() => "mint",
@@ -531,6 +535,7 @@ impl World {
                 Operation::Prepare(_) => "prepare",
                 Operation::Accept(_) => "accept",
                 Operation::Learn(_) => "learn",
+                Operation::Repair(_) => "repair",
                 Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);

@@ -12,11 +12,13 @@ use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::rebalance::CopiedEntry;
 use annulet_protocol::record::{Head, Record};
 use annulet_protocol::register::{self, Change, LOG_MAX, Log, Register, Turn};
+use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::siblings::merges::{Counter, Set};
 use annulet_protocol::siblings::message::{Found, Minted};
 use annulet_replica::rebalance::entry::StreamedEntry;
+use annulet_replica::repair::digest::Digest;
 use serde::Serialize;
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -89,7 +91,12 @@ fn operation_bytes(operation: &Operation) -> usize {
             check_register(&learn.head, &learn.log, &learn.value);
             learn.key.len() + learn.log.bytes().len() + learn.value.len()
         }
-        Operation::Unknown => 0,
+        Operation::Repair(RepairQuestion::Ranges(asked)) => asked.ranges.len(),
+        Operation::Repair(RepairQuestion::List(list)) => list.after.len() + list.last.len(),
+        Operation::Repair(RepairQuestion::Fetch(fetch)) => {
+            fetch.keys.iter().map(|key| key.len()).sum()
+        }
+        Operation::Repair(_) | Operation::Unknown => 0,
     }
 }
 
@@ -125,6 +132,15 @@ fn answer_bytes(answer: &Answer) -> usize {
             }
             written.answers.len() + written.refusals.len()
         }
+        Answer::Repair(RepairAnswer::States(states)) => states.states.len(),
+        Answer::Repair(RepairAnswer::Listed(page)) => page.keys.iter().map(|k| k.key.len()).sum(),
+        Answer::Repair(RepairAnswer::Fetched(fetched)) => {
+            for CopiedEntry { key, entry, .. } in &fetched.entries {
+                let _ = Digest::of(key, entry);
+            }
+            fetched.entries.iter().map(CopiedEntry::bytes).sum()
+        }
+        Answer::Repair(_) => 0,
         Answer::Copied(page) => {
             let entry_bytes = |entry: &CopiedEntry| {
                 for mode in [Mode::Lww, Mode::Siblings, Mode::Strong] {

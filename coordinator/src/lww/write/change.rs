@@ -146,6 +146,8 @@ impl Change {
     /// The owners changed: what was found out about them is forgotten.
     pub(super) fn restart(&mut self) {
         if let Self::Touch(touch) = self {
+            // It is fetched again, because it may have been deleted and purged meanwhile.
+            touch.record = None;
             touch.lacking.clear();
             touch.silent.clear();
             touch.asked = None;

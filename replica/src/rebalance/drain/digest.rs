@@ -5,6 +5,7 @@
 //! and once needlessly.
 
 use crate::rebalance::entry::StreamedEntry;
+use crate::repair::digest::record_dead_at;
 use crate::storage::layout;
 use crate::storage::layout::register as register_layout;
 use crate::storage::layout::siblings as siblings_layout;
@@ -74,7 +75,9 @@ impl RecordDigest {
         match (answer, self) {
             (Answer::Written(_), _) => Some(true),
             (Answer::Lacking(_), _) => Some(false),
-            (Answer::Absent(_), Self::Record(_)) => Some(false),
+            (Answer::Absent(absent), Self::Record(own)) => {
+                Some(record_dead_at(own) <= absent.floor)
+            }
             (Answer::FoundHead(head), Self::Record(own)) => at_least(head.freshness(own)),
             (Answer::Found(record), Self::Record(own)) => at_least(record.head.freshness(own)),
             (Answer::Promise(promise), Self::Register(own)) => {

@@ -10,6 +10,7 @@ mod turns;
 use super::clear::RangeClearer;
 use super::*;
 use crate::rebalance::ownership::RangeOwnership;
+use crate::repair::marks::RangeMarks;
 use crate::rules::{Moment, Mutation, ReadAnswers, Replica};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{Change, Family};
@@ -72,6 +73,7 @@ impl Cluster {
             disk_full: false,
             view: &self.view,
             unready: &self.unready,
+            marks: RangeMarks::NONE,
         }
     }
 

@@ -235,7 +235,7 @@ fn records_of_buckets_that_are_gone_go_and_those_of_buckets_to_come_stay() {
 }
 
 #[test]
-fn hints_that_are_too_old_are_set_aside() {
+fn hints_are_not_quarantined_for_their_age() {
     let mut rig = Rig::new();
     let write = put(GROUP, "k", NOW_MS, text("v"));
     let hint = Hint {
@@ -246,13 +246,10 @@ fn hints_that_are_too_old_are_set_aside() {
         record: write.record,
     };
     assert_eq!(rig.mutate(Mutation::Hint(hint)), WRITTEN);
-    rig.now_ms += annulet_protocol::limits::HINT_AGE_MS_MAX;
+    rig.now_ms += 100 * annulet_protocol::limits::GRACE_MS;
     assert_eq!(rig.sweep(), 0);
-    rig.now_ms += 1;
-    assert_eq!(rig.sweep(), 1);
     let tally = crate::hints::store::Tally::of(&rig.store).unwrap();
-    assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
-    assert_eq!(rig.sweep(), 0, "once");
+    assert_eq!((tally.aside, tally.waiting.len()), (0, 1));
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The storage format of `siblings` records. Sizes are in bytes, and all numbers are big-endian.
 //!
 //! 1. A format byte and a flags byte.
-//! 2. If flagged, the timestamp that replaces the epoch in this node's actor id (8).
+//! 2. If flagged, the timestamp that replaces the epoch in this node's actor id (8). If flagged,
+//!    the `closed` mark at the record's last change (8).
 //! 3. The encoded record. If its values are flagged as separate, instead the values' checksum (8),
 //!    their length (8) and the record without values. The full record is then in [`Values`] under
 //!    the same key, prefixed with that checksum.
@@ -20,9 +21,10 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) const FORMAT: u8 = 5;
 const APART: u8 = 1;
 const TENURE: u8 = 1 << 1;
-const KNOWN_FLAGS: u8 = APART | TENURE;
+const CHANGED: u8 = 1 << 2;
+const KNOWN_FLAGS: u8 = APART | TENURE | CHANGED;
 /// Most bytes before a record.
-const HEAD_BYTES_MAX: usize = 26;
+const HEAD_BYTES_MAX: usize = 34;
 
 /// A decoded `siblings` entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,10 @@ pub struct Marks {
     /// Takes the place of the epoch in the server's actor: the record is kept for others, or was
     /// put together anew after it was lost.
     pub tenure: Option<Stamp>,
+    /// The range's `closed` mark when the record last changed. Deleting an old value adds no new
+    /// timestamp, so the record stays until the floor has passed this mark. By then every replica
+    /// has merged the change.
+    pub changed: Option<Stamp>,
 }
 
 /// The entry of a record, and its values if they lie apart.
@@ -80,12 +86,14 @@ pub fn encode_apart(record: &Siblings, apart: Apart, marks: Marks) -> Bytes {
 
 /// What comes before the record.
 fn head(marks: Marks, apart: Option<Apart>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
-    let Marks { tenure } = marks;
+    let Marks { tenure, changed } = marks;
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
-    let flags = flag(apart.is_some(), APART) | flag(tenure.is_some(), TENURE);
+    let flags = flag(apart.is_some(), APART)
+        | flag(tenure.is_some(), TENURE)
+        | flag(changed.is_some(), CHANGED);
     let mut head = SmallVec::from_slice(&[FORMAT, flags]);
-    if let Some(tenure) = tenure {
-        head.extend_from_slice(&tenure.0.to_be_bytes());
+    for stamp in [tenure, changed].into_iter().flatten() {
+        head.extend_from_slice(&stamp.0.to_be_bytes());
     }
     if let Some(apart) = apart {
         head.extend_from_slice(&apart.checksum.to_be_bytes());
@@ -138,6 +146,7 @@ fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
     };
     let marks = Marks {
         tenure: number(TENURE)?.map(Stamp),
+        changed: number(CHANGED)?.map(Stamp),
     };
     let apart = match (number(APART)?, number(APART)?) {
         (Some(checksum), Some(value_bytes)) => Some(Apart {
@@ -192,6 +201,7 @@ mod tests {
     fn the_disk_format_never_changes() {
         let marks = Marks {
             tenure: Some(Stamp(6)),
+            changed: Some(Stamp(5)),
         };
         let (entry, values) = encode(&record(1), marks);
         let hex: String = entry.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -216,7 +226,7 @@ mod tests {
             length in 0usize..9_000, tenure: Option<u64>
         ) {
             let record = record(length);
-            let marks = Marks { tenure: tenure.map(Stamp) };
+            let marks = Marks { tenure: tenure.map(Stamp), changed: tenure.map(|t| Stamp(t / 2)) };
             let (entry, values) = encode(&record, marks);
             let stored = decode(entry).expect("just encoded");
             prop_assert_eq!(stored.marks, marks);

@@ -65,6 +65,7 @@ fn quiet<'a>(
         unspread: 0,
         handing_over: 0,
         undecided: false,
+        lags: const { &BTreeMap::new() },
     }
 }
 
@@ -310,4 +311,26 @@ fn the_guide_shows_reasons_as_they_are_told() {
         let told = format!("\n- {}\n", reason.describe(&view));
         assert!(guide.contains(&told), "{told}");
     }
+}
+
+#[test]
+fn a_peer_that_has_not_pulled_recently_delays_a_stop() {
+    let (view, hints) = (one_region(4), BTreeMap::new());
+    let peers = (2..=4).map(|id| (NodeId(id), view.epoch)).collect();
+    let lag = |id, lag_ms, compared| {
+        let mut lag = RepairLag::default();
+        (lag.lag_ms, lag.compared) = (lag_ms, compared);
+        (NodeId(id), lag)
+    };
+    let long_ms = REPAIR_LAG_MS_MAX + 1;
+    let lags = &[lag(2, 5, false), lag(3, long_ms, true), lag(4, 5_000, true)].into();
+    let known = StopInput {
+        lags,
+        ..quiet(&view, &peers, &hints)
+    };
+    let expected = [(2, None), (3, Some(long_ms))];
+    assert_eq!(
+        reasons(&known),
+        expected.map(|(id, ms)| Reason::RepairLag(NodeId(id), ms))
+    );
 }

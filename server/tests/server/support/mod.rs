@@ -53,6 +53,8 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         known: None,
         peer_address: None,
         feature_level: annulet_protocol::features::BASE,
+        repair_lag: None,
+        recovering: false,
     }
 }
 

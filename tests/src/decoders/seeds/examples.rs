@@ -204,6 +204,8 @@ pub(super) fn hello() -> Hello {
         }),
         peer_address: None,
         feature_level: PURGE,
+        repair_lag: None,
+        recovering: false,
     }
 }
 

@@ -154,6 +154,7 @@ fn add_replies(seeds: &mut Seeds) {
         ],
         reached: Some("reached".into()),
         keys: vec![page_key(Some(5)), page_key(None)],
+        floor: Stamp::default(),
     };
     let floor = Stamp::at(6);
     let copied = copied(&stored);

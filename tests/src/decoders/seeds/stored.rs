@@ -201,6 +201,7 @@ fn add_siblings(seeds: &mut Seeds) {
 fn add_stored_siblings(seeds: &mut Seeds, first: &Siblings, two: Siblings) {
     let marks = siblings_layout::Marks {
         tenure: Some(Stamp(7)),
+        changed: None,
     };
     let apart = siblings_layout::Apart {
         checksum: 5,

@@ -1,0 +1,249 @@
+//! Anti-entropy between replicas, and the repair status that a node reports to operators.
+//!
+//! A replica pulls from each of its peers. It asks for the state of their shared ranges, narrows a
+//! difference down with [`Parts`], finds the keys with [`List`], and gets them with [`Fetch`].
+
+pub mod status;
+
+use crate::bounded;
+use crate::clock::Stamp;
+use crate::hash::KeyHash;
+use crate::limits::PAGE_ENTRIES_MAX;
+use crate::message::is_false;
+use crate::names::tagged;
+use crate::rebalance::CopiedEntry;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The most ranges in one [`Ranges`] question.
+pub const RANGES_MAX: usize = 2_048;
+/// The most keys in one [`Listed`] answer or [`Fetch`] question.
+pub const KEYS_MAX: usize = PAGE_ENTRIES_MAX as usize;
+/// The number of equal parts into which [`Parts`] divides a token range.
+pub const FANOUT: usize = 32;
+
+/// The keys of one bucket in one partition: the unit of comparison and purging.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(u32, u32)", into = "(u32, u32)")]
+pub struct RangeId {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The partition's number.
+    pub partition: u32,
+}
+
+impl From<(u32, u32)> for RangeId {
+    fn from((bucket, partition): (u32, u32)) -> Self {
+        Self { bucket, partition }
+    }
+}
+
+impl From<RangeId> for (u32, u32) {
+    fn from(range: RangeId) -> Self {
+        (range.bucket, range.partition)
+    }
+}
+
+tagged! {
+    /// An anti-entropy question. Only nodes may ask.
+    pub enum RepairQuestion {
+        /// Report the fingerprints and marks of whole ranges.
+        Ranges(Ranges) = "ranges",
+        /// Report the fingerprints of the parts of a token range.
+        Parts(Parts) = "parts",
+        /// List the keys of a token range, unless they match a digest.
+        List(List) = "list",
+        /// Send stored records.
+        Fetch(Fetch) = "fetch",
+    }
+}
+
+tagged! {
+    /// The answer to a [`RepairQuestion`].
+    pub enum RepairAnswer {
+        /// Answers [`Ranges`].
+        States(States) = "states",
+        /// Answers [`Parts`], in ring order.
+        Fingerprints(Box<[u64; FANOUT]>) = "fingerprints",
+        /// Answers [`List`].
+        Listed(Listed) = "listed",
+        /// Answers [`Fetch`].
+        Fetched(Fetched) = "fetched",
+    }
+}
+
+/// Asks for the state of ranges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ranges {
+    /// The partition count that the partition numbers refer to.
+    pub partitions: u32,
+    /// At most [`RANGES_MAX`].
+    #[serde(deserialize_with = "bounded::list::<RANGES_MAX, _, _>")]
+    pub ranges: Vec<RangeId>,
+}
+
+/// The state of the requested ranges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct States {
+    /// The node's clock, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// One per range. `None`: the node is not a current replica under the request's epoch.
+    #[serde(deserialize_with = "bounded::list::<RANGES_MAX, _, _>")]
+    pub states: Vec<Option<RangeState>>,
+}
+
+/// One replica's state of one range. The marks are durable, and the fingerprint is at least as
+/// recent as the marks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PackedState", into = "PackedState")]
+pub struct RangeState {
+    /// `None` while the replica is still indexing the range.
+    pub fingerprint: Option<u64>,
+    /// The replica accepts no new write at or below this timestamp.
+    pub closed: Stamp,
+    /// The replica has every write at or below this timestamp that any replica accepted.
+    pub merged: Stamp,
+    /// The replica may have purged tombstones at or below this timestamp.
+    pub floor: Stamp,
+    /// The replica still holds records that its floor allows it to purge.
+    pub purging: bool,
+    /// The replica may have lost acknowledged writes or marks, and has not yet recovered them.
+    pub recovering: bool,
+}
+
+/// A state is sent for every shared range every few seconds, so it travels without field names.
+/// `merged` and `floor` are distances below `closed`, which are usually zero.
+type PackedState = (Option<u64>, Stamp, u64, u64, u8);
+const PURGING: u8 = 1;
+const RECOVERING: u8 = 1 << 1;
+
+impl From<PackedState> for RangeState {
+    fn from((fingerprint, closed, merged, floor, flags): PackedState) -> Self {
+        Self {
+            fingerprint,
+            closed,
+            merged: Stamp(closed.0.saturating_sub(merged)),
+            floor: Stamp(closed.0.saturating_sub(floor)),
+            purging: flags & PURGING != 0,
+            recovering: flags & RECOVERING != 0,
+        }
+    }
+}
+
+impl From<RangeState> for PackedState {
+    fn from(state: RangeState) -> Self {
+        let below = |mark: Stamp| state.closed.0.saturating_sub(mark.0);
+        let flags = (u8::from(state.purging) * PURGING) | (u8::from(state.recovering) * RECOVERING);
+        let (merged, floor) = (below(state.merged), below(state.floor));
+        (state.fingerprint, state.closed, merged, floor, flags)
+    }
+}
+
+/// Asks for the fingerprints of the [`FANOUT`] parts of a partition, or of one such part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Parts {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The first position.
+    pub from: KeyHash,
+    /// The last position.
+    pub until: KeyHash,
+}
+
+/// Asks for the keys of a token range within one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct List {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The first position.
+    pub from: KeyHash,
+    /// The last position.
+    pub until: KeyHash,
+    /// List only keys after this storage key. Empty: from the first position.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub after: Bytes,
+    /// List only keys up to this storage key. Empty: up to the last position.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub last: Bytes,
+    /// The fingerprint of the asker's records there. If it matches, no keys are listed.
+    pub digest: u64,
+}
+
+/// One page of keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listed {
+    /// In storage key order, without records that the replica is about to purge.
+    #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    pub keys: Vec<ListedKey>,
+    /// The storage key at which the page ends. `None`: it extends to the last position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<Bytes>,
+}
+
+/// A key, and enough of its record to decide whether to fetch it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedKey {
+    /// The storage key.
+    pub key: Bytes,
+    /// The record's fingerprint.
+    pub digest: u64,
+    /// The version's timestamp in an `lww` bucket, and otherwise zero.
+    pub stamp: Stamp,
+    /// The record has no value, so a replica with a full disk can still accept it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub empty: bool,
+}
+
+/// Asks for stored records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fetch {
+    /// Storage keys, at most [`KEYS_MAX`].
+    #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    pub keys: Vec<Bytes>,
+    /// The answer ends with the record that reaches this size.
+    pub bytes_max: u32,
+}
+
+/// Stored records, unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Fetched {
+    /// The number of requested keys that this answer covers, from the first.
+    pub count: u32,
+    /// The records of those keys. An absent key has none.
+    #[serde(deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    pub entries: Vec<CopiedEntry>,
+    /// The keys that the replica could not read, or does not replicate.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<KEYS_MAX, _, _>"
+    )]
+    pub failed: Vec<Bytes>,
+}
+
+impl RepairAnswer {
+    /// The approximate encoded size, in bytes.
+    pub fn bytes(&self) -> usize {
+        const STATE_BYTES: usize = 24;
+        const NAMES_BYTES: usize = 48;
+        match self {
+            Self::States(states) => STATE_BYTES * states.states.len(),
+            Self::Fingerprints(_) => 9 * FANOUT,
+            Self::Listed(listed) => listed.keys.iter().map(|k| NAMES_BYTES + k.key.len()).sum(),
+            Self::Fetched(fetched) => fetched.entries.iter().map(CopiedEntry::bytes).sum(),
+            Self::Unknown => 0,
+        }
+    }
+}
+
+impl RepairQuestion {
+    /// The most bytes that answering it reads from disk, for throttling.
+    pub fn cost_bytes(&self) -> usize {
+        const LIST_BYTES: usize = 16 << 10;
+        match self {
+            Self::List(_) => LIST_BYTES,
+            Self::Fetch(fetch) => fetch.bytes_max.min(crate::limits::PAGE_BYTES_MAX) as usize,
+            Self::Ranges(_) | Self::Parts(_) | Self::Unknown => 0,
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! The repair status of a node, and the request that starts a full repair.
+
+use crate::bounded;
+use crate::codec::{self, DecodeError};
+use crate::ids::{ClusterId, NodeId};
+use crate::limits::{BUCKETS_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::names::named;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The most peers, and the most purge delays, that one report lists.
+pub const LISTED_MAX: usize = 64;
+
+/// A node's anti-entropy and purge status: the reply to `GET /v1/repair`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RepairReport {
+    /// The reporting node.
+    pub node: NodeId,
+    /// The repair lag behind each peer, longest first. At most [`LISTED_MAX`].
+    #[serde(deserialize_with = "bounded::list::<LISTED_MAX, _, _>")]
+    pub lags: Vec<RepairLag>,
+    /// The number of ranges that the node does not serve until it has recovered them.
+    pub recovering_ranges: u64,
+    /// The reasons why records that are due are not being purged. At most [`LISTED_MAX`].
+    #[serde(deserialize_with = "bounded::list::<LISTED_MAX, _, _>")]
+    pub purge_delays: Vec<PurgeDelay>,
+    /// The size of the node's share of each bucket.
+    #[serde(deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>")]
+    pub buckets: Vec<BucketShare>,
+    /// The progress of the latest full repair since the node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_repair: Option<FullRepair>,
+}
+
+/// How far a node may be behind one peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RepairLag {
+    /// The peer.
+    pub peer: NodeId,
+    /// The node has every write that the peer held this many milliseconds ago. Before the first
+    /// complete comparison, it is the time since the node first tried.
+    pub lag_ms: u64,
+    /// Whether a comparison with the peer has completed since the node started.
+    pub compared: bool,
+}
+
+/// A reason why purging is delayed in one bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PurgeDelay {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The reason.
+    pub cause: PurgeDelayCause,
+    /// The node that causes the delay, if one does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeId>,
+}
+
+impl PurgeDelay {
+    /// A delay in the bucket with this number.
+    pub fn new(bucket: u32, cause: PurgeDelayCause, node: Option<NodeId>) -> Self {
+        Self {
+            bucket,
+            cause,
+            node,
+        }
+    }
+}
+
+named! {
+    /// The causes of a [`PurgeDelay`].
+    #[non_exhaustive]
+    pub enum PurgeDelayCause {
+        /// The cluster's feature level is too low, because some nodes are not upgraded.
+        FeatureLevel = "feature_level",
+        /// A replica is unreachable.
+        Unreachable = "unreachable",
+        /// A replica is recovering after a crash.
+        Recovering = "recovering",
+        /// The data is being rebalanced.
+        Rebalancing = "rebalancing",
+        /// A replica's records could not be merged, because of corruption or a full disk.
+        Unrepaired = "unrepaired",
+        /// The node's clock disagrees with its peers' clocks.
+        Clock = "clock",
+        /// A replica returned recently, and hints for it may still be on their way.
+        Settling = "settling",
+        /// A cause that this version does not recognize.
+        Other = "other",
+    }
+    else Other
+}
+
+/// The part of a bucket that one node holds and has indexed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BucketShare {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The share of the ring that the figures cover, in parts per billion.
+    pub ring_ppb: u64,
+    /// The keys that have a value, including values that expired recently.
+    pub keys: u64,
+    /// The bytes of those keys and their values.
+    pub bytes: u64,
+}
+
+/// The progress of a full repair on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FullRepair {
+    /// Identifies the request. A later request has a higher number and includes unfinished ones.
+    pub number: u64,
+    /// The number of ranges to scan and compare.
+    pub ranges: u64,
+    /// The number of ranges scanned so far.
+    pub scanned: u64,
+    /// The records received from other replicas since the request.
+    pub records: u64,
+    /// Whether the repair has ended.
+    pub finished: bool,
+    /// The number of ranges that could not be compared with every other replica.
+    pub failed: u64,
+}
+
+/// Starts a full repair on one node: the body of `POST /v1/repair/start`. The reply is a
+/// [`FullRepair`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairRequest {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The number of the only bucket to repair. `None`: all buckets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<u32>,
+}
+
+impl RepairReport {
+    /// Decodes a reply.
+    ///
+    /// # Errors
+    /// If it is malformed or exceeds a limit.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let report: Self = decode(bytes)?;
+        codec::no_more("lags", report.lags.len(), LISTED_MAX)?;
+        codec::no_more("purge delays", report.purge_delays.len(), LISTED_MAX)?;
+        codec::no_more("buckets", report.buckets.len(), BUCKETS_MAX)?;
+        Ok(report)
+    }
+}
+
+impl FullRepair {
+    /// Decodes a reply.
+    ///
+    /// # Errors
+    /// If it is malformed or too long.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        decode(bytes)
+    }
+}
+
+impl RepairRequest {
+    /// Decodes a request.
+    ///
+    /// # Errors
+    /// If it is malformed or too long.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        decode(bytes)
+    }
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    codec::limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
+    codec::decode(bytes)
+}

@@ -1,0 +1,97 @@
+//! For each peer: since when it has been reachable, and how far this node may be behind it.
+
+use super::{Findings, Local};
+use crate::repair::maintenance::standing_in;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::repair::RangeId;
+use annulet_protocol::repair::status::{LISTED_MAX, RepairLag};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The nodes that share a range with this one. All times are monotonic milliseconds.
+#[derive(Debug, Default)]
+pub(super) struct Peers(BTreeMap<NodeId, Peer>);
+
+#[derive(Debug, Default)]
+struct Peer {
+    first_tried_ms: u64,
+    reachable_since_ms: Option<u64>,
+    /// The start of the last cycle in which the peer answered throughout.
+    pulled_ms: Option<u64>,
+    /// The ranges that failed in that cycle, and when each was last pulled.
+    unpulled: BTreeMap<RangeId, Option<u64>>,
+}
+
+impl Peer {
+    fn pulled_ms(&self, range: RangeId) -> Option<u64> {
+        self.unpulled.get(&range).copied().unwrap_or(self.pulled_ms)
+    }
+}
+
+impl Peers {
+    /// Since when a peer has answered in every cycle.
+    pub(super) fn reachable_since_ms(&self, peer: NodeId) -> Option<u64> {
+        self.0.get(&peer)?.reachable_since_ms
+    }
+
+    /// When a range was last pulled from a peer.
+    pub(super) fn pulled_ms(&self, peer: NodeId, range: RangeId) -> Option<u64> {
+        self.0.get(&peer)?.pulled_ms(range)
+    }
+
+    /// Adds the peers that no cycle has tried yet, so that their lag counts from the start.
+    pub(super) fn expect<S>(&mut self, local: &Local<'_, S>) {
+        let (view, node) = (local.moment.view, local.replica.node);
+        let ranges = local.current_ranges();
+        let owners =
+            ranges.filter_map(|(range, _)| standing_in((view, local.moment.marks), node, range));
+        for (_, owners) in owners {
+            for peer in owners.regions.iter().flat_map(|list| &list.nodes) {
+                self.0.entry(*peer).or_insert_with(|| Peer {
+                    first_tried_ms: local.mono_ms,
+                    ..Peer::default()
+                });
+            }
+        }
+        self.0.remove(&node);
+    }
+
+    pub(super) fn end_cycle(&mut self, findings: &Findings) {
+        let mut before = std::mem::take(&mut self.0);
+        let peers = findings.unpulled.iter();
+        for (node, unpulled) in peers.filter(|(node, _)| !findings.outdated.contains(node)) {
+            let mut peer = before.remove(node).unwrap_or_else(|| Peer {
+                first_tried_ms: findings.began_ms,
+                ..Peer::default()
+            });
+            if findings.silent.contains(node) {
+                peer.reachable_since_ms = None;
+            } else {
+                let since = |range: &RangeId| (*range, peer.pulled_ms(*range));
+                peer.unpulled = unpulled.iter().map(since).collect();
+                peer.pulled_ms = Some(findings.began_ms);
+                peer.reachable_since_ms.get_or_insert(findings.began_ms);
+            }
+            self.0.insert(*node, peer);
+        }
+    }
+
+    /// The lag behind each peer, longest first.
+    pub(super) fn lags(&self, mono_ms: u64) -> Vec<RepairLag> {
+        let lag = |(node, peer): (&NodeId, &Peer)| {
+            let oldest = peer
+                .unpulled
+                .values()
+                .fold(peer.pulled_ms, |a, b| a.min(*b));
+            let mut lag = RepairLag::default();
+            lag.peer = *node;
+            lag.lag_ms = mono_ms.saturating_sub(oldest.unwrap_or(peer.first_tried_ms));
+            lag.compared = oldest.is_some();
+            lag
+        };
+        let mut lags: Vec<_> = self.0.iter().map(lag).collect();
+        lags.sort_by_key(|lag| (lag.compared, Reverse(lag.lag_ms)));
+        lags.truncate(LISTED_MAX);
+        lags
+    }
+}

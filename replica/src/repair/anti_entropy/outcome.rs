@@ -1,0 +1,173 @@
+//! The marks that follow from a pass: the end of a range's recovery, or the next step of its proof.
+
+use super::lag::Peers;
+use super::pass::{Compared, Pass};
+use super::{Findings, Local, Timing};
+use crate::rebalance::stream::is_lost;
+use crate::repair::maintenance::MarkChange;
+use crate::repair::marks::Marks;
+use crate::repair::proof::{Closing, Report};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::features;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
+use std::collections::BTreeMap;
+
+/// Each round ends with a scan of the range. Rounds are spaced so that the scans of one bucket
+/// read at most this many records per second on average.
+const SCANNED_PER_SECOND: u64 = 20_000;
+/// Otherwise they are an eighth of the grace period apart, but at most this many milliseconds.
+const SPACING_MS_MAX: u64 = 3_600_000;
+
+pub(super) struct Policy<'a> {
+    pub(super) timing: Timing,
+    pub(super) peers: &'a Peers,
+    /// Since when the wall clock has run without a jump, by the monotonic clock.
+    pub(super) steady_ms: u64,
+}
+
+impl Policy<'_> {
+    /// Notes the results of a finished pass, and returns the marks that change.
+    pub(super) fn conclude<S>(
+        &self,
+        local: &Local<'_, S>,
+        pass: &Pass,
+        findings: &mut Findings,
+    ) -> Vec<MarkChange> {
+        let mut entries = BTreeMap::<u32, u64>::new();
+        for compared in &pass.ranges {
+            let totals = local.totals(compared.range);
+            *entries.entry(compared.range.bucket).or_default() += totals.map_or(0, |t| t.entries);
+        }
+        let now_ms = local.moment.now_ms.min(pass.time_ms);
+        let mut changes = Vec::new();
+        for compared in &pass.ranges {
+            for (peer, report) in &compared.peers {
+                let unpulled = findings.unpulled.entry(*peer).or_default();
+                unpulled.extend((!report.pulled).then_some(compared.range));
+            }
+            let own = compared.standing.marks;
+            let marks = match compared.standing.loss.is_some() || own.stale {
+                true => recovered(local, compared),
+                false => {
+                    let entries = entries[&compared.range.bucket];
+                    self.proved(local, compared, (now_ms, entries), findings)
+                }
+            };
+            findings.hurry |= compared.postponed || marks != own;
+            changes.extend((marks != own).then_some(MarkChange {
+                range: compared.range,
+                since: compared.owners.epoch,
+                discard: None,
+                marks,
+            }));
+        }
+        changes
+    }
+
+    /// The marks after the next step of the proof. `entries` is the size of the bucket here.
+    fn proved<S>(
+        &self,
+        local: &Local<'_, S>,
+        compared: &Compared,
+        (now_ms, entries): (u64, u64),
+        findings: &mut Findings,
+    ) -> Marks {
+        let (view, range, own) = (local.moment.view, compared.range, compared.standing.marks);
+        let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
+        let latest = Stamp::at(now_ms.saturating_sub(grace_ms));
+        let due = local.totals(range).map(|totals| totals.due);
+        let is_due = due.is_some_and(|due| own.floor < due && due <= latest);
+        let is_open = own.closed > own.floor;
+        let delay = self.delay(local, compared, grace_ms);
+        if let Some((cause, node)) = delay.filter(|_| is_due || is_open) {
+            let delay = PurgeDelay::new(range.bucket, cause, node);
+            findings.delays.insert(delay);
+        }
+        if let Some((Cause::FeatureLevel | Cause::Rebalancing, _)) = delay {
+            return own;
+        }
+        findings.hurry |= is_open && delay.is_none();
+        let spacing_ms = (grace_ms / 8)
+            .min(SPACING_MS_MAX)
+            .max(self.timing.interval_ms)
+            .max(entries * 1_000 / SCANNED_PER_SECOND);
+        let is_spaced = own.closed.millis() + spacing_ms <= latest.millis();
+        let closing = Closing {
+            wanted: (is_due && is_spaced && !is_open && delay.is_none()).then_some(latest),
+            limit: Stamp::at(now_ms),
+        };
+        let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
+        local.replica.advance(own, &reports, closing)
+    }
+
+    /// Why this replica does not start a round for a range now.
+    fn delay<S>(
+        &self,
+        local: &Local<'_, S>,
+        compared: &Compared,
+        grace_ms: u64,
+    ) -> Option<(Cause, Option<NodeId>)> {
+        let view = local.moment.view;
+        if view.feature_level() < features::PURGE {
+            return Some((Cause::FeatureLevel, None));
+        }
+        if view.table.joint(compared.range.partition).is_some() {
+            return Some((Cause::Rebalancing, None));
+        }
+        if !local.moment.clock_trusted {
+            return Some((Cause::Clock, Some(local.replica.node)));
+        }
+        let settle_ms = grace_ms.min(self.timing.settle_ms_max);
+        let is_settled = |since_ms: u64| since_ms + settle_ms <= local.mono_ms;
+        let of_peer = |(peer, report): &(NodeId, Report)| {
+            let cause = match report.state {
+                None => Cause::Unreachable,
+                Some(state) if state.recovering => Cause::Recovering,
+                Some(_) if !report.pulled && !compared.postponed => Cause::Unrepaired,
+                Some(_) if self.peers.reachable_since_ms(*peer).is_some_and(is_settled) => {
+                    return None;
+                }
+                Some(_) => Cause::Settling,
+            };
+            Some((cause, Some(*peer)))
+        };
+        let delay = compared.peers.iter().filter_map(of_peer).min();
+        let own = (Cause::Settling, Some(local.replica.node));
+        delay.or((!is_settled(self.steady_ms)).then_some(own))
+    }
+}
+
+/// The marks of a recovering range after a pass.
+///
+/// A quorum that counted this replica has majority - 1 other members, so any n - majority + 1 of
+/// the others include one of them. That must hold across all regions and within this node's own.
+fn recovered<S>(local: &Local<'_, S>, compared: &Compared) -> Marks {
+    let (view, node) = (local.moment.view, local.replica.node);
+    let mut marks = compared.standing.marks;
+    let pulled = || compared.peers.iter().filter(|(_, report)| report.pulled);
+    let states = || pulled().filter_map(|(_, report)| report.state);
+    marks.closed = states().fold(marks.closed, |closed, state| closed.max(state.closed));
+    if let Some(floor) = compared.outrun {
+        if !states().any(|state| state.merged >= floor) {
+            return marks;
+        }
+        (marks.merged, marks.floor) = (floor, floor);
+    }
+    let is_enough = |replicas: &[NodeId]| {
+        let has = |peer: &&NodeId| pulled().any(|(node, _)| node == *peer);
+        let others = || replicas.iter().filter(|other| **other != node);
+        let needed = match local.replica.recovers_from_one() {
+            true => 1,
+            false => replicas.len() - replicas.len() / 2,
+        };
+        let mut left = others().filter(|other| !is_lost(view, **other));
+        others().filter(has).count() >= needed || left.all(|other| has(&other))
+    };
+    let lists = || compared.owners.regions.iter().map(|list| &list.nodes);
+    let all: Vec<_> = lists().flatten().copied().collect();
+    if is_enough(&all) && lists().filter(|l| l.contains(&node)).all(|l| is_enough(l)) {
+        (marks.stale, marks.recovered) = (false, true);
+    }
+    marks
+}

@@ -1,0 +1,420 @@
+//! One pass over a group of ranges: asks every other replica for its state, then pulls from those
+//! that differ. A range pulls from one replica at a time, so a missing record is fetched once.
+
+use super::lag::Peers;
+use super::pull::{Probe, Pull};
+use super::{Action, Findings, Local};
+use crate::rebalance::stream::PAGE_BYTES;
+use crate::repair::maintenance::{Maintenance, MarkChange, standing_in};
+use crate::repair::marks::{Marks, Standing};
+use crate::repair::proof::Report;
+use crate::rules::{Moment, Task};
+use crate::storage::Store;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_protocol::repair::{Fetch, Fetched, RangeId, Ranges, RepairAnswer, RepairQuestion};
+use annulet_ring::placement::replicas::ReplicaSet;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// The most questions of each kind, and keys to fetch, in one request.
+const PARTS_MAX: usize = 256;
+const LISTS_MAX: usize = 16;
+const FETCHED_MAX: usize = 512;
+/// The most peers that are asked for keys or records at a time.
+const READERS_MAX: usize = 4;
+
+/// One range in a pass.
+#[derive(Debug)]
+pub(super) struct Compared {
+    pub(super) range: RangeId,
+    pub(super) standing: Standing,
+    pub(super) owners: ReplicaSet,
+    /// The other current replicas.
+    pub(super) peers: Vec<(NodeId, Report)>,
+    /// A peer's floor that is above this replica's `merged` mark. The records at or below it were
+    /// discarded.
+    pub(super) outrun: Option<Stamp>,
+    /// Some comparison was put off because a replica is still indexing or purging.
+    pub(super) postponed: bool,
+    /// The index in `peers` of the replica that is pulled from, or is next.
+    at: usize,
+    pull: Option<Pull>,
+}
+
+/// A question in flight, with the indices of the ranges that it concerns.
+#[derive(Debug)]
+enum Asked {
+    States(Vec<usize>),
+    Probe(usize, Probe),
+    Fetch(Vec<(usize, Bytes)>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    States,
+    Discard,
+    Pull,
+}
+
+#[derive(Debug)]
+pub(super) struct Pass {
+    pub(super) ranges: Vec<Compared>,
+    /// The lowest clock reading that a peer reported.
+    pub(super) time_ms: u64,
+    /// How long a comparison may be put off for a purge.
+    patience_ms: u64,
+    phase: Phase,
+    asked: BTreeMap<NodeId, Vec<Asked>>,
+    /// Fetched records, and the ranges of those that were submitted.
+    fetched: Vec<(usize, Task)>,
+    submitted: Vec<usize>,
+}
+
+/// The request to one peer, while it is assembled.
+#[derive(Default)]
+struct Request {
+    questions: Vec<(Asked, RepairQuestion)>,
+    parts: usize,
+    lists: usize,
+    fetch: Vec<(usize, Bytes)>,
+}
+
+impl Request {
+    fn reads(&self) -> bool {
+        self.lists > 0 || !self.fetch.is_empty()
+    }
+
+    /// Adds as much of a pull as fits. Keys are fetched before more are listed.
+    fn add(&mut self, store: &impl Store, (index, pull): (usize, &mut Pull), may_read: bool) {
+        if !pull.wanted.is_empty() {
+            let room = (FETCHED_MAX - self.fetch.len()) * usize::from(may_read);
+            let keys = pull.wanted.drain(..pull.wanted.len().min(room));
+            return self.fetch.extend(keys.map(|key| (index, key)));
+        }
+        while let Some(mut probe) = pull.probes.pop() {
+            let (count, most) = match probe {
+                Probe::Parts { .. } => (&mut self.parts, PARTS_MAX),
+                Probe::List { .. } => (&mut self.lists, LISTS_MAX * usize::from(may_read)),
+            };
+            if *count >= most {
+                return pull.probes.push(probe);
+            }
+            *count += 1;
+            if let Some(question) = pull.question(store, &mut probe) {
+                self.questions.push((Asked::Probe(index, probe), question));
+            }
+        }
+    }
+
+    fn finish(mut self) -> Vec<(Asked, RepairQuestion)> {
+        if !self.fetch.is_empty() {
+            let keys = self.fetch.iter().map(|(_, key)| key.clone()).collect();
+            let bytes_max = PAGE_BYTES as u32;
+            let question = RepairQuestion::Fetch(Fetch { keys, bytes_max });
+            self.questions.push((Asked::Fetch(self.fetch), question));
+        }
+        self.questions
+    }
+}
+
+impl Pass {
+    pub(super) fn new(
+        local: &Local<'_, impl Store>,
+        ranges: impl Iterator<Item = RangeId>,
+        patience_ms: u64,
+    ) -> Self {
+        let (Moment { view, marks, .. }, node) = (local.moment, local.replica.node);
+        let compared = |range| {
+            let (standing, owners) = standing_in((view, marks), node, range)?;
+            let current = owners.regions.iter().flat_map(|list| &list.nodes);
+            let peers = current.filter(|peer| **peer != node);
+            let peers = peers.map(|peer| (*peer, Report::default())).collect();
+            standing.complete.then_some(Compared {
+                range,
+                standing,
+                owners,
+                peers,
+                outrun: None,
+                postponed: false,
+                at: 0,
+                pull: None,
+            })
+        };
+        Self {
+            ranges: ranges.filter_map(compared).collect(),
+            time_ms: u64::MAX,
+            patience_ms,
+            phase: Phase::States,
+            asked: BTreeMap::new(),
+            fetched: Vec::new(),
+            submitted: Vec::new(),
+        }
+    }
+
+    /// The next action. `None`: the pass is over.
+    pub(super) fn next(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        findings: &mut Findings,
+        peers: &Peers,
+    ) -> Option<Action> {
+        if self.phase == Phase::States {
+            self.phase = Phase::Discard;
+            let questions = self.ask_states(local.partitions(), findings);
+            if let Some(action) = self.ask(questions) {
+                return Some(action);
+            }
+        }
+        if self.phase == Phase::Discard {
+            self.phase = Phase::Pull;
+            if let Some(work) = self.discard(local) {
+                return Some(Action::Maintain(work));
+            }
+        }
+        if !self.fetched.is_empty() {
+            let tasks;
+            (self.submitted, tasks) = std::mem::take(&mut self.fetched).into_iter().unzip();
+            return Some(Action::Merge(tasks));
+        }
+        loop {
+            let mut requests = BTreeMap::<NodeId, Request>::new();
+            let mut readers = 0;
+            for (index, compared) in self.ranges.iter_mut().enumerate() {
+                compared.advance(local, (findings, peers), self.patience_ms);
+                let Some(pull) = &mut compared.pull else {
+                    continue;
+                };
+                let request = requests.entry(compared.peers[compared.at].0).or_default();
+                let was_reading = request.reads();
+                request.add(
+                    local.store,
+                    (index, pull),
+                    was_reading || readers < READERS_MAX,
+                );
+                readers += usize::from(request.reads() && !was_reading);
+            }
+            if requests.is_empty() {
+                return None;
+            }
+            let requests = requests.into_iter();
+            let questions = requests.map(|(peer, request)| (peer, request.finish()));
+            if let Some(action) = self.ask(questions.collect()) {
+                return Some(action);
+            }
+        }
+    }
+
+    fn ask_states(
+        &self,
+        partitions: u32,
+        findings: &mut Findings,
+    ) -> Vec<(NodeId, Vec<(Asked, RepairQuestion)>)> {
+        let mut shared = BTreeMap::<NodeId, Vec<usize>>::new();
+        for (index, compared) in self.ranges.iter().enumerate() {
+            for (peer, _) in &compared.peers {
+                shared.entry(*peer).or_default().push(index);
+            }
+        }
+        shared.retain(|peer, _| !findings.silent.contains(peer));
+        let question = |(peer, indices): (NodeId, Vec<usize>)| {
+            let ranges = indices.iter().map(|at| self.ranges[*at].range).collect();
+            let question = RepairQuestion::Ranges(Ranges { partitions, ranges });
+            (peer, vec![(Asked::States(indices), question)])
+        };
+        shared.into_iter().map(question).collect()
+    }
+
+    fn ask(&mut self, questions: Vec<(NodeId, Vec<(Asked, RepairQuestion)>)>) -> Option<Action> {
+        let mut requests = Vec::new();
+        for (peer, questions) in questions.into_iter().filter(|(_, all)| !all.is_empty()) {
+            let (asked, questions): (Vec<_>, Vec<_>) = questions.into_iter().unzip();
+            self.asked.insert(peer, asked);
+            requests.push((peer, questions.into_iter().map(Operation::Repair).collect()));
+        }
+        (!requests.is_empty()).then_some(Action::Ask(requests))
+    }
+
+    /// A peer's floor above this replica's `merged` mark means that this replica lost part of what
+    /// it had merged. It may lack tombstones that are now purged, so it takes all records up to
+    /// that floor from the peer.
+    fn discard(&mut self, local: &Local<'_, impl Store>) -> Option<Maintenance> {
+        let (mut stops, mut discards) = (Vec::new(), Vec::new());
+        for compared in &mut self.ranges {
+            let floors = compared.peers.iter().filter_map(|(_, report)| report.state);
+            let floor = floors.map(|state| state.floor).max().unwrap_or_default();
+            if floor <= compared.standing.marks.merged || local.replica.keeps_old_records() {
+                continue;
+            }
+            compared.outrun = Some(floor);
+            let own = compared.standing.marks;
+            compared.standing.marks = Marks {
+                closed: own.closed.max(floor),
+                stale: true,
+                ..own
+            };
+            let change = |discard| MarkChange {
+                range: compared.range,
+                since: compared.owners.epoch,
+                discard,
+                marks: compared.standing.marks,
+            };
+            stops.push(change(None));
+            discards.push(change(Some(floor)));
+        }
+        let changes = stops.into_iter().chain(discards).collect::<Vec<_>>();
+        (!changes.is_empty()).then(|| Maintenance::mark(local.partitions(), changes))
+    }
+
+    /// Gives up on ranges whose old records could not be discarded.
+    pub(super) fn abandon(&mut self, ranges: impl Iterator<Item = RangeId>) {
+        for range in ranges {
+            let found = self.ranges.iter_mut().find(|one| one.range == range);
+            if let Some(compared) = found {
+                compared.at = compared.peers.len();
+            }
+        }
+    }
+
+    pub(super) fn handle_answers(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        findings: &mut Findings,
+        peer: NodeId,
+        answers: Option<Vec<Answer>>,
+    ) {
+        if answers.is_none() {
+            findings.silent.insert(peer);
+        }
+        let mut answers = answers.unwrap_or_default().into_iter();
+        for asked in self.asked.remove(&peer).unwrap_or_default() {
+            let answer = match answers.next() {
+                Some(Answer::Repair(answer)) => answer,
+                Some(Answer::Refused(refusal)) if refusal.kind == RefusalKind::Unsupported => {
+                    findings.outdated.insert(peer);
+                    RepairAnswer::Unknown
+                }
+                _ => RepairAnswer::Unknown,
+            };
+            match (asked, answer) {
+                (Asked::States(indices), RepairAnswer::States(states)) => {
+                    self.time_ms = self.time_ms.min(states.time_ms);
+                    for (index, state) in indices.into_iter().zip(states.states) {
+                        let peers = self.ranges[index].peers.iter_mut();
+                        let reports = peers.filter(|(node, _)| *node == peer);
+                        reports.for_each(|(_, report)| report.state = state);
+                    }
+                }
+                (Asked::States(_), _) => {}
+                (Asked::Probe(index, probe), answer) => {
+                    self.ranges[index].take_probed(local, probe, answer);
+                }
+                (Asked::Fetch(keys), RepairAnswer::Fetched(fetched)) if fetched.count > 0 => {
+                    self.take_fetched(keys, fetched);
+                }
+                (Asked::Fetch(keys), _) => {
+                    let pulls = keys.iter().map(|(index, _)| *index);
+                    pulls.for_each(|index| self.ranges[index].with_pull(Pull::abort));
+                }
+            }
+        }
+    }
+
+    fn take_fetched(&mut self, mut keys: Vec<(usize, Bytes)>, fetched: Fetched) {
+        let rest = keys.split_off(keys.len().min(fetched.count as usize));
+        for (index, key) in rest.into_iter().rev() {
+            self.ranges[index].with_pull(|pull| pull.wanted.push_front(key));
+        }
+        let indices: BTreeMap<_, _> = keys.into_iter().map(|(index, key)| (key, index)).collect();
+        for index in fetched.failed.iter().filter_map(|key| indices.get(key)) {
+            self.ranges[*index].with_pull(|pull| pull.failed = true);
+        }
+        for entry in fetched.entries {
+            if let Some(&index) = indices.get(&entry.key) {
+                let since = self.ranges[index].owners.epoch;
+                self.fetched.push((index, Task::Repaired { since, entry }));
+            }
+        }
+    }
+
+    /// Takes the answers to the submitted records. Returns how many were merged.
+    pub(super) fn handle_merged(&mut self, answers: &[Answer]) -> u64 {
+        let mut merged = 0;
+        for (at, index) in std::mem::take(&mut self.submitted).into_iter().enumerate() {
+            match answers.get(at) {
+                Some(Answer::Written(_)) => merged += 1,
+                _ => self.ranges[index].with_pull(|pull| pull.failed = true),
+            }
+        }
+        merged
+    }
+}
+
+impl Compared {
+    fn with_pull(&mut self, change: impl FnOnce(&mut Pull)) {
+        if let Some(pull) = &mut self.pull {
+            change(pull);
+        }
+    }
+
+    /// Moves on to the next replica that differs, unless a pull is under way.
+    fn advance(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        (findings, peers): (&Findings, &Peers),
+        patience_ms: u64,
+    ) {
+        while let Some((peer, report)) = self.peers.get_mut(self.at) {
+            let is_silent = findings.silent.contains(peer);
+            if let Some(pull) = &self.pull {
+                if !pull.is_over() && !is_silent {
+                    return;
+                }
+                report.pulled = pull.is_over() && !pull.failed;
+                self.pull = None;
+            } else if let Some(state) = report.state.filter(|_| !is_silent) {
+                let floor = self.standing.marks.floor;
+                let pulled_ms = peers.pulled_ms(*peer, self.range);
+                let is_patient = pulled_ms.is_some_and(|ms| local.mono_ms < ms + patience_ms)
+                    && self.standing.loss.is_none()
+                    && self.outrun.is_none();
+                match local.totals(self.range).zip(state.fingerprint) {
+                    None => self.postponed = true,
+                    Some((own, theirs)) if own.fingerprint == theirs => report.pulled = true,
+                    // The peer may lack tombstones that this replica has purged.
+                    Some(_) if state.merged < self.outrun.unwrap_or(floor) => {}
+                    // Most of the difference is then records that one side has yet to purge.
+                    Some((own, _))
+                        if is_patient
+                            && (state.purging || state.floor != floor || own.due <= floor) =>
+                    {
+                        self.postponed = true;
+                    }
+                    Some((own, _)) => {
+                        self.pull = Some(Pull::new(local.partitions(), self.range, own.entries));
+                        return;
+                    }
+                }
+            }
+            self.at += 1;
+        }
+    }
+
+    fn take_probed(&mut self, local: &Local<'_, impl Store>, probe: Probe, answer: RepairAnswer) {
+        self.with_pull(|pull| match (probe, answer) {
+            (
+                Probe::Parts {
+                    arc,
+                    leaves,
+                    suspects,
+                },
+                RepairAnswer::Fingerprints(theirs),
+            ) => pull.take_parts(local, (arc, leaves, suspects), &theirs),
+            (Probe::List { arc, after, own }, RepairAnswer::Listed(listed)) => {
+                pull.take_list(local.takes_values, (arc, &after, &own), listed);
+            }
+            _ => pull.abort(),
+        });
+    }
+}

@@ -1,0 +1,198 @@
+//! Finds the records of one range in which another replica differs from this one.
+//!
+//! Differing fingerprints are narrowed down through the two levels of the tree. Under load, most
+//! differences are writes in flight, so a part is compared twice before its keys are listed.
+
+use super::Local;
+use crate::repair::digest::Digest;
+use crate::repair::fingerprints::LEAVES;
+use crate::storage::{Family, Span, Store};
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::repair::{FANOUT, List, Listed, Parts, RangeId, RepairQuestion};
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+
+/// A token range with about this many records is listed, and not divided further.
+const LISTED_ENTRIES: u64 = 32;
+/// The records of this node that one [`List`] covers, and their bytes.
+const PAGE: (usize, usize) = (256, 256 << 10);
+/// If this many parts differ, their parent is listed as a whole.
+const MOSTLY: u32 = 24;
+
+type Arc = (KeyHash, KeyHash);
+
+/// A token range that may differ.
+#[derive(Debug)]
+pub(super) enum Probe {
+    /// Compare its parts. `suspects` has a bit for each part that differed at the first look.
+    Parts {
+        arc: Arc,
+        leaves: usize,
+        suspects: Option<u32>,
+    },
+    /// List its keys after a storage key. `own` is filled in when the question is asked.
+    List {
+        arc: Arc,
+        after: Bytes,
+        own: BTreeMap<Bytes, Digest>,
+    },
+}
+
+impl Probe {
+    fn list(arc: Arc, after: Bytes) -> Self {
+        let own = BTreeMap::new();
+        Self::List { arc, after, own }
+    }
+}
+
+/// The progress of pulling one range from one replica.
+#[derive(Debug)]
+pub(super) struct Pull {
+    range: RangeId,
+    /// The records of the range on this node, when the pull began.
+    entries: u64,
+    /// The token ranges that are left, the next one last.
+    pub(super) probes: Vec<Probe>,
+    /// The storage keys to fetch.
+    pub(super) wanted: VecDeque<Bytes>,
+    /// Some record could not be pulled.
+    pub(super) failed: bool,
+}
+
+impl Pull {
+    pub(super) fn new(partitions: u32, range: RangeId, entries: u64) -> Self {
+        let arc = KeyHash::arc(range.partition, partitions);
+        let probe = match entries <= LISTED_ENTRIES {
+            true => Probe::list(arc, Bytes::new()),
+            false => Probe::Parts {
+                arc,
+                leaves: LEAVES,
+                suspects: None,
+            },
+        };
+        Self {
+            range,
+            entries,
+            probes: vec![probe],
+            wanted: VecDeque::new(),
+            failed: false,
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.probes.is_empty() && self.wanted.is_empty()
+    }
+
+    /// Ends the pull. The next pass finds whatever is still missing.
+    pub(super) fn abort(&mut self) {
+        self.failed = true;
+        self.probes.clear();
+        self.wanted.clear();
+    }
+
+    /// The question for a probe. `None`: this node cannot read its own records there.
+    pub(super) fn question(
+        &mut self,
+        store: &impl Store,
+        probe: &mut Probe,
+    ) -> Option<RepairQuestion> {
+        let bucket = self.range.bucket;
+        let ((from, until), after, own) = match probe {
+            &mut Probe::Parts {
+                arc: (from, until), ..
+            } => {
+                return Some(RepairQuestion::Parts(Parts {
+                    bucket,
+                    from,
+                    until,
+                }));
+            }
+            Probe::List { arc, after, own } => (*arc, after.clone(), own),
+        };
+        let span = Span::arc(from, until, PAGE.0, PAGE.1).in_bucket(bucket);
+        let Ok(page) = store.range(Family::Records, &span.after(&after)) else {
+            self.failed = true;
+            return None;
+        };
+        let last = page.entries.last().filter(|_| page.cut);
+        let last = last.map(|(key, _)| key.clone()).unwrap_or_default();
+        let digests = page.entries.into_iter();
+        own.extend(digests.map(|(key, entry)| (key.clone(), Digest::or_corrupt(&key, &entry))));
+        Some(RepairQuestion::List(List {
+            bucket,
+            from,
+            until,
+            after,
+            last,
+            digest: own.values().fold(0, |all, one| all ^ one.fingerprint),
+        }))
+    }
+
+    /// Takes the other replica's fingerprints of the parts of a token range.
+    pub(super) fn take_parts(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        (arc, leaves, suspects): (Arc, usize, Option<u32>),
+        theirs: &[u64; FANOUT],
+    ) {
+        let fingerprints = local.fingerprints;
+        let Some(own) = fingerprints.parts(local.partitions(), self.range.bucket, arc) else {
+            return self.abort();
+        };
+        let differing = (0..FANOUT).filter(|part| own[*part] != theirs[*part]);
+        let differing = differing.fold(0, |mask, part| mask | 1 << part);
+        let differing: u32 = differing & suspects.unwrap_or(u32::MAX);
+        let part_leaves = leaves / FANOUT;
+        let part_entries = self.entries * part_leaves as u64 / LEAVES as u64;
+        let divides = part_leaves > 1 && part_entries > LISTED_ENTRIES;
+        if !divides && suspects.is_none() && differing != 0 {
+            let suspects = Some(differing);
+            return self.probes.push(Probe::Parts {
+                arc,
+                leaves,
+                suspects,
+            });
+        }
+        if !divides && differing.count_ones() >= MOSTLY {
+            return self.probes.push(Probe::list(arc, Bytes::new()));
+        }
+        let width = (arc.1.0 - arc.0.0) / FANOUT as u64;
+        for part in (0..FANOUT as u64).filter(|part| differing >> part & 1 == 1) {
+            let from = arc.0.0 + part * (width + 1);
+            let arc = (KeyHash(from), KeyHash(from + width));
+            self.probes.push(match divides {
+                true => Probe::Parts {
+                    arc,
+                    leaves: part_leaves,
+                    suspects: None,
+                },
+                false => Probe::list(arc, Bytes::new()),
+            });
+        }
+    }
+
+    /// Takes the other replica's keys, and notes those whose records may be newer than `own`.
+    pub(super) fn take_list(
+        &mut self,
+        takes_values: bool,
+        (arc, after, own): (Arc, &Bytes, &BTreeMap<Bytes, Digest>),
+        listed: Listed,
+    ) {
+        for theirs in listed.keys {
+            let held = match own.get(&theirs.key) {
+                Some(own) => own.fingerprint == theirs.digest || own.stamp > theirs.stamp,
+                None => theirs.digest == 0,
+            };
+            match (held, takes_values || theirs.empty) {
+                (true, _) => {}
+                (false, true) => self.wanted.push_back(theirs.key),
+                (false, false) => self.failed = true,
+            }
+        }
+        match listed.reached {
+            Some(reached) if reached > *after => self.probes.push(Probe::list(arc, reached)),
+            Some(_) => self.abort(),
+            None => {}
+        }
+    }
+}

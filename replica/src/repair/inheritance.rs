@@ -1,0 +1,167 @@
+//! A future replica inherits the marks of a moving range before it serves or streams the range.
+//!
+//! Without the `closed` mark it would accept a late write whose tombstone the others have purged.
+//! It asks a majority of the current replicas, whose marks no longer change under a joint
+//! configuration. That majority overlaps the one it streams from, so its floor covers every
+//! tombstone that the stream lacks.
+//!
+//! Records that it kept from an earlier assignment may have been deleted and purged since, so it
+//! first discards those at or below `closed`. The stream brings back the ones that are live.
+
+use super::maintenance::{Maintenance, MarkChange, standing_in};
+use super::marks::{Marks, RangeMarks};
+use crate::rebalance::ownership::OwnershipChange;
+use crate::rebalance::stream::{is_lost, is_next_owner};
+use crate::rules::Replica;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges};
+use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::ReplicaSet;
+use annulet_ring::quorum::is_enough_to_copy;
+use std::collections::BTreeMap;
+
+/// One attempt to inherit the marks of all ranges that lack them.
+#[derive(Clone, Debug)]
+pub struct Inheritance {
+    partitions: u32,
+    ranges: Vec<Heir>,
+}
+
+#[derive(Clone, Debug)]
+struct Heir {
+    range: RangeId,
+    owners: ReplicaSet,
+    /// The floor from an earlier assignment.
+    floor: Stamp,
+    states: BTreeMap<NodeId, RangeState>,
+}
+
+impl Heir {
+    fn is_source(&self, node: NodeId) -> bool {
+        let mut lists = self.owners.regions.iter();
+        lists.any(|list| list.nodes.contains(&node))
+    }
+
+    fn is_answered(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        let has = |node| self.states.contains_key(&node);
+        let mut lists = self.owners.regions.iter();
+        lists.all(|list| is_enough_to_copy(&list.nodes, usize::MAX, has, &is_lost))
+    }
+}
+
+impl Inheritance {
+    /// The ranges that await their marks. `None`: there are none.
+    pub fn of(replica: &Replica, view: &View, marks: &RangeMarks) -> Option<Self> {
+        let joint = view.table.joint.iter();
+        let joint = joint.filter(|joint| is_next_owner(view, replica.node, joint));
+        let ranges = joint.flat_map(|joint| {
+            let buckets = view.buckets.iter();
+            buckets.map(|bucket| RangeId::from((bucket.number, joint.partition)))
+        });
+        let heir = |range| {
+            let (standing, owners) = standing_in((view, marks), replica.node, range)?;
+            (standing.awaits_marks && !replica.skips_inheritance()).then(|| Heir {
+                range,
+                owners,
+                floor: standing.marks.floor,
+                states: BTreeMap::new(),
+            })
+        };
+        let ranges: Vec<_> = ranges.filter_map(heir).collect();
+        let partitions = view.table.partitions;
+        (!ranges.is_empty()).then_some(Self { partitions, ranges })
+    }
+
+    /// The token ranges that must not be streamed yet.
+    pub fn pending(&self) -> Vec<OwnershipChange> {
+        let mut partitions: Vec<_> = self.ranges.iter().map(|h| h.range.partition).collect();
+        partitions.dedup();
+        let whole = |partition| {
+            let (from, until) = KeyHash::arc(partition, self.partitions);
+            OwnershipChange {
+                until,
+                ..OwnershipChange::at(from)
+            }
+        };
+        partitions.into_iter().map(whole).collect()
+    }
+
+    /// The operations to send to each current replica.
+    pub fn questions(&self) -> Vec<(NodeId, Vec<Operation>)> {
+        /// The most questions in one request. The rest follows in the next attempt.
+        const QUESTIONS_MAX: usize = 32;
+        let mut asked = BTreeMap::<NodeId, Vec<RangeId>>::new();
+        for heir in &self.ranges {
+            for node in heir.owners.all().filter(|node| heir.is_source(*node)) {
+                asked.entry(node).or_default().push(heir.range);
+            }
+        }
+        let question = |ranges: &[RangeId]| {
+            Operation::Repair(RepairQuestion::Ranges(Ranges {
+                partitions: self.partitions,
+                ranges: ranges.to_vec(),
+            }))
+        };
+        let questions = |(node, ranges): (NodeId, Vec<RangeId>)| {
+            let chunks = ranges.chunks(RANGES_MAX).take(QUESTIONS_MAX);
+            (node, chunks.map(question).collect())
+        };
+        asked.into_iter().map(questions).collect()
+    }
+
+    /// Takes one replica's answers.
+    pub fn take(&mut self, node: NodeId, answers: &[Answer]) {
+        let mut heirs = self.ranges.iter_mut().filter(|heir| heir.is_source(node));
+        for answer in answers {
+            let asked = heirs.by_ref().take(RANGES_MAX);
+            let states = match answer {
+                Answer::Repair(RepairAnswer::States(states)) => &states.states[..],
+                _ => &[],
+            };
+            for (at, heir) in asked.enumerate() {
+                let state = states.get(at).copied().flatten();
+                let state = state.filter(|state| !state.recovering);
+                heir.states.extend(state.map(|state| (node, state)));
+            }
+        }
+    }
+
+    /// Whether a majority has answered for every range, so that the others need not be awaited.
+    pub fn is_answered(&self) -> bool {
+        self.ranges.iter().all(|heir| heir.is_answered(|_| false))
+    }
+
+    /// The changes for the ranges with enough answers. Replicas whose loss was accepted are not
+    /// needed.
+    pub fn end(self, replica: &Replica, view: &View) -> Option<Maintenance> {
+        let answered = self.ranges.iter();
+        let answered = answered.filter(|heir| heir.is_answered(|node| is_lost(view, node)));
+        let change = |heir: &Heir| {
+            let of = |mark: fn(&RangeState) -> Stamp| heir.states.values().map(mark);
+            let closed = of(|state| state.closed).max().unwrap_or_default();
+            let floor = of(|state| state.floor).max().unwrap_or_default();
+            let merged = of(|state| state.merged).min().unwrap_or_default();
+            let discards = closed > heir.floor && !replica.keeps_old_records();
+            MarkChange {
+                range: heir.range,
+                since: heir.owners.epoch,
+                discard: discards.then_some(closed),
+                marks: Marks {
+                    closed,
+                    merged: merged.max(floor),
+                    floor,
+                    inherited: heir.owners.epoch,
+                    stale: false,
+                    // The stream, which starts now, brings anything that a crash lost.
+                    recovered: true,
+                },
+            }
+        };
+        let changes: Vec<_> = answered.map(change).collect();
+        (!changes.is_empty()).then(|| Maintenance::mark(self.partitions, changes))
+    }
+}

@@ -1,0 +1,486 @@
+//! Work on whole ranges: changing their marks, and the scan that purges and indexes them.
+//!
+//! Each step runs alone between two batches of writes, so the records that it reads cannot change
+//! before its batch is written. A step reads a bounded number of records.
+
+use super::digest::Digest;
+use super::fingerprints::{Fingerprints, Replaced};
+use super::marks::{Marks, RangeMarks, Standing};
+use crate::rules::{Moment, Replica, load_siblings};
+use crate::storage::layout::{self, register, siblings};
+use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::repair::RangeId;
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::ReplicaSet;
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The most records that one step reads. Starting on a range counts as [`SEEK`] records.
+const STEP: usize = 256;
+const SEEK: usize = 8;
+/// The most bytes that one step reads from one range.
+pub const STEP_BYTES: usize = 256 << 10;
+
+/// Work that [`Replica::maintain`] does in steps.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Maintenance {
+    /// Scan ranges: purge what their floors allow, and rebuild their fingerprints.
+    Scan {
+        /// The partition count that the ranges refer to.
+        partitions: u32,
+        /// The ranges, in order.
+        ranges: VecDeque<RangeId>,
+    },
+    /// Change marks, in order.
+    Mark {
+        /// The partition count that the ranges refer to.
+        partitions: u32,
+        /// The changes.
+        changes: VecDeque<MarkChange>,
+        /// The storage key up to which the first change has discarded records.
+        after: Bytes,
+    },
+    /// Forget ranges that the node no longer replicates, and end a recovery that is complete.
+    Tidy,
+}
+
+/// New marks for one range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MarkChange {
+    /// The range.
+    pub range: RangeId,
+    /// The epoch that set the range's preference lists. The change is void under other lists.
+    pub since: u64,
+    /// If set, records with writes at or below this timestamp are removed first. Other replicas may
+    /// have purged the tombstones that supersede them.
+    pub discard: Option<Stamp>,
+    /// The marks.
+    pub marks: Marks,
+}
+
+/// The outcome of one step.
+#[derive(Debug, Default)]
+pub struct Maintained {
+    /// The changes to write.
+    pub batch: Batch,
+    /// The marks that take effect once the batch is synced.
+    pub marks: Option<RangeMarks>,
+    /// The progress, for the caller that submitted the work.
+    pub progress: Progress,
+}
+
+/// How far a step got.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// The work that remains.
+    pub rest: Option<Maintenance>,
+    /// The bytes read.
+    pub bytes: usize,
+    /// The number of records purged.
+    pub purged: u64,
+    /// The storage keys of corrupt records.
+    pub damaged: Vec<Bytes>,
+    /// The ranges that were abandoned because part of them cannot be read.
+    pub unreadable: Vec<(RangeId, StoreError)>,
+}
+
+impl Maintenance {
+    /// A change of marks.
+    pub(crate) fn mark(partitions: u32, changes: impl IntoIterator<Item = MarkChange>) -> Self {
+        Self::Mark {
+            partitions,
+            changes: changes.into_iter().collect(),
+            after: Bytes::new(),
+        }
+    }
+
+    /// Reads the first records that the next step needs, so that it does not keep writes waiting
+    /// for the disk.
+    pub fn prefetch(&self, store: &impl Store, fingerprints: &Fingerprints) {
+        if let Self::Scan { partitions, ranges } = self
+            && let Some(&range) = ranges.front()
+        {
+            let after = fingerprints.scanned_to(*partitions, range);
+            // The step itself reports any error.
+            drop(read(store, (*partitions, range), &after, STEP));
+        }
+    }
+}
+
+/// The standing of a node in a range. `None`: it is neither a current nor a future replica.
+pub(crate) fn standing_in(
+    (view, marks): (&View, &RangeMarks),
+    node: NodeId,
+    range: RangeId,
+) -> Option<(Standing, ReplicaSet)> {
+    let partitions = view.table.partitions;
+    let bucket = view.bucket(range.bucket)?;
+    let (from, _) =
+        (range.partition < partitions).then(|| KeyHash::arc(range.partition, partitions))?;
+    let owners = ReplicaSet::of(view, bucket, from);
+    let standing = || marks.standing((view, node), (bucket, from), &owners);
+    let standing = owners.contains(node).then(standing)?;
+    Some((standing, owners))
+}
+
+/// The ranges of which a node is a current or future replica, by bucket.
+pub(crate) fn ranges_of(view: &View, node: NodeId) -> Vec<RangeId> {
+    let Some(own) = view.place(node) else {
+        return Vec::new();
+    };
+    let table = &view.table;
+    let first_place = |partition: u32| {
+        let current = table.regions.iter();
+        let current = current.filter_map(|region| region.list(partition).position(|o| o == own));
+        let next = table.joint(partition);
+        let next = next.and_then(|joint| joint.next.iter().position(|o| *o as usize == own));
+        Some((partition, current.chain(next).min()?))
+    };
+    let places: Vec<_> = (0..table.partitions).filter_map(first_place).collect();
+    let mut ranges = Vec::new();
+    for bucket in &view.buckets {
+        let owned = places.iter();
+        let owned = owned.filter(|(_, place)| *place < usize::from(bucket.replicas));
+        ranges.extend(owned.map(|(partition, _)| RangeId::from((bucket.number, *partition))));
+    }
+    ranges
+}
+
+impl Replica {
+    /// Does one step of maintenance. The caller must write the batch before it decides anything
+    /// else, and sync it before the new marks take effect.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`].
+    pub fn maintain(
+        &self,
+        store: &impl Store,
+        moment: Moment<'_>,
+        fingerprints: &Fingerprints,
+        work: Maintenance,
+    ) -> Result<Maintained, StoreError> {
+        let mut step = Step {
+            replica: self,
+            store,
+            moment,
+            fingerprints,
+            left: STEP,
+            done: Maintained::default(),
+        };
+        let current = moment.view.table.partitions;
+        match work {
+            Maintenance::Scan { partitions, ranges } if partitions == current => {
+                step.scan(ranges)?
+            }
+            Maintenance::Mark {
+                partitions,
+                changes,
+                after,
+            } if partitions == current => step.mark(changes, after)?,
+            Maintenance::Tidy => step.tidy(),
+            Maintenance::Scan { .. } | Maintenance::Mark { .. } => {}
+        }
+        Ok(step.done)
+    }
+}
+
+struct Step<'a, S> {
+    replica: &'a Replica,
+    store: &'a S,
+    moment: Moment<'a>,
+    fingerprints: &'a Fingerprints,
+    /// The records that the step may still read.
+    left: usize,
+    done: Maintained,
+}
+
+/// The records of one page, and the storage key to continue after.
+type Page = (Vec<(Bytes, Bytes)>, Option<Bytes>);
+
+impl<S: Store> Step<'_, S> {
+    fn partitions(&self) -> u32 {
+        self.moment.view.table.partitions
+    }
+
+    fn standing(&self, range: RangeId) -> Option<(Standing, ReplicaSet)> {
+        let Moment { view, marks, .. } = self.moment;
+        standing_in((view, marks), self.replica.node, range)
+    }
+
+    /// The next page of a range. `None`: it cannot be read.
+    fn page(&mut self, range: RangeId, after: &[u8]) -> Result<Option<Page>, StoreError> {
+        match read(self.store, (self.partitions(), range), after, self.left) {
+            Ok(Slice { entries, cut }) => {
+                self.left = self.left.saturating_sub(entries.len() + SEEK);
+                let bytes = entries.iter().map(|(key, entry)| key.len() + entry.len());
+                self.done.progress.bytes += bytes.sum::<usize>();
+                let reached = entries.last().filter(|_| cut).map(|(key, _)| key.clone());
+                Ok(Some((entries, reached)))
+            }
+            Err(failed @ StoreError::Failed(_)) => Err(failed),
+            Err(error) => {
+                self.left = self.left.saturating_sub(SEEK);
+                self.done.progress.unreadable.push((range, error));
+                Ok(None)
+            }
+        }
+    }
+
+    fn scan(&mut self, mut ranges: VecDeque<RangeId>) -> Result<(), StoreError> {
+        let partitions = self.partitions();
+        while self.left > 0
+            && let Some(range) = ranges.pop_front()
+        {
+            let Some((standing, _)) = self.standing(range) else {
+                continue;
+            };
+            let after = self.fingerprints.scanned_to(partitions, range);
+            let Some((entries, reached)) = self.page(range, &after)? else {
+                continue;
+            };
+            let kept = self.purge(entries, standing.floor());
+            let is_cut = reached.is_some();
+            let at = (partitions, range);
+            self.fingerprints.extend_scan(at, &kept, reached);
+            if is_cut {
+                ranges.push_front(range);
+                break;
+            }
+        }
+        let rest = (!ranges.is_empty()).then_some(Maintenance::Scan { partitions, ranges });
+        self.done.progress.rest = rest;
+        Ok(())
+    }
+
+    /// Purges a page, and returns the digests of the records that remain.
+    fn purge(&mut self, entries: Vec<(Bytes, Bytes)>, floor: Stamp) -> Vec<(Bytes, Digest)> {
+        let (mut kept, mut replaced) = (Vec::with_capacity(entries.len()), Vec::new());
+        for (key, entry) in entries {
+            let digest = match Digest::of(&key, &entry) {
+                Ok(digest) if digest.due > floor => {
+                    kept.push((key, digest));
+                    continue;
+                }
+                digest => digest,
+            };
+            let after = match digest {
+                Ok(digest) if digest.dead <= floor => {
+                    self.done.progress.purged += 1;
+                    Ok(self.remove(&key, &entry))
+                }
+                Ok(_) => self.trim_siblings(&key, &entry, floor).map(Some),
+                Err(why) => Err(StoreError::Damaged(why)),
+            };
+            let Ok(after) = after else {
+                // It must not make the range look due again and again.
+                let digest = Digest::or_corrupt(&key, &entry);
+                let due = floor.next().max(digest.due);
+                kept.push((key.clone(), Digest { due, ..digest }));
+                self.done.progress.damaged.push(key);
+                continue;
+            };
+            let digest = after.as_ref().map(|after| Digest::or_corrupt(&key, after));
+            kept.extend(digest.map(|digest| (key.clone(), digest)));
+            let before = Ok(Some(entry));
+            replaced.push(Replaced { key, before, after });
+        }
+        // The scan has not reached these keys yet, so this updates only the previous summary.
+        self.fingerprints.apply(&replaced);
+        kept
+    }
+
+    /// Removes a record. Returns the entry that is left, which is none.
+    fn remove(&mut self, key: &Bytes, entry: &Bytes) -> Option<Bytes> {
+        let batch = &mut self.done.batch;
+        batch.push(Change::Delete(Family::Records, key.clone()));
+        if has_separate_value(entry) {
+            batch.push(Change::Delete(Family::Values, key.clone()));
+        }
+        None
+    }
+
+    /// Drops the vector entries and the expired siblings that the floor covers.
+    fn trim_siblings(
+        &mut self,
+        key: &Bytes,
+        entry: &Bytes,
+        floor: Stamp,
+    ) -> Result<Bytes, StoreError> {
+        let held = load_siblings(self.store, key, Some(entry.clone()))?;
+        self.left = self.left.saturating_sub(held.record.value_bytes() >> 10);
+        let (entry, values) = siblings::encode(&held.record.trimmed(floor), held.marks);
+        let batch = &mut self.done.batch;
+        batch.push(Change::Put(Family::Records, key.clone(), entry.clone()));
+        match values {
+            Some((_, values)) => batch.push(Change::Put(Family::Values, key.clone(), values)),
+            None if held.apart.is_some() => batch.push(Change::Delete(Family::Values, key.clone())),
+            None => {}
+        }
+        Ok(entry)
+    }
+
+    fn mark(
+        &mut self,
+        mut changes: VecDeque<MarkChange>,
+        mut after: Bytes,
+    ) -> Result<(), StoreError> {
+        let partitions = self.partitions();
+        let mut marks = self.moment.marks.clone();
+        let mut stops_serving = false;
+        while let Some(change) = changes.pop_front() {
+            let owners = self.standing(change.range).map(|(_, owners)| owners);
+            let from = std::mem::take(&mut after);
+            if owners.is_none_or(|owners| owners.epoch != change.since) {
+                continue;
+            }
+            if let Some(until) = change.discard {
+                // Earlier changes, which stop the range from serving, take effect first.
+                let waits = self.left == 0 || stops_serving;
+                let reached = match waits {
+                    true => Some(Some(from)),
+                    false => self.discard(change.range, &from, until)?,
+                };
+                match reached {
+                    Some(None) => {}
+                    Some(Some(reached)) => {
+                        after = reached;
+                        changes.push_front(change);
+                        break;
+                    }
+                    None => continue,
+                }
+            }
+            let arc = KeyHash::arc(change.range.partition, partitions);
+            let mut stored = Batch::new();
+            marks.set(change.range.bucket, arc, change.marks, &mut stored);
+            if !self.replica.forgets_marks() {
+                self.done.batch.append(&mut stored);
+            }
+            stops_serving |= change.marks.stale && change.discard.is_none();
+        }
+        self.done.marks = (marks != *self.moment.marks).then_some(marks);
+        self.done.progress.rest = (!changes.is_empty()).then_some(Maintenance::Mark {
+            partitions,
+            changes,
+            after,
+        });
+        Ok(())
+    }
+
+    /// Discards the old records of one page. Returns where to continue, or `None` if the page
+    /// cannot be read.
+    fn discard(
+        &mut self,
+        range: RangeId,
+        after: &[u8],
+        until: Stamp,
+    ) -> Result<Option<Option<Bytes>>, StoreError> {
+        let Some((entries, reached)) = self.page(range, after)? else {
+            return Ok(None);
+        };
+        let mut replaced = Vec::new();
+        for (key, entry) in entries {
+            let after = match newer_part(&entry, until) {
+                Newer::All => continue,
+                Newer::Nothing => self.remove(&key, &entry),
+                Newer::Promise(promise) => {
+                    self.remove(&key, &entry);
+                    let put = Change::Put(Family::Records, key.clone(), promise.clone());
+                    self.done.batch.push(put);
+                    Some(promise)
+                }
+            };
+            let before = Ok(Some(entry));
+            replaced.push(Replaced { key, before, after });
+        }
+        self.fingerprints.apply(&replaced);
+        Ok(Some(reached))
+    }
+
+    fn tidy(&mut self) {
+        let Moment { view, marks, .. } = self.moment;
+        let ranges = ranges_of(view, self.replica.node);
+        let is_owned = |range| ranges.binary_search(&range).is_ok();
+        self.fingerprints.retain(self.partitions(), is_owned);
+        let mut tidied = marks.clone();
+        tidied.remove_deleted(view, &mut self.done.batch);
+        let is_recovered = |range: &RangeId| !is_unrecovered((view, marks), *range);
+        if marks.loss().is_some() && ranges.iter().all(is_recovered) {
+            self.done.batch.push(tidied.end_recovery());
+        }
+        self.done.marks = (!self.done.batch.is_empty()).then_some(tidied);
+    }
+}
+
+/// Whether a range still has to be recovered, now or once the node is a current replica.
+pub(crate) fn is_unrecovered((view, marks): (&View, &RangeMarks), range: RangeId) -> bool {
+    let (from, _) = KeyHash::arc(range.partition, view.table.partitions);
+    let own = marks.at(range.bucket, from);
+    let bucket = view.bucket(range.bucket);
+    bucket.is_some_and(|bucket| marks.loss_in(bucket, own).is_some())
+}
+
+fn read(
+    store: &impl Store,
+    (partitions, range): (u32, RangeId),
+    after: &[u8],
+    entries_max: usize,
+) -> Result<Slice, StoreError> {
+    let (from, until) = KeyHash::arc(range.partition, partitions);
+    let span = Span::arc(from, until, entries_max.max(1), STEP_BYTES);
+    store.range(Family::Records, &span.in_bucket(range.bucket).after(after))
+}
+
+/// Whether an entry has a value in [`Family::Values`]. A corrupt entry may have one.
+fn has_separate_value(entry: &Bytes) -> bool {
+    let entry = entry.clone();
+    match entry.first() {
+        Some(&siblings::FORMAT) => siblings::decode(entry).map(|s| s.apart.is_some()),
+        Some(&register::FORMAT) => {
+            register::decode(entry).map(|s| s.accepted().is_some_and(|a| a.value.is_apart()))
+        }
+        _ => layout::decode(entry).map(|stored| stored.value.apart_bytes() > 0),
+    }
+    .unwrap_or(true)
+}
+
+/// The part of a record that is newer than a timestamp.
+enum Newer {
+    All,
+    Nothing,
+    /// Only a Paxos promise, as an entry.
+    Promise(Bytes),
+}
+
+/// A corrupt entry stays: it is never served, and repair replaces it.
+fn newer_part(entry: &Bytes, until: Stamp) -> Newer {
+    let entry = entry.clone();
+    let is_old = match entry.first() {
+        Some(&siblings::FORMAT) => siblings::decode(entry).is_ok_and(|stored| {
+            let mut siblings = stored.record.iter();
+            siblings.any(|sibling| sibling.earliest() <= until)
+        }),
+        Some(&register::FORMAT) => match register::decode(entry) {
+            Ok(stored)
+                if stored
+                    .accepted()
+                    .is_some_and(|a| a.ballot.number <= until.0) =>
+            {
+                let promise = register::Stored::new(stored.promised(), None);
+                if stored.promised().number > until.0 {
+                    return Newer::Promise(register::encode(&promise));
+                }
+                true
+            }
+            _ => false,
+        },
+        _ => layout::decode(entry).is_ok_and(|stored| stored.head.version.stamp <= until),
+    };
+    match is_old {
+        true => Newer::Nothing,
+        false => Newer::All,
+    }
+}

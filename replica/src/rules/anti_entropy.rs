@@ -1,0 +1,356 @@
+//! Answers other replicas' anti-entropy questions, and merges the records pulled from them.
+//!
+//! A recovering replica still answers, so that all replicas can recover from each other at once.
+
+use super::draft::{Draft, Held};
+use super::strong::decode_register;
+use super::{Admitted, Moment, Place, ReadAnswers, Replica, decode_stored, merge, refusal};
+use crate::acceptor::Accepted;
+use crate::rebalance::entry::StreamedEntry;
+use crate::rebalance::page::stored;
+use crate::repair::digest::{Digest, record_dead_at, register_dead_at};
+use crate::repair::fingerprints::Fingerprints;
+use crate::repair::maintenance::standing_in;
+use crate::storage::layout::register;
+use crate::storage::{Family, Span, Store, StoreError};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::limits::PAGE_BYTES_MAX;
+use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
+use annulet_protocol::rebalance::CopiedEntry;
+use annulet_protocol::record::Record;
+use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
+use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States};
+use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
+use annulet_protocol::siblings::Siblings;
+use annulet_ring::placement::replicas::ReplicaSet;
+use bytes::Bytes;
+
+impl Replica {
+    /// Answers anti-entropy questions, each with the epoch of its request.
+    pub fn answer_repairs<'a>(
+        &self,
+        store: &impl Store,
+        moment: Moment<'a>,
+        fingerprints: &Fingerprints,
+        questions: impl IntoIterator<Item = (u64, &'a RepairQuestion)>,
+    ) -> ReadAnswers {
+        let mut damaged = Vec::new();
+        let answer = |(epoch, question): (u64, &RepairQuestion)| {
+            let at = (moment, epoch);
+            let answer = match question {
+                RepairQuestion::Ranges(ranges) => self.states(at, fingerprints, ranges),
+                RepairQuestion::Parts(parts) => self.parts(at, fingerprints, parts),
+                RepairQuestion::List(list) => self.list(store, at, list),
+                RepairQuestion::Fetch(fetch) => self.fetch(store, at, fetch, &mut damaged),
+                RepairQuestion::Unknown => {
+                    let why = "this node's version does not support the question";
+                    Err(Refusal::new(RefusalKind::Unsupported, why))
+                }
+            };
+            answer.map_or_else(Answer::Refused, Answer::Repair)
+        };
+        ReadAnswers {
+            answers: questions.into_iter().map(answer).collect(),
+            touched: Vec::new(),
+            damaged,
+        }
+    }
+
+    /// Checks that this node is a current replica of a token range within one partition.
+    fn place_range<'a>(
+        &self,
+        (moment, epoch): (Moment<'a>, u64),
+        bucket: u32,
+        (from, until): (KeyHash, KeyHash),
+    ) -> Result<Place<'a>, Refusal> {
+        let partitions = moment.view.table.partitions;
+        let bucket = self.bucket(moment, (epoch, Mode::ALL), bucket, from)?;
+        let place = self.stand(moment, Place::new(bucket, from))?;
+        let within = from <= until && from.partition(partitions) == until.partition(partitions);
+        if !place.standing.complete || !within {
+            let why = "this node is not a current replica of the whole token range";
+            return Err(Refusal::new(RefusalKind::NotOwner, why));
+        }
+        Ok(place)
+    }
+
+    fn states(
+        &self,
+        at: (Moment<'_>, u64),
+        fingerprints: &Fingerprints,
+        Ranges { partitions, ranges }: &Ranges,
+    ) -> Result<RepairAnswer, Refusal> {
+        check_count(ranges.len(), RANGES_MAX)?;
+        if *partitions != at.0.view.table.partitions {
+            let why = "the partition count has changed";
+            return Err(Refusal::new(RefusalKind::StaleEpoch, why));
+        }
+        let state = |range: &RangeId| {
+            let is_valid = range.partition < *partitions;
+            let arc = is_valid.then(|| KeyHash::arc(range.partition, *partitions))?;
+            let standing = self.place_range(at, range.bucket, arc).ok()?.standing;
+            let totals = fingerprints.totals(*partitions, *range);
+            let marks = standing.marks;
+            Some(RangeState {
+                fingerprint: totals.map(|totals| totals.fingerprint),
+                closed: marks.closed,
+                merged: marks.merged,
+                floor: marks.floor,
+                purging: totals.is_some_and(|totals| totals.due <= marks.floor),
+                recovering: standing.has_lost_marks(),
+            })
+        };
+        Ok(RepairAnswer::States(States {
+            time_ms: at.0.now_ms,
+            states: ranges.iter().map(state).collect(),
+        }))
+    }
+
+    fn parts(
+        &self,
+        at: (Moment<'_>, u64),
+        fingerprints: &Fingerprints,
+        asked: &Parts,
+    ) -> Result<RepairAnswer, Refusal> {
+        let arc = (asked.from, asked.until);
+        self.place_range(at, asked.bucket, arc)?;
+        let parts = fingerprints.parts(at.0.view.table.partitions, asked.bucket, arc);
+        let why = "this node has no fingerprints of that token range";
+        let parts = parts.ok_or_else(|| Refusal::new(RefusalKind::Behind, why))?;
+        Ok(RepairAnswer::Fingerprints(Box::new(parts)))
+    }
+
+    fn list(
+        &self,
+        store: &impl Store,
+        at: (Moment<'_>, u64),
+        asked: &List,
+    ) -> Result<RepairAnswer, Refusal> {
+        let place = self.place_range(at, asked.bucket, (asked.from, asked.until))?;
+        let span = Span::arc(asked.from, asked.until, KEYS_MAX, PAGE_BYTES_MAX as usize);
+        let mut span = span.in_bucket(asked.bucket).after(&asked.after);
+        let last = Some(asked.last.clone()).filter(|last| !last.is_empty());
+        if let Some(last) = &last {
+            let end = Bytes::from([last, &[0][..]].concat());
+            span.until = Some(span.until.map_or(end.clone(), |until| until.min(end)));
+        }
+        let page = store.range(Family::Records, &span).map_err(refusal)?;
+        let cut = page.entries.last().filter(|_| page.cut);
+        let cut = cut
+            .map(|(key, _)| key.clone())
+            .filter(|key| Some(key) != last.as_ref());
+        let digests = page.entries.into_iter();
+        let digests = digests.map(|(key, entry)| (Digest::or_corrupt(&key, &entry), key));
+        let mut digests: Vec<_> = digests.collect();
+        let all = digests
+            .iter()
+            .fold(0, |all, (one, _)| all ^ one.fingerprint);
+        let is_same = cut.is_none() && all == asked.digest;
+        digests.retain(|(digest, _)| !is_same && digest.dead > place.standing.floor());
+        let listed = digests.into_iter().map(|(digest, key)| ListedKey {
+            key,
+            digest: digest.fingerprint,
+            stamp: digest.stamp,
+            empty: digest.value_bytes.is_none(),
+        });
+        Ok(RepairAnswer::Listed(Listed {
+            keys: listed.collect(),
+            reached: cut.or(last),
+        }))
+    }
+
+    fn fetch(
+        &self,
+        store: &impl Store,
+        at: (Moment<'_>, u64),
+        asked: &Fetch,
+        damaged: &mut Vec<Bytes>,
+    ) -> Result<RepairAnswer, Refusal> {
+        check_count(asked.keys.len(), KEYS_MAX)?;
+        let mut fetched = Fetched::default();
+        let mut left = asked.bytes_max.clamp(1, PAGE_BYTES_MAX) as usize;
+        for key in &asked.keys {
+            if left == 0 {
+                break;
+            }
+            let place = parse_storage_key(key)
+                .and_then(|(hash, bucket, _)| self.place_range(at, bucket, (hash, hash)).ok());
+            let found = place.map(|place| {
+                let entry = stored(store, at.0.view, key)?;
+                let verified = |entry: CopiedEntry| {
+                    let read = StreamedEntry::read(place.bucket.mode, &entry);
+                    read.map(|_| entry).map_err(StoreError::Damaged)
+                };
+                entry.map(verified).transpose()
+            });
+            match found {
+                Some(Ok(entry)) => {
+                    left = left.saturating_sub(entry.as_ref().map_or(0, CopiedEntry::bytes));
+                    fetched.entries.extend(entry);
+                }
+                Some(Err(StoreError::Damaged(_) | StoreError::Unreadable(_))) => {
+                    damaged.push(key.clone());
+                    fetched.failed.push(key.clone());
+                }
+                Some(Err(error)) => return Err(refusal(error)),
+                None => fetched.failed.push(key.clone()),
+            }
+            fetched.count += 1;
+        }
+        Ok(RepairAnswer::Fetched(fetched))
+    }
+
+    /// Checks a record that was pulled under the preference lists of epoch `since`.
+    pub(super) fn admit_repaired<'a>(
+        &self,
+        moment: Moment<'a>,
+        since: u64,
+        entry: &CopiedEntry,
+    ) -> Result<Place<'a>, Refusal> {
+        let (hash, bucket) = super::rebalance::check_key(moment.view, &entry.key)?;
+        let range = RangeId::from((bucket, hash.partition(moment.view.table.partitions)));
+        let owners = standing_in((moment.view, moment.marks), self.node, range);
+        if owners.is_none_or(|(_, ReplicaSet { epoch, .. })| epoch != since) {
+            let why = "the replicas of the key have changed";
+            return Err(Refusal::new(RefusalKind::StaleEpoch, why));
+        }
+        self.place_range((moment, moment.view.ordinal()), bucket, (hash, hash))
+    }
+
+    /// Merges a record from a replica that has merged this one's floor.
+    ///
+    /// Such a record is accepted whatever its age: that replica has seen every tombstone that this
+    /// one has purged. Only a record that would be purged at once is left out.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`].
+    pub(super) fn decide_repaired(
+        &self,
+        store: &impl Store,
+        (admitted, place): (&Admitted<'_>, Place<'_>),
+        entry: &CopiedEntry,
+        found: Result<Option<Bytes>, StoreError>,
+        draft: &mut Draft,
+    ) -> Result<Answer, StoreError> {
+        let (key, floor) = (&admitted.storage_key, place.standing.floor());
+        let changed = match StreamedEntry::read(place.bucket.mode, entry) {
+            Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
+            Ok(StreamedEntry::Record(head, value)) => {
+                let current = match (draft.record(key), parse_storage_key(key)) {
+                    (Some(stored), _) => Ok(Some(stored.clone())),
+                    (None, Some((_, bucket, name))) => decode_stored(found, bucket, name),
+                    (None, None) => Ok(None),
+                };
+                current.map(|current| {
+                    let is_news = match &current {
+                        Some(current) => head.freshness(&current.head).is_gt(),
+                        None => record_dead_at(&head) > floor,
+                    };
+                    match value.filter(|_| is_news) {
+                        Some(value) => draft.put(key, &Record { head, value }, current.as_ref()),
+                        None if is_news => merge::put_gone(key, head, draft),
+                        None => {}
+                    }
+                    is_news
+                })
+            }
+            Ok(StreamedEntry::Siblings(record)) => {
+                merge_siblings(store, (key, place), &record, found, draft)
+            }
+            Ok(StreamedEntry::Register(..)) => merge_register(entry, floor, found, draft),
+        };
+        match changed {
+            Err(failed @ StoreError::Failed(_)) => Err(failed),
+            Err(error) => Ok(Answer::Refused(refusal(error))),
+            Ok(changed) => {
+                if self.is_durable(place) {
+                    draft.needs_sync |= changed;
+                    draft.touched.push(place.hash);
+                }
+                Ok(Answer::Written(Written::default()))
+            }
+        }
+    }
+}
+
+fn check_count(count: usize, most: usize) -> Result<(), Refusal> {
+    match count <= most {
+        true => Ok(()),
+        false => {
+            let why = format!("the question has more than {most} entries");
+            Err(Refusal::new(RefusalKind::TooLarge, why))
+        }
+    }
+}
+
+/// Merges the records as they are stored, and applies the floor afterwards. Applying it first
+/// would drop an old sibling that this replica has lost.
+fn merge_siblings(
+    store: &impl Store,
+    (key, place): (&Bytes, Place<'_>),
+    record: &Siblings,
+    found: Result<Option<Bytes>, StoreError>,
+    draft: &mut Draft,
+) -> Result<bool, StoreError> {
+    let held = match draft.held(key) {
+        Some(held) => held.clone(),
+        None => super::siblings::load(store, key, found?)?,
+    };
+    let floor = place.standing.floor();
+    let merged = held.record.merge(record).trimmed(floor);
+    if merged.agrees(&held.record.trimmed(floor)) {
+        return Ok(false);
+    }
+    if !merged.fits() {
+        let why = "merging the replicas' siblings of a key would exceed the limits";
+        return Err(StoreError::Busy(why.into()));
+    }
+    let after = Held {
+        record: merged,
+        ..held.clone()
+    };
+    draft.put_siblings(key, after, &held, place.standing);
+    Ok(true)
+}
+
+/// Takes another acceptor's state, as if the messages that led to it arrived here late.
+fn merge_register(
+    entry: &CopiedEntry,
+    floor: Stamp,
+    found: Result<Option<Bytes>, StoreError>,
+    draft: &mut Draft,
+) -> Result<bool, StoreError> {
+    let key = &entry.key;
+    let current = match draft.register(key) {
+        Some(stored) => stored.clone(),
+        None => decode_register(found, key)?,
+    };
+    let theirs = register::decode(entry.entry.clone()).map_err(StoreError::Damaged)?;
+    if current == register::Stored::default() && register_dead_at(&theirs) <= floor {
+        return Ok(false);
+    }
+    let mut acceptor = current.clone();
+    let mut value = None;
+    if let Some(accepted) = theirs.accepted() {
+        let Accepted {
+            ballot,
+            value: register,
+            ..
+        } = accepted;
+        // With its reserved ballot, unless that would hide a promise that this acceptor gave.
+        if acceptor.accept(accepted.clone()).is_err() {
+            acceptor.learn(*ballot, register.clone());
+        }
+        let separate = entry.value.clone().filter(|_| register.is_apart());
+        let separate = separate.map(|bytes| register::decode_value(bytes, &register.register.head));
+        value = separate.transpose().map_err(StoreError::Damaged)?;
+    }
+    acceptor.promise_too(theirs.promised());
+    if acceptor == current {
+        return Ok(false);
+    }
+    draft.put_register(key, &current, acceptor, value.as_ref());
+    Ok(true)
+}

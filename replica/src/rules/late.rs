@@ -1,0 +1,113 @@
+//! Judges writes that arrive at or below a range's `closed` mark.
+//!
+//! The replicas may have purged the tombstone that supersedes such a write, so it is not stored.
+//! A write that the replica already holds, or holds a successor of, is not late. Neither is the
+//! renewal of a live record, however old its version is.
+
+use super::{Moment, Replica};
+use crate::repair::digest::record_dead_at;
+use crate::repair::marks::Standing;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::message::{Refusal, RefusalKind, Source};
+use annulet_protocol::record::Head;
+use annulet_protocol::siblings::{Sibling, Siblings};
+
+/// How to treat a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lateness {
+    /// Merge it as usual.
+    InTime,
+    /// Acknowledge it without storing it, because that has the same effect.
+    Covered,
+    /// Reject it.
+    Late,
+}
+
+impl Replica {
+    /// Whether a new write with this timestamp must not be stored.
+    pub(super) fn is_late(&self, standing: Standing, source: Source, stamp: Stamp) -> bool {
+        standing.is_closed(stamp) && !self.ignores_closed(source)
+    }
+
+    /// Judges an `lww` record against the stored one.
+    pub(super) fn lateness(
+        &self,
+        moment: Moment<'_>,
+        standing: Standing,
+        (source, head): (Source, &Head),
+        current: Option<&Head>,
+    ) -> Lateness {
+        let is_late = |stamp| self.is_late(standing, source, stamp);
+        let version = head.version.stamp;
+        let renewed = head.expiry.map_or(version, |e| e.stamp.max(version));
+        match current {
+            _ if !is_late(version) => Lateness::InTime,
+            _ if self.judges_by_renewal() && !is_late(renewed) => Lateness::InTime,
+            Some(current) if head.freshness(current).is_le() => Lateness::InTime,
+            // Once `closed` has passed the expiry, another replica may purge the record.
+            Some(current) if current.version == head.version => {
+                let is_over = is_late(record_dead_at(current)) && !self.renews_expired();
+                match is_late(renewed) || is_over {
+                    true => Lateness::Late,
+                    false => Lateness::InTime,
+                }
+            }
+            _ if source == Source::FirstHand => Lateness::Late,
+            None if standing.complete && !head.is_live(moment.now_ms) => Lateness::Covered,
+            _ if standing.complete => Lateness::Late,
+            // A future replica is still streaming. Every current replica has the records at or
+            // below the floor. A client saw a later renewal at a current replica, because hints
+            // carry none.
+            _ if renewed <= standing.marks.floor => Lateness::Covered,
+            _ if source == Source::Repair && renewed > version => Lateness::InTime,
+            _ => Lateness::Late,
+        }
+    }
+
+    /// Judges a `siblings` record against the stored one, whose base includes the floor.
+    ///
+    /// [`Lateness::Covered`] means that the merge goes ahead, but drops a value that this replica
+    /// may never have seen.
+    pub(super) fn siblings_lateness(
+        &self,
+        standing: Standing,
+        (source, brought): (Source, &Siblings),
+        held: &Siblings,
+    ) -> Lateness {
+        // A future replica cannot tell which old values were purged. A sender whose base has
+        // reached the floor can.
+        let is_informed = standing.complete || brought.base() >= standing.marks.floor;
+        let judge = |sibling: &Sibling| {
+            let dots = || sibling.minted.iter().map(|minting| minting.dot);
+            let is_proved = is_informed && dots().all(|dot| dot.stamp <= brought.base());
+            let is_old = self.is_late(standing, source, sibling.earliest());
+            if !is_old || is_proved || held.has_done(&sibling.write.op) {
+                return Lateness::InTime;
+            }
+            match dots().all(|dot| held.knows(&dot)) {
+                false => Lateness::Late,
+                true if dots().all(|dot| dot.stamp <= held.base()) => Lateness::Covered,
+                true => Lateness::InTime,
+            }
+        };
+        let all = || brought.iter().map(judge);
+        let mut worst = [Lateness::Late, Lateness::Covered].into_iter();
+        let worst = worst.find(|lateness| all().any(|one| one == *lateness));
+        worst.unwrap_or(Lateness::InTime)
+    }
+}
+
+/// The rejection of a late write. Clients of every version know `skewed_clock`, and correct their
+/// clocks from the reply.
+pub(super) fn refuse(moment: Moment<'_>, standing: Standing, source: Source) -> Refusal {
+    let kind = match source {
+        Source::Handoff => RefusalKind::Closed,
+        Source::FirstHand | Source::Repair => RefusalKind::SkewedClock,
+    };
+    let why = format!(
+        "the write is too old: this replica has purged or closed everything older than {} ms; \
+         check the client's clock, or raise the bucket's grace period",
+        moment.now_ms.saturating_sub(standing.marks.closed.millis())
+    );
+    Refusal::new(kind, why)
+}

@@ -1,0 +1,188 @@
+//! Decides whether this node answers for a key: its bucket, the request's epoch, the key's replicas,
+//! and whether the node is ready to be one of them.
+
+use super::{Moment, Replica};
+use crate::rebalance::ownership::OwnershipChange;
+use crate::repair::marks::Standing;
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::hash::{KeyHash, parse_storage_key};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::KEY_BYTES_MAX;
+use annulet_protocol::message::{Refusal, RefusalKind};
+use annulet_protocol::metadata::{generation_of, number_of};
+use annulet_ring::placement::replicas::ReplicaSet;
+
+/// A position in a bucket.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Place<'a> {
+    pub(super) bucket: &'a Bucket,
+    pub(super) hash: KeyHash,
+    /// This node's standing there. The default where it only stores hints.
+    pub(super) standing: Standing,
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn new(bucket: &'a Bucket, hash: KeyHash) -> Self {
+        let standing = Standing::default();
+        Self {
+            bucket,
+            hash,
+            standing,
+        }
+    }
+}
+
+/// The rejection by a replica that is recovering.
+pub(super) fn recovering() -> Refusal {
+    let why = "this node is recovering from a crash and must first compare the key's range with \
+               the other replicas";
+    Refusal::new(RefusalKind::Behind, why)
+}
+
+impl Replica {
+    /// Where a key lies, if this server answers for it at all. The mode is the one that the
+    /// operation is for.
+    pub(super) fn place<'a>(
+        &self,
+        moment: Moment<'a>,
+        asked: (u64, &[Mode]),
+        bucket: u32,
+        key: &[u8],
+    ) -> Result<Place<'a>, Refusal> {
+        let place = self.locate(moment, asked, bucket, key)?;
+        let place = self.stand(moment, place)?;
+        match place.standing.has_lost_marks() && !self.serves_unrecovered() {
+            true => Err(recovering()),
+            false => Ok(place),
+        }
+    }
+
+    /// Checks that this node replicates a position and is ready to, and adds its standing there.
+    pub(super) fn stand<'a>(
+        &self,
+        moment: Moment<'a>,
+        place: Place<'a>,
+    ) -> Result<Place<'a>, Refusal> {
+        let Place { bucket, hash, .. } = place;
+        let owners = ReplicaSet::of(moment.view, bucket, hash);
+        if !owners.contains(self.node) {
+            let why = format!("node {} is not a replica of this key", self.node);
+            return Err(Refusal::new(RefusalKind::NotOwner, why));
+        }
+        let marks = moment.marks;
+        let standing = marks.standing((moment.view, self.node), (bucket, hash), &owners);
+        let unready = |holding: &OwnershipChange| holding.covers(bucket, hash);
+        let awaits_marks = standing.awaits_marks && !self.skips_inheritance();
+        if awaits_marks || moment.unready.iter().any(unready) {
+            let why = "this node is a new replica of the key and is not ready yet";
+            return Err(Refusal::new(RefusalKind::Behind, why));
+        }
+        Ok(Place { standing, ..place })
+    }
+
+    /// Rejects a read of a range that may lack acknowledged writes.
+    pub(super) fn readable<'a>(&self, place: Place<'a>) -> Result<Place<'a>, Refusal> {
+        match place.standing.loss.is_some() && !self.serves_unrecovered() {
+            true => Err(recovering()),
+            false => Ok(place),
+        }
+    }
+
+    /// This node's standing at a storage key. The default if it does not replicate the key.
+    pub(super) fn standing_at(&self, moment: Moment<'_>, key: &[u8]) -> Standing {
+        let place = parse_storage_key(key).and_then(|(hash, number, _)| {
+            let place = Place::new(moment.view.bucket(number)?, hash);
+            self.stand(moment, place).ok()
+        });
+        place.map(|place| place.standing).unwrap_or_default()
+    }
+
+    /// Where a key lies, be it owned here or not.
+    pub(super) fn locate<'a>(
+        &self,
+        moment: Moment<'a>,
+        asked: (u64, &[Mode]),
+        bucket: u32,
+        key: &[u8],
+    ) -> Result<Place<'a>, Refusal> {
+        let hash = moment.view.hash(bucket, key);
+        let bucket = self.bucket(moment, asked, bucket, hash)?;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            let why = format!(
+                "the key has {} bytes; it must have 1 to {KEY_BYTES_MAX}",
+                key.len()
+            );
+            return Err(Refusal::new(RefusalKind::TooLarge, why));
+        }
+        Ok(Place::new(bucket, hash))
+    }
+
+    /// The bucket, for a request of an epoch that this server can answer, about buckets of these
+    /// modes, and about what lies there. Only a request about what has other owners by now is out
+    /// of date.
+    pub(super) fn bucket<'a>(
+        &self,
+        moment: Moment<'a>,
+        (epoch, modes): (u64, &[Mode]),
+        bucket: u32,
+        hash: KeyHash,
+    ) -> Result<&'a Bucket, Refusal> {
+        let view = moment.view;
+        if epoch > view.ordinal() && !self.serves_behind() {
+            let why = format!(
+                "this node is at epoch {}, behind the request's epoch {}",
+                view.epoch,
+                number_of(epoch)
+            );
+            return Err(Refusal::new(RefusalKind::Behind, why));
+        }
+        let lists_epoch = view
+            .table
+            .lists_epoch(hash.partition(view.table.partitions));
+        // Numbers compare within one generation only: epochs of an earlier one may have been lost,
+        // and others have their numbers now.
+        let given_up = generation_of(epoch) < view.tip.generation;
+        if (given_up || number_of(epoch) < lists_epoch) && self.is_fenced() {
+            let why = format!(
+                "the replicas changed in epoch {lists_epoch} of generation {}, but the request is \
+                 for epoch {} of generation {}: refresh the view",
+                view.tip.generation,
+                number_of(epoch),
+                generation_of(epoch)
+            );
+            return Err(Refusal::new(RefusalKind::StaleEpoch, why));
+        }
+        let Some(bucket) = view.bucket(bucket) else {
+            let why = format!("epoch {} has no bucket number {bucket}", view.epoch);
+            let kind = match view.is_bucket_to_come(bucket) {
+                true => RefusalKind::Behind,
+                false => RefusalKind::UnknownBucket,
+            };
+            return Err(Refusal::new(kind, why));
+        };
+        if !modes.contains(&bucket.mode) {
+            let why = format!(
+                "bucket `{}` has mode {}, which does not support this operation",
+                bucket.name, bucket.mode
+            );
+            return Err(Refusal::new(RefusalKind::WrongMode, why));
+        }
+        Ok(bucket)
+    }
+
+    /// Where a key lies that is either this server's own, or kept for these owners.
+    pub(super) fn place_for<'a>(
+        &self,
+        moment: Moment<'a>,
+        asked: (u64, &[Mode]),
+        (bucket, key): (u32, &[u8]),
+        owners: &[NodeId],
+    ) -> Result<Place<'a>, Refusal> {
+        if owners.is_empty() {
+            return self.place(moment, asked, bucket, key);
+        }
+        let place = self.locate(moment, asked, bucket, key)?;
+        self.admit_owners(moment, place, owners)?;
+        Ok(place)
+    }
+}

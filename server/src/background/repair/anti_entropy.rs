@@ -1,0 +1,307 @@
+//! Runs anti-entropy, purging and crash recovery, and publishes their status.
+
+use crate::background::in_store;
+use crate::background::request::ask;
+use crate::clock;
+use crate::http::State;
+use crate::storage::wrap::Plain;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::codec::request_bytes_max;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::PAGE_BYTES_MAX;
+use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::repair::status::{FullRepair, RepairLag, RepairReport};
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Timing};
+use annulet_replica::repair::maintenance::{Maintenance, Progress, STEP_BYTES};
+use annulet_replica::rules::{Moment, Mutation};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+/// The time that a peer has to answer from memory, and to answer from disk under its throttle.
+const QUICK_ANSWER: Duration = Duration::from_secs(5);
+const SLOW_ANSWER: Duration = Duration::from_secs(30);
+/// The longest that the published status lags behind.
+const PUBLISH_EVERY: Duration = Duration::from_millis(200);
+/// The shortest time between two log lines about unreadable ranges.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// The state that anti-entropy shares with the HTTP endpoints.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    inner: Mutex<Inner>,
+    wake: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The latest status, and when it was taken.
+    report: Option<(Instant, RepairReport)>,
+    /// The buckets of the full repairs that the task has not taken yet.
+    requests: Vec<Option<u32>>,
+    requested: u64,
+}
+
+impl Shared {
+    /// The latest status, without the sizes of the buckets.
+    pub(crate) fn report(&self) -> RepairReport {
+        let Some((taken, mut report)) = self.lock().report.clone() else {
+            return RepairReport::default();
+        };
+        let age_ms = clock::since(taken).as_millis() as u64;
+        report.lags.iter_mut().for_each(|lag| lag.lag_ms += age_ms);
+        report
+    }
+
+    /// The lag behind a peer, and whether this node is recovering.
+    pub(crate) fn standing_with(&self, peer: NodeId) -> (Option<RepairLag>, bool) {
+        let report = self.report();
+        let lag = report.lags.iter().find(|lag| lag.peer == peer);
+        (lag.copied(), report.recovering_ranges > 0)
+    }
+
+    /// Requests a full repair of one bucket, or of all.
+    pub(crate) fn start_full_repair(&self, bucket: Option<u32>) -> FullRepair {
+        /// More waiting requests than this are combined into one for all buckets.
+        const WAITING_MAX: usize = 1_024;
+        let mut inner = self.lock();
+        match inner.requests.len() < WAITING_MAX {
+            true => {
+                inner.requests.push(bucket);
+                inner.requested += 1;
+            }
+            false => inner.requests[0] = None,
+        }
+        self.wake.notify_one();
+        let mut started = FullRepair::default();
+        started.number = inner.requested;
+        started
+    }
+
+    /// Every update is complete when the lock is released, so poisoning needs no handling.
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Gives `work` the state of this node as anti-entropy reads it.
+fn with_local<T>(state: &State, mono_ms: u64, work: impl FnOnce(&Local<'_, Plain<'_>>) -> T) -> T {
+    let (served, ranges) = (state.served(), state.pipeline.ranges());
+    let moment = Moment {
+        now_ms: clock::now_ms(),
+        stamp: Stamp::default(),
+        clock_trusted: state.peers.clock_holds(),
+        disk_full: false,
+        view: &served.view,
+        unready: &served.unready,
+        marks: &ranges.marks(),
+    };
+    work(&Local {
+        replica: state.pipeline.replica(),
+        store: &Plain(state.pipeline.engine()),
+        moment,
+        fingerprints: &ranges.fingerprints,
+        takes_values: state.pipeline.disk().takes_repairs(),
+        mono_ms,
+    })
+}
+
+/// The whole repair status. `None`: the node is shutting down.
+pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
+    in_store(state, |state| {
+        let mut report = state.upkeep.repair.report();
+        report.node = state.node;
+        with_local(state, 0, |local| {
+            report.buckets = local.bucket_shares();
+            report.recovering_ranges = local.recovering_ranges();
+        });
+        report
+    })
+    .await
+}
+
+/// The task's own state, which moves to a blocking thread for each decision.
+struct Runner {
+    logic: AntiEntropy,
+    started: Instant,
+    published: Option<Instant>,
+    logged: Option<Instant>,
+    recovering: u64,
+}
+
+/// Runs until the store fails.
+pub(crate) async fn run(state: &Arc<State>) {
+    let timing = Timing {
+        interval_ms: state.limits.repair_ms,
+        ..Timing::default()
+    };
+    let mut runner = Some(Runner {
+        logic: AntiEntropy::new(timing),
+        started: clock::now(),
+        published: None,
+        logged: None,
+        recovering: 0,
+    });
+    // Marks must not change, and a recovery must not end, under a view that is out of date.
+    while !state.epochs.begun(clock::now() + QUICK_ANSWER).await {}
+    while let Some(next) = runner {
+        runner = next.step(state).await;
+    }
+}
+
+impl Runner {
+    /// Calls the logic on a thread that may wait for the disk.
+    async fn decide<T: Send + 'static>(
+        mut self,
+        state: &Arc<State>,
+        work: impl FnOnce(&mut Self, &State, &Local<'_, Plain<'_>>) -> T + Send + 'static,
+    ) -> Option<(Self, T)> {
+        in_store(state, move |state| {
+            let mono_ms = clock::since(self.started).as_millis() as u64;
+            let result = with_local(state, mono_ms, |local| work(&mut self, state, local));
+            (self, result)
+        })
+        .await
+    }
+
+    async fn step(self, state: &Arc<State>) -> Option<Self> {
+        let (mut runner, action) = self.decide(state, Self::next).await?;
+        match action {
+            Action::Ask(requests) => return runner.ask(state, requests).await,
+            Action::Merge(tasks) => {
+                let mutations = tasks.into_iter().map(Mutation::Task).collect();
+                let has_clients = state.upkeep.gate.has_clients();
+                let _turn = state.upkeep.written.turn(has_clients).await;
+                let answers = state.pipeline.note(mutations).await.ok()?;
+                let before = runner.logic.repaired();
+                runner.logic.handle_merged(answers.as_deref());
+                let metrics = &state.metrics.repair;
+                metrics.records.inc_by(runner.logic.repaired() - before);
+            }
+            Action::Maintain(work) => {
+                let progress = maintain(state, work).await?;
+                runner.log_unreadable(&progress);
+                runner.logic.handle_progress(progress);
+            }
+            Action::Sleep(ms) => {
+                let woken = state.upkeep.repair.wake.notified();
+                drop(tokio::time::timeout(Duration::from_millis(ms), woken).await);
+            }
+        }
+        Some(runner)
+    }
+
+    fn next(&mut self, state: &State, local: &Local<'_, Plain<'_>>) -> Action {
+        let requests = std::mem::take(&mut state.upkeep.repair.lock().requests);
+        for bucket in requests {
+            self.logic.start_full_repair(bucket);
+        }
+        let action = self.logic.next(local);
+        if let Action::Maintain(work) = &action {
+            work.prefetch(local.store, local.fingerprints);
+        }
+        let is_due = self
+            .published
+            .is_none_or(|at| clock::since(at) >= PUBLISH_EVERY);
+        if is_due || matches!(action, Action::Sleep(_)) {
+            self.publish(state, local);
+        }
+        action
+    }
+
+    fn publish(&mut self, state: &State, local: &Local<'_, Plain<'_>>) {
+        let mut report = self.logic.report(state.node, local.mono_ms);
+        report.recovering_ranges = local.recovering_ranges();
+        match (self.recovering, report.recovering_ranges) {
+            (0, 0) | (1.., 1..) => {}
+            (0, ranges) => tracing::warn!(
+                ranges,
+                "recovering: these ranges are not served until they have been compared with the \
+                 other replicas"
+            ),
+            (_, 0) => tracing::info!("recovered: all ranges are served again"),
+        }
+        self.recovering = report.recovering_ranges;
+        self.published = Some(clock::now());
+        state.upkeep.repair.lock().report = Some((clock::now(), report));
+    }
+
+    fn log_unreadable(&mut self, progress: &Progress) {
+        if let Some((range, error)) = progress.unreadable.first()
+            && self.logged.is_none_or(|at| clock::since(at) >= LOG_EVERY)
+        {
+            self.logged = Some(clock::now());
+            tracing::error!(
+                bucket = range.bucket,
+                partition = range.partition,
+                %error,
+                "cannot scan a range, so it is neither repaired nor purged; check this node's disk"
+            );
+        }
+    }
+
+    /// Sends the requests, and hands each reply to the logic as it arrives.
+    async fn ask(
+        mut self,
+        state: &Arc<State>,
+        requests: Vec<(NodeId, Vec<Operation>)>,
+    ) -> Option<Self> {
+        let mut asked = JoinSet::new();
+        for (peer, operations) in requests {
+            let state = Arc::clone(state);
+            asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
+        }
+        while let Some(answered) = asked.join_next().await {
+            let (peer, answers) = answered.ok()?;
+            let take = move |runner: &mut Self, _: &State, local: &Local<'_, Plain<'_>>| {
+                runner.logic.handle_answers(local, peer, answers);
+            };
+            (self, ()) = self.decide(state, take).await?;
+        }
+        Some(self)
+    }
+}
+
+/// Asks a peer under the throttle. `None`: the request failed.
+pub(in crate::background) async fn ask_peer(
+    state: &State,
+    peer: NodeId,
+    operations: Vec<Operation>,
+) -> Option<Vec<Answer>> {
+    let cost = operations.iter().map(|operation| match operation {
+        Operation::Repair(question) => question.cost_bytes(),
+        _ => 0,
+    });
+    let cost: usize = cost.sum();
+    let time = if cost == 0 { QUICK_ANSWER } else { SLOW_ANSWER };
+    let passed = state.upkeep.gate.pass(cost, clock::now() + time).await;
+    // A list of the longest keys is a page long, and a fetch ends with one record of any size.
+    let record_bytes_max = request_bytes_max(state.view().value_bytes_max as usize);
+    let bytes_max = record_bytes_max + 2 * operations.len().min(32) * PAGE_BYTES_MAX as usize;
+    let answers = ask(state, peer, operations, (time, bytes_max)).await;
+    let answers = answers.inspect_err(|why| tracing::debug!(%peer, %why, "a comparison failed"));
+    let answers = answers.ok()?;
+    let bytes = answers.iter().map(|answer| match answer {
+        Answer::Repair(answer) => answer.bytes(),
+        _ => 0,
+    });
+    if let Some(passed) = passed {
+        passed.had(bytes.sum());
+    }
+    Some(answers)
+}
+
+/// Does one step of maintenance. Scans are throttled. `None`: the store failed.
+pub(in crate::background) async fn maintain(state: &State, work: Maintenance) -> Option<Progress> {
+    let cost = usize::from(matches!(work, Maintenance::Scan { .. })) * STEP_BYTES;
+    let passed = state.upkeep.gate.pass(cost, clock::now() + SLOW_ANSWER);
+    let passed = passed.await;
+    let progress = state.pipeline.maintain(work).await.ok()?;
+    if let Some(passed) = passed {
+        passed.had(progress.bytes);
+    }
+    state.metrics.repair.purged.inc_by(progress.purged);
+    state.pipeline.note_damaged(&progress.damaged);
+    Some(progress)
+}

@@ -1,0 +1,61 @@
+//! Fetches the purge marks of the ranges that are moving to this node.
+
+use super::anti_entropy::{ask_peer, maintain};
+use crate::background::in_store;
+use crate::http::State;
+use annulet_replica::repair::inheritance::Inheritance;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The pause after too few replicas answered.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The ranges that await their marks.
+pub(in crate::background) fn pending(state: &State) -> Option<Inheritance> {
+    let marks = state.pipeline.ranges().marks();
+    Inheritance::of(state.pipeline.replica(), &state.view(), &marks)
+}
+
+/// Runs until the store fails.
+pub(crate) async fn run(state: &Arc<State>) {
+    let mut views = state.pipeline.view_changes();
+    while let Some(inheritance) = in_store(state, pending).await {
+        let Some(inheritance) = inheritance else {
+            match views.changed().await {
+                Ok(()) => continue,
+                Err(_) => return,
+            }
+        };
+        match inherit(state, inheritance).await {
+            Some(true) => {}
+            Some(false) => drop(tokio::time::timeout(RETRY, views.changed()).await),
+            None => return,
+        }
+    }
+}
+
+/// One attempt. Returns whether it succeeded for every range.
+async fn inherit(state: &Arc<State>, mut inheritance: Inheritance) -> Option<bool> {
+    let mut asked = JoinSet::new();
+    for (peer, operations) in inheritance.questions() {
+        let state = Arc::clone(state);
+        asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
+    }
+    while !inheritance.is_answered()
+        && let Some(answered) = asked.join_next().await
+    {
+        let (peer, answers) = answered.ok()?;
+        inheritance.take(peer, &answers.unwrap_or_default());
+    }
+    // Cancelling the other requests would reset their streams.
+    asked.detach_all();
+    let mut succeeded = inheritance.is_answered();
+    let mut work = inheritance.end(state.pipeline.replica(), &state.view());
+    while let Some(step) = work {
+        let progress = maintain(state, step).await?;
+        succeeded &= progress.unreadable.is_empty();
+        work = progress.rest;
+    }
+    Some(succeeded)
+}

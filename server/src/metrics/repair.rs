@@ -1,0 +1,43 @@
+//! The metrics of anti-entropy, crash recovery and purging.
+
+use annulet_protocol::repair::status::RepairReport;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+#[derive(Debug, Default)]
+pub(crate) struct RepairMetrics {
+    pub(crate) records: Counter,
+    pub(crate) bytes: Counter,
+    pub(crate) purged: Counter,
+    lag_seconds: Gauge,
+    recovering: Gauge,
+    purge_delays: Gauge,
+}
+
+impl RepairMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let help = "Records that anti-entropy pulled from other replicas";
+        registry.register("repair_records", help, self.records.clone());
+        let help = "Bytes of the anti-entropy requests that this node sent, and of their replies";
+        registry.register("repair_bytes", help, self.bytes.clone());
+        let help = "Time since this node last had every write that its peers held";
+        registry.register("repair_lag_seconds", help, self.lag_seconds.clone());
+        let help = "Ranges that this node does not serve until it has recovered them";
+        registry.register("recovering_ranges", help, self.recovering.clone());
+        let help = "Tombstones and expired records that were purged";
+        registry.register("purged_records", help, self.purged.clone());
+        let help = "Reasons why records that are due are not being purged";
+        registry.register("purge_delays", help, self.purge_delays.clone());
+    }
+
+    /// Sets the gauges.
+    pub(crate) fn note(&self, report: &RepairReport) {
+        let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        let lag_ms = report.lags.iter().map(|lag| lag.lag_ms).max();
+        self.lag_seconds.set(gauge(lag_ms.unwrap_or(0) / 1_000));
+        self.recovering.set(gauge(report.recovering_ranges));
+        self.purge_delays
+            .set(gauge(report.purge_delays.len() as u64));
+    }
+}

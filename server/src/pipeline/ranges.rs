@@ -1,0 +1,36 @@
+//! The marks and fingerprints of this node's ranges. Only the writer thread changes them.
+
+use annulet_replica::repair::fingerprints::Fingerprints;
+use annulet_replica::repair::marks::{Loss, RangeMarks};
+use annulet_replica::storage::{Store, StoreError};
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ranges {
+    /// Replaced only after the new marks are synced.
+    pub(super) marks: ArcSwap<RangeMarks>,
+    pub(crate) fingerprints: Fingerprints,
+}
+
+impl Ranges {
+    /// Loads them at startup. A `loss` starts a recovery, which is durable when this returns.
+    pub(crate) fn open(store: &impl Store, loss: Option<Loss>) -> Result<Self, StoreError> {
+        let mut marks = RangeMarks::load(store)?;
+        let (fingerprints, mut batch) = Fingerprints::load(store);
+        batch.extend(loss.map(|loss| marks.begin_recovery(loss)));
+        if !batch.is_empty() {
+            store.write(batch)?;
+            store.sync()?;
+        }
+        let marks = ArcSwap::from_pointee(marks);
+        Ok(Self {
+            marks,
+            fingerprints,
+        })
+    }
+
+    pub(crate) fn marks(&self) -> Arc<RangeMarks> {
+        self.marks.load_full()
+    }
+}
