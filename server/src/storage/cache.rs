@@ -1,9 +1,9 @@
 //! An in-memory cache of recently read and written records, in front of RocksDB.
 //!
-//! Records are ordered by hash within a bucket, so the records of one block are unrelated. A block cache alone
-//! holds about thirty unwanted records for each wanted one, and a lookup goes through an index, a
-//! filter and a search. This cache needs one lookup. It also caches absent keys, because most first
-//! writes look up a record that does not exist.
+//! Records are ordered by hash within a bucket, so the records of one block are unrelated. A block
+//! cache alone holds about thirty unwanted records for each wanted one, and a lookup goes through
+//! an index, a filter and a search. This cache needs one lookup. It also caches absent keys,
+//! because most first writes look up a record that does not exist.
 //!
 //! The cache is never staler than RocksDB. A write removes its keys before it becomes visible and
 //! inserts them afterwards. A reader's result is cached only if no write has touched its [`Stripe`]
