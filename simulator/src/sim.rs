@@ -22,7 +22,11 @@
 //!   `incarnation`: rolled-back disks; `following`: the controller; `finale`: the final quiet phase
 //! - `metadata`: the metadata log; `changes`: proposals; `voters`: changes of members and voters;
 //!   `recovery`: loss of a majority of the voters
-//! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features
+//! - `repair`: anti-entropy and the inheritance of marks; `repair_scenario`: their settings;
+//!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
+//!   recovery of the metadata log
+//! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
+//!   `renewals`: touches of siblings
 //! - `noticed`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -65,6 +69,9 @@
 //! | `ghost` | what was left of an earlier time is not there when an arc is owned again |
 //! | `chain` | after quiet all servers act under the same epoch |
 //! | `recovered` | who is left begins the chain anew, and nobody answers by an epoch given up |
+//! | `anti-entropy` | after quiet the replicas converge, without any client |
+//! | `purged` | after quiet no dead record is left, unless a replica is gone or damaged |
+//! | `recovery` | after quiet every node has recovered from its crashes |
 
 mod background;
 mod batch;
@@ -84,6 +91,7 @@ mod histories;
 mod incarnation;
 mod joint;
 mod levels;
+mod losses;
 mod members;
 mod metadata;
 mod network;
@@ -92,10 +100,15 @@ pub mod noticed;
 mod operator;
 mod oracle;
 mod probe;
+mod purges;
 mod queue;
 mod rebalance;
 mod recovery;
+mod renewals;
+mod repair;
+mod repair_scenario;
 mod results;
+mod resync;
 mod scans;
 mod scenario;
 mod server;
@@ -107,6 +120,7 @@ mod touches;
 mod trace;
 mod views;
 mod voters;
+mod wal;
 mod workload;
 mod world;
 
@@ -125,6 +139,8 @@ pub struct Options {
     pub two_versions: bool,
     /// Last-write-wins gets and writes outside sessions run in batches.
     pub batches: bool,
+    /// Anti-entropy, crash recovery and purging run. The seed then decides `elastic` and `batches`.
+    pub repair: bool,
 }
 
 /// A rule broken on purpose.

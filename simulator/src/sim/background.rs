@@ -67,6 +67,8 @@ pub(crate) enum Asked {
     Round(Round),
     Page(PageRequest),
     Drain(drain::Round),
+    Comparison(NodeId),
+    Marks(NodeId),
 }
 
 impl Server {
@@ -112,6 +114,7 @@ impl World {
         self.servers[server].upkeep = Upkeep::new(kept_ms, self.options.fault);
         self.servers[server].replica.siblings_tidied = self.scenario.siblings_tidied;
         self.begin_copying(server);
+        self.begin_repair(server);
         let life = self.servers[server].life;
         let delay_us = self.rng.random_range(0..EVERY_US);
         self.schedule(delay_us, Event::Upkeep { server, life });
@@ -132,7 +135,11 @@ impl World {
         if rests {
             return;
         }
-        self.deliver(server);
+        let holds_hints = self.scenario.repair.is_some_and(|r| r.holds_hints);
+        if !holds_hints || self.settling.is_over {
+            self.deliver(server);
+        }
+        self.check_purged(server);
         self.sweep(server);
         self.restore(server);
         self.spread(server);
@@ -259,6 +266,16 @@ impl World {
         to: NodeId,
         operations: Vec<Operation>,
     ) {
+        self.ask_peer_within(PATIENCE_US, (server, number), to, operations);
+    }
+
+    pub(crate) fn ask_peer_within(
+        &mut self,
+        patience_us: Micros,
+        (server, number): (usize, u64),
+        to: NodeId,
+        operations: Vec<Operation>,
+    ) {
         let at = &self.servers[server];
         let request = Request {
             cluster: at.view.cluster,
@@ -283,7 +300,7 @@ impl World {
             life,
             number,
         };
-        self.schedule(PATIENCE_US, event);
+        self.schedule(patience_us, event);
     }
 
     /// A peer's answer arrives.
@@ -311,8 +328,13 @@ impl World {
             self.servers[server].upkeep.asked.remove(&number);
             return self.page_comes(server, &errand, reply.results);
         }
-        if let Some(Asked::HintBatch(parcel)) = self.servers[server].upkeep.asked.remove(&number) {
-            self.settle_parcel(server, &parcel, Some(&reply.results));
+        match self.servers[server].upkeep.asked.remove(&number) {
+            Some(Asked::HintBatch(parcel)) => {
+                self.settle_parcel(server, &parcel, Some(&reply.results));
+            }
+            Some(Asked::Comparison(peer)) => self.compared(server, peer, Some(reply.results)),
+            Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &reply.results),
+            _ => {}
         }
     }
 
@@ -326,6 +348,8 @@ impl World {
         match at.upkeep.asked.remove(&number) {
             None => {}
             Some(Asked::HintBatch(parcel)) => self.settle_parcel(server, &parcel, None),
+            Some(Asked::Comparison(peer)) => self.compared(server, peer, None),
+            Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
             Some(Asked::Page(errand)) => at.upkeep.copier.handle_failure(&errand),
             Some(Asked::Drain(round)) => self.handover_ends(server, round),
             Some(Asked::Round(round)) => {

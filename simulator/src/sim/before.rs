@@ -87,7 +87,7 @@ impl World {
             value_bytes_max: 0,
         });
         self.has_taken(first, &[Mutation::Accept(Box::new(accepted))]);
-        let learn = learned([&self.servers[first].store].iter(), &place);
+        let learn = learned([&*self.servers[first].store].iter(), &place);
         let learn = Mutation::Learn(Box::new(learn.expect("it has just accepted that")));
         self.has_taken(second, &[promised.clone(), learn]);
         self.has_taken(third, &[promised]);

@@ -2,7 +2,7 @@
 //! a server that owns a key no more was the only one to hold.
 
 use super::corruption::held;
-use super::oracle::KeyId;
+use super::oracle::{KeyId, freshness};
 use super::strong::stored;
 use super::world::{STRONG, World, key_bytes};
 use annulet_protocol::ballot::Ballot;
@@ -32,6 +32,11 @@ impl Carried {
     pub(crate) fn forgive(&mut self, server: Option<usize>) {
         let gone = |of: usize| server.is_none_or(|server| server == of);
         self.owed.retain(|(of, ..)| !gone(*of));
+    }
+
+    /// The same of one key.
+    pub(crate) fn forgive_key(&mut self, server: usize, key: KeyId) {
+        self.owed.retain(|(of, id, _)| (*of, *id) != (server, key));
     }
 }
 
@@ -90,6 +95,8 @@ impl World {
                 let at = &self.servers[self.server_of(**node)];
                 let acceptor = stored(&at.store, &place).ok().flatten();
                 acceptor.is_some_and(|acceptor| acceptor.promised() >= by_majority)
+                    || at.marks.at(bucket, hash).closed.0 >= by_majority.number
+                    || self.operator.torn == Some(self.server_of(**node))
             };
             let keep = next.iter().filter(keeps).count();
             let forgot = next.len() - keep;
@@ -126,8 +133,12 @@ impl World {
 
     /// In the end those who own a key hold what is owed to them.
     pub(crate) fn check_owed(&mut self, key: KeyId, newest: Option<&Head>) {
-        let missing =
-            |head: &Head| newest.is_none_or(|newest| newest.freshness(head) == Ordering::Less);
+        let missing = |head: &Head| {
+            newest.is_none_or(|newest| newest.freshness(head) == Ordering::Less)
+                && !self
+                    .oracle
+                    .may_be_purged(key, freshness(head), self.true_ms())
+        };
         let owed = self.carried.owed.iter();
         let mut owed = owed.filter(|(_, of, _)| *of == key);
         if let Some((server, _, head)) = owed.find(|(.., head)| missing(head)) {

@@ -407,10 +407,12 @@ impl Causal {
         }
     }
 
-    pub(crate) fn lost_unsynced(&mut self) {
+    pub(crate) fn lost_unsynced(&mut self, alone: bool) {
         self.losses += 1;
         for key in self.keys.values_mut().filter(|key| !key.group) {
-            key.facts.clear();
+            let owners = key.owners;
+            key.facts
+                .retain(|fact| alone && fact.needs.outlasts_one(owners));
         }
     }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use rand::Rng;
 
 /// How long an answer is waited for.
-const PATIENCE_US: Micros = 200_000;
+pub(crate) const PATIENCE_US: Micros = 200_000;
 /// How long a server tries to make a change.
 const CHANGE_US: Micros = 1_500_000;
 /// How long others are given for what they began.
@@ -70,7 +70,7 @@ impl World {
     }
 
     fn draw_command(&mut self, deletes: bool) -> BucketCommand {
-        let least = if self.scenario.loses_disks { 3 } else { 1 };
+        let least = self.scenario.least_replicas();
         let rng = &mut self.operator.rng;
         let name = format!("bucket {}", rng.random_range(0..NAMES));
         if deletes {

@@ -446,6 +446,41 @@ const REQUIRED_OF_MEMBERS: &[(&str, &[&str])] = &[
     ("view", &["far_behind", "client_far_behind"]),
 ];
 
+/// What must happen in runs with anti-entropy.
+const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
+    (
+        "purge",
+        &[
+            "tombstone",
+            "expired",
+            "siblings",
+            "siblings_trimmed",
+            "register",
+            "floor_inherited",
+            "old_record_discarded",
+            "late_handoff_refused",
+        ],
+    ),
+    (
+        "recovery",
+        &[
+            "unclean_stop",
+            "unsynced_tail_torn",
+            "synced_tail_torn",
+            "all_tails_torn",
+            "async_recovered",
+            "synced_recovered",
+            "metadata_recovered",
+        ],
+    ),
+    (
+        "upkeep",
+        &["repaired", "set_aside", "quarantined", "restored"],
+    ),
+    ("strong", &["resolved_forgotten"]),
+    ("call", &["siblings_touch", "siblings_touch_closed"]),
+];
+
 impl Coverage {
     /// Counts something once.
     pub(crate) fn hit(&mut self, group: &'static str, name: &'static str) {
@@ -477,6 +512,8 @@ impl Coverage {
     pub fn missing(&self) -> Vec<String> {
         let refusals = RefusalKind::ALL
             .iter()
+            // Only a replica that purges gives this one.
+            .filter(|kind| **kind != RefusalKind::Closed)
             .map(|kind| ("refusal", kind.as_str()));
         let mut missing = self.missing_of(pairs(REQUIRED).chain(refusals));
         let runs = self.count("run", "any");
@@ -521,6 +558,11 @@ impl Coverage {
     /// The same where gets go together.
     pub fn missing_of_batches(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_BATCHES))
+    }
+
+    /// The same with anti-entropy.
+    pub fn missing_of_repair(&self) -> Vec<String> {
+        self.missing_of(pairs(REQUIRED_OF_REPAIR))
     }
 
     fn missing_of(

@@ -1,7 +1,7 @@
 //! The end of a run: everything heals, everything is read, and then the owners must agree.
 
 use super::corruption::{damaged, held, held_siblings};
-use super::oracle::KeyId;
+use super::oracle::{KeyId, freshness};
 use super::scenario::Micros;
 use super::server::{QUEUE_MAX, State};
 use super::workload::{Action, Errand};
@@ -27,7 +27,7 @@ pub(crate) const READ_TIMEOUT_MS: u64 = 2_000;
 impl World {
     /// From now on nothing goes wrong.
     pub(crate) fn become_quiet(&mut self) {
-        self.quiet = true;
+        (self.quiet, self.quiet_ms) = (true, self.true_ms());
         let now_us = self.now_us;
         self.trace.line(now_us, || "quiet".into());
         self.network.calm();
@@ -68,7 +68,7 @@ impl World {
 
     /// A new client reads every key from every owner that can answer.
     pub(crate) fn read_everything(&mut self) {
-        if !self.members_are_done() {
+        if !self.members_are_done() || !self.replicas_have_settled() {
             return;
         }
         self.greet_all();
@@ -84,6 +84,11 @@ impl World {
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {
                 if self.given_up.contains(&(bucket.number, key)) {
+                    continue;
+                }
+                if self.is_stuck_recovering(bucket, key) {
+                    self.coverage.hit("recovery", "blocked_to_the_end");
+                    self.given_up.insert((bucket.number, key));
                     continue;
                 }
                 if bucket.mode == Mode::Strong {
@@ -119,6 +124,17 @@ impl World {
             }
         }
         self.schedule(READ_US, Event::Compare);
+    }
+
+    /// Whether a replica of a key cannot recover it, because another one is gone or damaged.
+    fn is_stuck_recovering(&self, bucket: &Bucket, key: usize) -> bool {
+        let hash = self.operator.view.hash(bucket.number, &key_bytes(key));
+        let owners = ReplicaSet::of(&self.operator.view, bucket, hash);
+        let mut owners = owners.all().map(|node| &self.servers[self.server_of(node)]);
+        owners.any(|at| {
+            let loss = at.marks.loss_in(bucket, at.marks.at(bucket.number, hash));
+            at.state != State::Perished && loss.is_some()
+        })
     }
 
     /// Servers that own a key and can say what they hold.
@@ -170,7 +186,9 @@ impl World {
             }
             let record = |server: &usize| {
                 let stored = held_siblings(&self.servers[*server].store, &storage_key);
-                stored.map(|stored| stored.record).unwrap_or_default()
+                let mut record = stored.map(|stored| stored.record).unwrap_or_default();
+                record.raise(self.servers[*server].marks.at(bucket.number, hash).floor);
+                record
             };
             let all: Vec<_> = healthy.iter().map(record).collect();
             for (server, record) in healthy.iter().zip(&all) {
@@ -198,7 +216,10 @@ impl World {
         let all: Vec<_> = healthy.iter().map(record).collect();
         let rest: Vec<_> = all
             .iter()
-            .map(|one| one.without_expired(until_ms))
+            .map(|one| {
+                one.without_expired(until_ms)
+                    .trimmed(self.oracle.floor(key.0))
+            })
             .collect();
         if rest.windows(2).any(|pair| !pair[0].agrees(&pair[1])) {
             let why = format!("key {key:?} at {healthy:?}: {all:?}");
@@ -225,7 +246,14 @@ impl World {
                     continue;
                 }
                 let held = |server: &usize| held(&self.servers[*server].store, &storage_key);
-                let all: Vec<_> = healthy.iter().map(held).collect();
+                // A dead record is purged here sooner and there later.
+                let (id, now_ms) = ((bucket.number, key), self.true_ms());
+                let is_kept = |copy: &Copy| {
+                    copy.head.is_live(now_ms + self.oracle.expiry_margin_ms())
+                        || !self.oracle.may_be_purged(id, freshness(&copy.head), now_ms)
+                };
+                let all = healthy.iter().map(|server| held(server).filter(is_kept));
+                let all: Vec<_> = all.collect();
                 let head = |copy: &Option<Copy>| copy.as_ref().map(|copy| copy.head);
                 // A value that expired long ago is gone here sooner and there later.
                 let values = all.iter().flatten().filter_map(|copy| copy.value.as_ref());
@@ -234,10 +262,11 @@ impl World {
                     .iter()
                     .filter_map(|copy| copy.as_ref())
                     .map(|copy| copy.head);
+                let newest = newest.chain(self.quarantined(&storage_key));
                 let newest = newest.max_by(Head::freshness);
                 if !all.is_empty() {
-                    self.oracle.held((bucket.number, key), newest.as_ref());
-                    self.check_owed((bucket.number, key), newest.as_ref());
+                    self.oracle.held(id, newest.as_ref(), now_ms);
+                    self.check_owed(id, newest.as_ref());
                 }
                 let heads = all.windows(2).any(|pair| head(&pair[0]) != head(&pair[1]));
                 if heads || values.len() > 1 {

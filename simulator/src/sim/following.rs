@@ -2,6 +2,7 @@
 //! servers say of themselves, and in the end nothing is left to follow.
 
 use super::corruption::held;
+use super::oracle::freshness;
 use super::scenario::Micros;
 use super::server::State;
 use super::world::{Event, World};
@@ -235,6 +236,11 @@ impl World {
                 let held = held(&at.store, key).map(|copy| copy.head);
                 held.is_some_and(known) || kept(&at.store, key).is_some_and(known)
             });
+            let is_purged = |id| {
+                self.oracle
+                    .may_be_purged(id, freshness(&head), self.true_ms())
+            };
+            let elsewhere = elsewhere || self.key_of(key).is_some_and(is_purged);
             (!elsewhere && self.oracle.is_kept(head.version)).then_some(head)
         });
         if !keys.is_empty() {

@@ -15,6 +15,7 @@ use annulet_coordinator::strong::{Resolved, StrongDone};
 use annulet_coordinator::{OpId, Outcome};
 use annulet_history::{Answer, Op, Operation, STEPS_MAX, check, check_versions};
 use annulet_protocol::ballot::Ballot;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids;
 use annulet_protocol::record::Kind;
 use annulet_protocol::register::message::Accept;
@@ -99,6 +100,8 @@ pub(crate) struct Moment {
     /// The true time, in milliseconds since the Unix epoch.
     pub(crate) at_ms: u64,
     pub(crate) margin_ms: u64,
+    /// The highest purge floor in the key's bucket.
+    pub(crate) floor: Stamp,
 }
 
 impl Asked {
@@ -204,6 +207,14 @@ impl Histories {
         let Some(head) = head else {
             return self.found_nothing(op, &asked, moment);
         };
+        let is_floor = head.version == Ballot::last_of(head.version.number);
+        if is_floor && head.kind == Kind::Tombstone && head.version.number <= moment.floor.0 {
+            self.found_nothing(op, &asked, moment)?;
+            return match asked.what {
+                What::Read { stale: true } => Ok(()),
+                _ => self.sees(op, &asked, head.version, false),
+            };
+        }
         let Some(proposed) = self.proposed.get(&(asked.key, head.version)).cloned() else {
             return wrong(
                 "phantom",
@@ -250,10 +261,25 @@ impl Histories {
 
     fn found_nothing(&mut self, op: u64, asked: &Asked, moment: Moment) -> Wrong {
         if !matches!(asked.what, What::Read { stale: true }) {
-            self.sees(op, asked, Ballot::default(), false)?;
+            if !self.may_be_purged(asked, moment) {
+                self.sees(op, asked, Ballot::default(), false)?;
+            }
             self.answered(op, asked, Answer::Absent, moment.now_us);
         }
         Ok(())
+    }
+
+    /// Whether a floor covers the version from before an operation, or a later one, without a value.
+    fn may_be_purged(&self, asked: &Asked, moment: Moment) -> bool {
+        let (key, floor) = (asked.key, Ballot::last_of(moment.floor.0));
+        let is_covered = |of: KeyId, version| of == key && (asked.floor..=floor).contains(version);
+        let is_over =
+            |end: &Option<u64>| end.is_some_and(|ms| ms <= moment.at_ms + moment.margin_ms);
+        let (mut proposed, mut ends) = (self.proposed.iter(), self.ends.iter());
+        let was_purged = asked.floor == Ballot::last_of(asked.floor.number);
+        was_purged
+            || proposed.any(|((of, at), new)| is_covered(*of, at) && new.value.is_none())
+            || ends.any(|(of, at, end)| is_covered(*of, at) && is_over(end))
     }
 
     /// What is over is not shown, and not said to be over before a round has settled that.

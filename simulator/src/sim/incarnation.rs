@@ -302,7 +302,7 @@ impl World {
         }
         let at = &mut self.servers[server];
         at.replica.incarnation = store;
-        (at.store, at.known.is_old) = (MemoryStore::default(), true);
+        (at.store, at.known.is_old) = (MemoryStore::default().into(), true);
         true
     }
 
@@ -347,6 +347,6 @@ impl World {
         self.coverage.hit("members", "disk_put_back");
         self.crash(server);
         let at = &mut self.servers[server];
-        (at.store, at.view, at.known.is_old) = (copy.store, copy.view, true);
+        (at.store, at.view, at.known.is_old) = (copy.store.into(), copy.view, true);
     }
 }

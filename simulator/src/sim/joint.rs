@@ -210,6 +210,8 @@ impl World {
             .write(changed.notes())
             .expect("a store in memory does not fail");
         at.store.sync().expect("a store in memory does not fail");
+        // The view is not in the store, so it must not outlive a tear of these notes.
+        at.store.pin();
         let gained = changed.unready.len();
         at.unready.extend(changed.unready);
         self.note_promises(server, view);

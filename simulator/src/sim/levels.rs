@@ -117,6 +117,17 @@ impl Needs {
         self.alone && by < taken_by
     }
 
+    /// Whether this is a majority that has another member besides any one replica.
+    pub(crate) fn outlasts_one(self, owners: PerRegion) -> bool {
+        let several = |count: u8| if count > 1 { count } else { 0 };
+        let several = Self {
+            total: several(self.total),
+            regions: self.regions.map(several),
+            ..self
+        };
+        several.is_majority(owners)
+    }
+
     /// Whether this is more than half of all, or of those of a region: new owners have asked so
     /// many in each.
     pub(crate) fn is_majority(self, owners: PerRegion) -> bool {

@@ -17,7 +17,6 @@ use annulet_protocol::metadata::EpochRecord;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::storage::Store;
-use annulet_replica::storage::memory::MemoryStore;
 use annulet_ring::metadata::{self, Rejection};
 use annulet_ring::rebalance::controller::Controller;
 use rand::Rng;
@@ -139,6 +138,7 @@ impl World {
         let named = (id, Incarnation(self.rng.random()));
         let fault = self.options.fault;
         let mut born = Server::new(named, Arc::clone(&view), skew_ms, fault);
+        born.store = self.scenario.empty_store();
         if self.scenario.decides_views {
             let first = View::clone(&view);
             let written = born.store.write(earlier.unwrap_or_default());
@@ -177,15 +177,21 @@ impl World {
         wishes.extend(one.map(|id| Wish::Set(*id, capacity)));
     }
 
-    /// Whether what a server has may be lost now: one at a time.
-    pub(crate) fn may_lose_a_disk(&self) -> bool {
+    /// Whether a member's disk is lost, or was replaced by an old copy.
+    pub(crate) fn has_lost_a_disk(&self) -> bool {
         let view = &self.operator.view;
         let lost = self.operator.members.lost;
         let is_lost = lost.is_some_and(|id| view.member(id).is_some());
         let is_old = self.servers.iter().any(|at| at.known.is_old);
+        is_lost || is_old
+    }
+
+    /// Whether what a server has may be lost now: one at a time.
+    pub(crate) fn may_lose_a_disk(&self) -> bool {
+        let view = &self.operator.view;
         // Without the only keeper nothing is ever decided again.
         let decides = !self.scenario.decides_views || view.tip.keepers.len() > 1;
-        !self.quiet && !is_lost && !is_old && decides
+        !self.quiet && !self.has_lost_a_disk() && !self.is_any_torn() && decides
     }
 
     /// Whether there is somebody to take a server's place.
@@ -218,7 +224,7 @@ impl World {
         self.coverage.hit("members", "disk_lost");
         self.crash(server);
         if self.options.fault.returns_empty() {
-            self.servers[server].store = MemoryStore::default();
+            self.servers[server].store = self.scenario.empty_store();
             return;
         }
         match self.empty_disk(server) {
@@ -244,7 +250,7 @@ impl World {
     /// Nobody has to hand over what was on a disk that is lost.
     fn forgive(&mut self, server: usize) {
         // Where writes are not durable before they are acknowledged, it counts as a crash.
-        self.oracle.lost_unsynced();
+        self.oracle.lost_unsynced(false);
         self.oracle.promises_end();
         self.carried.forgive(Some(server));
     }

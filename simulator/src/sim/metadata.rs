@@ -5,8 +5,10 @@ use super::Fault;
 use super::changes::{Attempt, Change};
 use super::members;
 use super::network::Link;
+use super::resync::{QuestionId, Round};
 use super::scenario::Micros;
 use super::server::State;
+use super::wal::LoggedStore;
 use super::world::{Event, World};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::hash::parse_storage_key;
@@ -52,6 +54,9 @@ pub(crate) struct Part {
     /// It has asked others for newer epochs since it started; else how many have answered.
     pub(crate) begun: bool,
     answered: usize,
+    /// Its log may have lost a synced write, and the end of its recovery is not durable yet.
+    pub(crate) recovers: bool,
+    pub(crate) resync: Option<Round>,
 }
 
 /// What waits until everything before it is durable.
@@ -81,6 +86,10 @@ pub(crate) enum Then {
     Taken(u64),
     /// A settled record is acted under.
     Concluded(Box<EpochRecord>),
+    /// An answer goes to a server that is recovering.
+    Report(usize, QuestionId),
+    /// This server has recovered.
+    Recovered,
 }
 
 /// Something that happens at its time.
@@ -105,6 +114,10 @@ pub(crate) enum ChainEvent {
         server: usize,
         life: u32,
         change: Box<Change>,
+    },
+    Resync {
+        server: usize,
+        life: u32,
     },
     Begins {
         server: usize,
@@ -133,6 +146,8 @@ pub(crate) enum Message {
     },
     Want(EpochId),
     Deltas(Deltas),
+    Probe(QuestionId, ChainQuestion),
+    Report(QuestionId, ChainAnswer),
 }
 
 /// What was decided, as far as anybody has seen it.
@@ -149,17 +164,30 @@ pub(crate) struct Decided {
     pub(crate) acknowledged: BTreeMap<u64, ChangeId>,
 }
 
+impl Decided {
+    /// A server has lost a synced write. Only the votes that a majority shares are recovered.
+    pub(crate) fn forget_votes(&mut self, server: usize) {
+        self.told.retain(|(of, _), _| *of != server);
+    }
+}
+
 impl Part {
-    pub(crate) fn new(store: &MemoryStore, node: NodeId, file: View, fault: Fault) -> Self {
+    pub(crate) fn new(store: &LoggedStore, node: NodeId, file: View, fault: Fault) -> Self {
         let opened =
             open(store, node, Some(file.clone())).expect("a sound file and an empty store");
+        let is_first = !opened.batch.is_empty();
         let writes = "a store in memory does not fail";
         store.write(opened.batch).expect(writes);
         store.sync().expect(writes);
+        if is_first {
+            store.pin();
+        }
         let mut chain = opened.chain;
         chain.checkpoint_epochs = CHECKPOINT_EPOCHS;
         let mut part = Self {
             durable: chain.newest().number,
+            recovers: chain.is_recovering(),
+            resync: None,
             chain,
             controller: members::controller(),
             file,
@@ -184,11 +212,14 @@ impl Part {
     }
 
     /// What is left after a stop of any kind.
-    pub(crate) fn reopen(&mut self, store: &MemoryStore, node: NodeId) {
+    pub(crate) fn reopen(&mut self, store: &LoggedStore, node: NodeId) {
         let file = self.file.clone();
+        let opened = Self::new(store, node, file, self.fault);
         *self = Self {
             begun: false,
-            ..Self::new(store, node, file, self.fault)
+            // Its receipt still counts after a torn log.
+            durable: opened.durable.max(self.durable),
+            ..opened
         };
     }
 
@@ -225,7 +256,13 @@ impl World {
                 self.begin_change(server, *change);
             }
             ChainEvent::Begins { server, life } => self.chain_begins(server, life),
-            ChainEvent::Over { .. } | ChainEvent::Again { .. } | ChainEvent::Asked { .. } => {}
+            ChainEvent::Resync { server, life } if self.servers[server].life == life => {
+                self.resync(server);
+            }
+            ChainEvent::Over { .. }
+            | ChainEvent::Again { .. }
+            | ChainEvent::Asked { .. }
+            | ChainEvent::Resync { .. } => {}
         }
     }
 
@@ -234,6 +271,28 @@ impl World {
         let at = &mut self.servers[server];
         let Some(part) = &mut at.part else { return };
         let step = part.chain.handle(&at.store, asked);
+        let step = step.expect("notes are never damaged here");
+        let vote = match asked {
+            ChainQuestion::Prepare(prepare) => Some((prepare.of.hash, prepare.ballot)),
+            ChainQuestion::Accept(accept) => Some((accept.of.hash, accept.ballot)),
+            ChainQuestion::Offer(_)
+            | ChainQuestion::Seal(_)
+            | ChainQuestion::Copies(_)
+            | ChainQuestion::Unknown => None,
+        };
+        self.take_chain_step(server, step, vote, then);
+    }
+
+    /// Writes a step's batch, and goes on once that is durable.
+    pub(crate) fn take_chain_step(
+        &mut self,
+        server: usize,
+        step: Step,
+        vote: Option<(EpochHash, Ballot)>,
+        then: Then,
+    ) {
+        let at = &mut self.servers[server];
+        let Some(part) = &mut at.part else { return };
         let Step {
             answer,
             batch,
@@ -241,7 +300,7 @@ impl World {
             fork,
             // It is found out anew, epoch by epoch.
             changed: _,
-        } = step.expect("notes are never damaged here");
+        } = step;
         let writes = !batch.is_empty();
         // What the notes say of lists must not be read under the view before.
         let at_once = self.scenario.elastic && installed.is_some();
@@ -258,14 +317,7 @@ impl World {
             mark: part.written,
             installed,
             newest: part.chain.newest(),
-            vote: match asked {
-                ChainQuestion::Prepare(prepare) => Some((prepare.of.hash, prepare.ballot)),
-                ChainQuestion::Accept(accept) => Some((accept.of.hash, accept.ballot)),
-                ChainQuestion::Offer(_)
-                | ChainQuestion::Seal(_)
-                | ChainQuestion::Copies(_)
-                | ChainQuestion::Unknown => None,
-            },
+            vote,
             answer,
             then,
         });
@@ -352,6 +404,13 @@ impl World {
                     answer,
                 };
                 self.tell(server, to, message);
+            }
+            Then::Report(to, id) => self.tell(server, to, Message::Report(id, answer)),
+            Then::Recovered => {
+                self.coverage.hit("recovery", "metadata_recovered");
+                if let Some(part) = &mut self.servers[server].part {
+                    part.recovers = false;
+                }
             }
             Then::Taken(attempt) => self.attempt_taken(server, attempt, &answer),
             Then::Concluded(record) => self.attempt_concluded(server, *record),
@@ -500,6 +559,8 @@ impl World {
                 self.tell(server, from, Message::Deltas(deltas));
             }
             Message::Deltas(deltas) => self.deltas_arrive(server, deltas),
+            Message::Probe(id, asked) => self.ask_chain(server, &asked, Then::Report(from, id)),
+            Message::Report(id, answer) => self.probe_reply_arrives((server, from), id, answer),
         }
     }
 
@@ -559,6 +620,7 @@ impl World {
         }
         self.ask_keepers(server, Message::Want(newest));
         self.schedule(BEGIN_US, Event::Chain(ChainEvent::Begins { server, life }));
+        self.begin_resync(server);
     }
 
     /// It has asked for long enough.

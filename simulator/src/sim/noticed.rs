@@ -58,6 +58,19 @@ pub fn noticed_among_batches(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
+/// The same as [`noticed`] in runs with anti-entropy, crash recovery and purging.
+///
+/// # Panics
+/// If none does.
+pub fn noticed_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
+    let options = Options {
+        fault,
+        repair: true,
+        ..Options::default()
+    };
+    search(options, (hint, SEEDS), oracles);
+}
+
 /// Goes round so many seeds, beginning with a hint.
 fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
     let fault = options.fault;

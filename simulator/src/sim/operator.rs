@@ -86,6 +86,8 @@ pub(crate) struct Operator {
     pub(crate) buckets_made: u32,
     /// Whether a bit has flipped on any disk.
     pub(crate) has_damaged: bool,
+    /// The server that last lost a synced write.
+    pub(crate) torn: Option<usize>,
     pub(crate) members: Members,
 }
 
@@ -99,6 +101,7 @@ impl Operator {
             clock: None,
             buckets_made: 10,
             has_damaged: false,
+            torn: None,
             members: Members::default(),
         }
     }
@@ -219,8 +222,9 @@ impl World {
         self.note_crash();
         if keep < unsynced {
             self.coverage.hit("fault", "crash_lost_writes");
-            self.oracle.lost_unsynced();
+            self.oracle.lost_unsynced(self.crashes_alone(server));
         }
+        self.end_log(server, keep == 0);
         let now_us = self.now_us;
         self.trace.line(now_us, || {
             format!("s{server} crashes, keeps {keep} of {unsynced}")
@@ -242,6 +246,7 @@ impl World {
         for server in 0..self.servers.len() {
             self.crash(server);
         }
+        self.tear_unsynced_tails();
     }
 
     fn stop(&mut self, server: usize) {
@@ -258,7 +263,9 @@ impl World {
     pub(crate) fn stopped(&mut self, server: usize, life: u32) {
         let at = &mut self.servers[server];
         if at.state == State::Stopping && at.life == life {
-            at.store.sync().expect("a store in memory does not fail");
+            let saved = at.store.write(at.fingerprints.save());
+            let saved = saved.and_then(|()| at.store.sync());
+            saved.expect("a store in memory does not fail");
             at.go_down(State::Down);
             let life = at.life;
             let down_us = self.operator.rng.random_range(1_000..500_000);
@@ -288,6 +295,7 @@ impl World {
         }
         let now_us = self.now_us;
         self.trace.line(now_us, || format!("s{server} is up"));
+        self.note_losses(server);
         self.begin_chain(server);
         self.begin_upkeep(server);
         self.ask_for_view(server);

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) type KeyId = (u32, usize);
 
 /// What decides which of two records is kept.
-type Freshness = (Version, Option<(Stamp, u64)>);
+pub(crate) type Freshness = (Version, Option<(Stamp, u64)>);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -53,6 +53,8 @@ pub(crate) struct Oracle {
     lags: bool,
     /// Furthest that a clock sample of a client was off, in milliseconds.
     clock_error_ms: u64,
+    /// The highest `closed` mark and floor of each bucket.
+    marks: BTreeMap<u32, (Stamp, Stamp)>,
     /// The same of concurrent values.
     pub(crate) causal: Causal,
     /// Outcomes of touches.
@@ -68,6 +70,16 @@ struct Key {
     facts: BTreeMap<Needs, Fact>,
     /// The newest write that was acknowledged and that no owner had then: it is kept for them.
     promise: Option<(Freshness, u64)>,
+    /// The newest record that a replica has purged.
+    purged: Option<Freshness>,
+    buried: Option<Buried>,
+}
+
+/// A purged version, and the epoch that set the preference lists under which it was purged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Buried {
+    pub(crate) version: Version,
+    pub(crate) since: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +126,8 @@ impl Oracle {
             group,
             facts,
             promise: None,
+            purged: None,
+            buried: None,
         });
     }
 
@@ -237,11 +251,12 @@ impl Oracle {
         self.keys.values_mut().for_each(|key| key.promise = None);
     }
 
-    /// In the end the owners of a key hold this.
-    pub(crate) fn held(&mut self, key: KeyId, head: Option<&Head>) {
+    /// In the end the owners of a key hold this, or a node has quarantined it.
+    pub(crate) fn held(&mut self, key: KeyId, head: Option<&Head>, at_ms: u64) {
         let promise = self.keys.get(&key).and_then(|key| key.promise);
         if let Some((fresh, op)) = promise
             && head.map(freshness) < Some(fresh)
+            && !self.may_be_purged(key, fresh, at_ms)
         {
             let why =
                 format!("write {op} of {key:?} was to be handed over, and they hold {head:?}");
@@ -296,7 +311,8 @@ impl Oracle {
         let owners = key.owners;
         for (needs, fact) in &pending.floor {
             let kept = pending.moves == self.moves || needs.is_majority(owners);
-            let seen = shown >= Some(fact.fresh);
+            let seen = shown >= Some(fact.fresh)
+                || !live && self.may_be_purged(pending.key, fact.fresh, at_ms);
             let behind = pending.needs.may_miss(pending.since, fact.since);
             if seen || exempt || behind || !kept || !needs.meets(pending.needs, owners) {
                 continue;
@@ -405,12 +421,58 @@ impl Oracle {
         }
     }
 
-    /// A crash lost what was not synced.
-    pub(crate) fn lost_unsynced(&mut self) {
+    /// A replica's marks have changed.
+    pub(crate) fn marked(&mut self, bucket: u32, closed: Stamp, floor: Stamp) {
+        let highest = self.marks.entry(bucket).or_default();
+        *highest = (highest.0.max(closed), highest.1.max(floor));
+    }
+
+    /// The highest floor that any replica has had in a bucket.
+    pub(crate) fn floor(&self, bucket: u32) -> Stamp {
+        self.marks.get(&bucket).map(|m| m.1).unwrap_or_default()
+    }
+
+    /// A replica has purged a record. `since`: the epoch of the preference lists from which on its
+    /// version must not be served, if that is certain.
+    pub(crate) fn purged(&mut self, key: KeyId, head: &Head, since: Option<u64>) {
+        let Some(key) = self.keys.get_mut(&key) else {
+            return;
+        };
+        let version = head.version;
+        key.purged = key.purged.max(Some(freshness(head)));
+        if key.buried.is_none_or(|buried| buried.version < version) {
+            key.buried = since.map(|since| Buried { version, since }).or(key.buried);
+        }
+    }
+
+    /// For each key, the newest version that must never be served again.
+    pub(crate) fn buried(&self) -> impl Iterator<Item = (KeyId, Buried)> {
+        let keys = self.keys.iter();
+        keys.filter_map(|(id, key)| Some((*id, key.buried?)))
+    }
+
+    /// Whether a key may be absent although it had this record: it was purged, or superseded by one
+    /// that was. A dead record below the `closed` mark need not be stored at all.
+    pub(crate) fn may_be_purged(&self, id: KeyId, fresh: Freshness, at_ms: u64) -> bool {
+        let (version, expiry) = fresh;
+        let purged = self.keys.get(&id).and_then(|key| key.purged);
+        let minted = self.minted.get(&version);
+        let is_delete = minted.is_some_and(|(_, record)| record.head.kind == Kind::Tombstone);
+        let until_ms = at_ms + self.expiry_margin_ms();
+        let is_over = expiry.is_some_and(|(_, end_ms)| (1..=until_ms).contains(&end_ms));
+        let is_closed = self.marks.get(&id.0).is_some_and(|m| version.stamp <= m.0);
+        purged >= Some(fresh) || is_closed && (is_delete || is_over)
+    }
+
+    /// A crash lost what was not synced. `alone`: the other replicas keep their copies until this
+    /// one has recovered.
+    pub(crate) fn lost_unsynced(&mut self, alone: bool) {
         self.losses += 1;
-        self.causal.lost_unsynced();
+        self.causal.lost_unsynced(alone);
         for key in self.keys.values_mut().filter(|key| !key.group) {
-            key.facts.clear();
+            let owners = key.owners;
+            key.facts
+                .retain(|needs, _| alone && needs.outlasts_one(owners));
             key.promise = None;
         }
     }
@@ -450,7 +512,7 @@ impl Oracle {
     }
 }
 
-fn freshness(head: &Head) -> Freshness {
+pub(crate) fn freshness(head: &Head) -> Freshness {
     (head.version, head.expiry.map(|e| (e.stamp, e.at_ms)))
 }
 

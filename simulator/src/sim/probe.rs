@@ -50,7 +50,8 @@ impl World {
         };
         let epoch = self.servers[server].view.epoch;
         let from = Return::Probe(self.probes.len());
-        let unready = !self.servers[server].unready.is_empty();
+        let at = &self.servers[server];
+        let unready = !at.unstreamable().is_empty() || at.is_recovering();
         self.probes.push(Probe {
             expected,
             epoch,

@@ -13,6 +13,7 @@ use annulet_protocol::view::View;
 use annulet_replica::rebalance::drain::Round;
 use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
 use annulet_replica::rebalance::stream::{PageRequest, Streamer};
+use annulet_replica::repair::fingerprints::Replaced;
 use annulet_replica::rules::{Mutation, Task};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Batch, Change, Family, Store};
@@ -44,17 +45,19 @@ impl World {
         let stale = at.upkeep.copier.follow(&view, own);
         self.note_tasks(server, emptied);
         self.note_tasks(server, stale);
+        self.inherit(server);
         self.ask_for_pages(server);
         self.hand_over(server);
     }
 
-    fn ask_for_pages(&mut self, server: usize) {
+    pub(crate) fn ask_for_pages(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
+        let unready = self.servers[server].unstreamable();
         loop {
             let at = &mut self.servers[server];
             let (view, own) = (Arc::clone(&at.view), at.replica.node);
             let copier = &mut at.upkeep.copier;
-            let Some(mut errand) = copier.next(own, &at.unready, now_ms) else {
+            let Some(mut errand) = copier.next(own, &unready, now_ms) else {
                 return;
             };
             if errand.compare(&at.store, &view).is_err() {
@@ -164,6 +167,13 @@ impl World {
                 let record = Record::seal(GROUP, &key, origin, Some(Bytes::new()), None);
                 let entry = layout::encode_whole(&record);
                 let place = storage_key(hash, GROUP, &key);
+                let at = &self.servers[server];
+                let before = at.store.read(Family::Records, std::slice::from_ref(&place));
+                at.fingerprints.apply(&[Replaced {
+                    key: place.clone(),
+                    before: before.into_iter().next().unwrap_or(Ok(None)),
+                    after: Some(entry.clone()),
+                }]);
                 batch.push(Change::Put(Family::Records, place, entry));
             }
         }

@@ -14,13 +14,10 @@ use super::scenario::Micros;
 use super::server::State;
 use super::world::{Event, GROUP, World, key_bytes};
 use annulet_protocol::bucket::Mode;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::{Answer, Read, RefusalKind};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Offer};
 use annulet_protocol::view::View;
-use annulet_replica::repair::marks::RangeMarks;
-use annulet_replica::rules::Moment;
 use annulet_replica::storage::Store;
 use annulet_ring::metadata::Relation;
 use annulet_ring::metadata::recovery::{Effect, Outcome, Recovery};
@@ -196,15 +193,7 @@ impl World {
     /// Whether a server takes a request of an epoch for one that it can answer.
     fn takes(&self, server: usize, epoch: u64) -> bool {
         let at = &self.servers[server];
-        let moment = Moment {
-            now_ms: self.server_ms(server),
-            stamp: Stamp::default(),
-            clock_trusted: at.clock_trusted,
-            disk_full: at.disk_full,
-            view: &at.view,
-            unready: &at.unready,
-            marks: RangeMarks::NONE,
-        };
+        let moment = at.moment(self.server_ms(server));
         let read = Read::new(GROUP, key_bytes(0));
         let read = at.replica.read(&at.store, moment, [(epoch, &read)]);
         let is_of_another = |answer: &Answer| match answer {

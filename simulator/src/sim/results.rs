@@ -30,7 +30,7 @@ impl World {
                 let at_ms = self.true_ms();
                 let (floor, level) = self.floor_of(client, op);
                 let shown = done.head.map(|head| head.version);
-                let checked = floor.check(op, shown);
+                let checked = floor.check(op, shown, self.oracle.floor(errand.bucket.number));
                 self.check(checked);
                 if let Some(version) = shown {
                     let key = (errand.bucket.number, errand.key);

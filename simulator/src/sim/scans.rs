@@ -281,13 +281,13 @@ impl World {
         let until_ms = self.true_ms() + self.oracle.expiry_margin_ms();
         let causal = &self.oracle.causal;
         let is_over = |put| causal.may_be_gone(put, until_ms);
-        let nothing = BTreeSet::new();
+        let (nothing, purged) = (BTreeSet::new(), self.oracle.floor(id.0));
         let checked = match errand.bucket.mode {
-            Mode::Lww => floor.check(op, version),
+            Mode::Lww => floor.check(op, version, purged),
             Mode::Siblings => floor.check_siblings(op, (&nothing, &nothing), is_over),
             // Its owners agree that it has no value, and do not tell the version.
             Mode::Strong if found.is_some() => Ok(()),
-            Mode::Strong => floor.check_register(op, Ballot::default(), false),
+            Mode::Strong => floor.check_register(op, Ballot::last_of(purged.0), false),
         };
         self.check(checked);
         if let Some(version) = version {

@@ -2,6 +2,7 @@
 
 use super::before::Past;
 use super::operator::Trouble;
+use super::repair_scenario::Repair;
 use super::world::{GROUP, HASTY, NARROW, SIBLINGS, member};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::SIBLINGS_WARNED;
@@ -96,6 +97,10 @@ pub(crate) struct Scenario {
     pub(crate) follow: f64,
     /// What some keys have behind them.
     pub(crate) past: Past,
+    /// The fewest replicas of a bucket, whether or not disks are lost.
+    pub(crate) replicas_min: u8,
+    /// `None`: no anti-entropy runs, and the cluster is at the base feature level.
+    pub(crate) repair: Option<Repair>,
 }
 
 /// Mostly some chance up to this, now and then none.
@@ -174,6 +179,11 @@ impl Scenario {
         }
     }
 
+    /// The fewest replicas of any bucket.
+    pub(crate) fn least_replicas(&self) -> u8 {
+        self.replicas_min.max(if self.loses_disks { 3 } else { 1 })
+    }
+
     /// Whether partitions change hands.
     pub(crate) fn moves_lists(&self) -> bool {
         self.elastic || !self.decides_views
@@ -235,6 +245,8 @@ impl Scenario {
             sessions: rng.random_bool(0.5),
             scans_in_sessions: false,
             past: Past::default(),
+            replicas_min: 1,
+            repair: None,
         };
         drawn.special(rng)
     }

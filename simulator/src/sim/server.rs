@@ -6,8 +6,10 @@ use super::background::Upkeep;
 use super::incarnation::Known;
 use super::metadata::Part;
 use super::network::Link;
+use super::repair::Tasks;
 use super::scenario::Micros;
 use super::siblings::Kept;
+use super::wal::LoggedStore;
 use super::world::{Event, World};
 use annulet_protocol::batch;
 use annulet_protocol::clock::{HybridClock, Stamp};
@@ -21,14 +23,15 @@ use annulet_protocol::message::{
 use annulet_protocol::rebalance::CopyArc;
 use annulet_protocol::record::Head;
 use annulet_protocol::register::message::ReadRegister;
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::OwnershipChange;
-use annulet_replica::repair::marks::RangeMarks;
+use annulet_replica::repair::fingerprints::Fingerprints;
+use annulet_replica::repair::marks::{Loss, RangeMarks};
 use annulet_replica::rules::{Demand, Moment, Mutation, ReadAnswers, Replica};
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
-use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Family, Store};
 use bytes::Bytes;
 use rand::Rng;
@@ -57,7 +60,12 @@ pub(crate) enum State {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) replica: Replica,
-    pub(crate) store: MemoryStore,
+    pub(crate) store: LoggedStore,
+    pub(crate) marks: RangeMarks,
+    pub(crate) fingerprints: Fingerprints,
+    pub(crate) tasks: Tasks,
+    /// What its next start will find that it may have lost.
+    pub(crate) suspects: Option<Loss>,
     pub(crate) gate: DurabilityBarrier,
     /// Stamps what is minted in this life.
     clock: HybridClock,
@@ -105,6 +113,7 @@ enum Question<'a> {
     Register(&'a ReadRegister),
     Scan(&'a Scan),
     Copy(&'a CopyArc),
+    Repair(&'a RepairQuestion),
 }
 
 #[derive(Debug)]
@@ -140,7 +149,11 @@ impl Server {
         }
         Self {
             replica,
-            store: MemoryStore::default(),
+            store: LoggedStore::default(),
+            marks: RangeMarks::default(),
+            fingerprints: Fingerprints::default(),
+            tasks: Tasks::default(),
+            suspects: None,
             gate: DurabilityBarrier::default(),
             clock: HybridClock::default(),
             view_before: Arc::clone(&view),
@@ -168,6 +181,25 @@ impl Server {
     /// Whether it is there, be it about to stop.
     pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, State::Up | State::Stopping)
+    }
+
+    /// Whether it has asked for newer epochs since it started, and has recovered its metadata.
+    pub(crate) fn has_begun(&self) -> bool {
+        let part = self.part.as_ref();
+        part.is_none_or(|part| part.begun && !part.recovers)
+    }
+
+    /// The state that it decides a read under.
+    pub(crate) fn moment(&self, now_ms: u64) -> Moment<'_> {
+        Moment {
+            now_ms,
+            stamp: Stamp::default(),
+            clock_trusted: self.clock_trusted,
+            disk_full: self.disk_full,
+            view: &self.view,
+            unready: &self.unready,
+            marks: &self.marks,
+        }
     }
 
     /// Who waits for an answer of this server.
@@ -249,11 +281,7 @@ impl World {
                 self.refuse_all(server, *from, request, RefusalKind::TooLate);
             } else if stopping {
                 self.refuse_all(server, *from, request, RefusalKind::Stopping);
-            } else if self.servers[server]
-                .part
-                .as_ref()
-                .is_some_and(|part| !part.begun)
-            {
+            } else if !self.servers[server].has_begun() {
                 // It still asks the others for newer epochs.
                 self.refuse_all(server, *from, request, RefusalKind::Overloaded);
             } else if self.rng.random_bool(self.scenario.from_the_future) {
@@ -301,6 +329,8 @@ impl World {
                     point = point.max(read_point);
                     found.next().expect("one answer for each read")
                 }
+                // The server does not hold these answers back for a sync.
+                Operation::Repair(_) => found.next().expect("one answer for each read"),
                 Operation::Spread(spread) => {
                     self.servers[server].confirm(request.epoch, spread);
                     Answer::Written(Default::default())
@@ -339,7 +369,7 @@ impl World {
                 Question::Read(read) => read.bucket,
                 Question::Register(read) => read.bucket,
                 Question::Scan(scan) => scan.bucket,
-                Question::Copy(_) => continue,
+                Question::Copy(_) | Question::Repair(_) => continue,
             };
             let refused = matches!(answer, Answer::Refused(_));
             if view.had_bucket(bucket) && !refused {
@@ -356,19 +386,11 @@ impl World {
     ) -> (Vec<Answer>, SyncPoint) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        let moment = Moment {
-            now_ms,
-            stamp: Stamp::default(),
-            clock_trusted: at.clock_trusted,
-            disk_full: at.disk_full,
-            view: &at.view,
-            unready: &at.unready,
-            marks: RangeMarks::NONE,
-        };
         // Each by itself, in the order of the request: as one moment it is all the same.
         let mut all = Vec::new();
         let mut point = SyncPoint::NONE;
         for (epoch, question) in asked {
+            let moment = at.moment(now_ms);
             let ReadAnswers {
                 answers,
                 touched,
@@ -381,6 +403,11 @@ impl World {
                 }
                 Question::Scan(scan) => at.replica.scan(&at.store, moment, [(*epoch, *scan)]),
                 Question::Copy(asked) => at.replica.copy(&at.store, moment, [(*epoch, *asked)]),
+                Question::Repair(asked) => {
+                    let (fingerprints, asked) = (&at.fingerprints, [(*epoch, *asked)]);
+                    at.replica
+                        .answer_repairs(&at.store, moment, fingerprints, asked)
+                }
             };
             point = point.max(at.gate.rests_on(touched));
             at.upkeep.damaged.extend(damaged);
@@ -402,13 +429,8 @@ impl World {
         let view = Arc::clone(&at.view);
         let stamp = at.clock.reserve(now_ms, writes.len() as u64);
         let moment = Moment {
-            now_ms,
             stamp,
-            clock_trusted: at.clock_trusted,
-            disk_full: at.disk_full,
-            view: &view,
-            unready: &at.unready,
-            marks: RangeMarks::NONE,
+            ..at.moment(now_ms)
         };
         let kept = Kept::before(&at.store, &view, writes);
         let decided = at.replica.decide(
@@ -417,6 +439,7 @@ impl World {
             writes.iter().map(|(epoch, m)| (*epoch, m)),
         );
         let decided = decided.expect("a store in memory does not fail");
+        decided.index(&at.fingerprints);
         at.upkeep.damaged.extend(decided.damaged.iter().cloned());
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);
         let point = decided.enter(&mut at.gate);
@@ -456,6 +479,9 @@ impl World {
 
     /// Notes what a server took, and what it had no room for.
     fn note_taken(&mut self, server: usize, mutation: &Mutation, answer: &Answer) {
+        if matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Closed) {
+            self.coverage.hit("purge", "late_handoff_refused");
+        }
         if let Answer::Written(_) = answer {
             self.note_end_taken(mutation);
         }
@@ -706,6 +732,7 @@ fn question(operation: &Operation) -> Option<Question<'_>> {
         Operation::ReadRegister(read) => Some(Question::Register(read)),
         Operation::Scan(scan) => Some(Question::Scan(scan)),
         Operation::CopyArc(asked) => Some(Question::Copy(asked)),
+        Operation::Repair(asked) => Some(Question::Repair(asked)),
         _ => None,
     }
 }

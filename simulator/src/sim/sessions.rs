@@ -6,6 +6,7 @@ use super::oracle::KeyId;
 use super::world::{World, key_bytes};
 use annulet_coordinator::session::Session;
 use annulet_protocol::ballot::Ballot;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
@@ -182,8 +183,10 @@ impl World {
 
 impl Floor {
     /// What a read has shown, against what its session had seen when it began.
-    pub(crate) fn check(&self, op: u64, shown: Option<Version>) -> Wrong {
-        if shown < self.version {
+    /// An absent key counts as a version at the bucket's purge floor.
+    pub(crate) fn check(&self, op: u64, shown: Option<Version>, purged: Stamp) -> Wrong {
+        let is_purged = shown.is_none() && self.version.is_some_and(|seen| seen.stamp <= purged);
+        if shown < self.version && !is_purged {
             let seen = self.version;
             let why = format!("read {op} shows {shown:?}, its session had seen {seen:?}");
             return Err(("session", why));

@@ -53,6 +53,7 @@ impl World {
         match errand.action {
             Action::Get => read(start, false).map(Machine::GetSiblings),
             Action::Exists => read(start, true).map(Machine::ExistsSiblings),
+            Action::Renew { touch } => self.make_renewal(touch, start, op),
             Action::Put { bytes, ttl_ms } => {
                 let value = value_of(op, bytes);
                 let core = &self.clients[client].core;
@@ -156,11 +157,9 @@ impl World {
         self.session_saw_siblings(client, key, (&done.record, level), news);
         let checked = self.oracle.causal.read(op, &shown, owners);
         self.check(checked);
-        let memory = Memory {
-            context: done.context,
-            seen: self.oracle.causal.seen_by(&all),
-        };
-        self.remember(key, memory);
+        let (context, seen) = (done.context.clone(), self.oracle.causal.seen_by(&all));
+        self.begin_renewal((client, op), &errand, (done, seen.clone()));
+        self.remember(key, Memory { context, seen });
     }
 
     pub(crate) fn siblings_put(&mut self, client: usize, op: u64, result: Result<PutDone, Error>) {
@@ -185,6 +184,7 @@ impl World {
             seen: self.oracle.causal.seen_before(op),
         };
         self.session_saw_siblings(client, key, (&done.record, level), news);
+        self.renewal_goes_on(client, &errand, &done.record);
         match done.context {
             Some(context) => {
                 let seen = self.oracle.causal.seen_after(op);

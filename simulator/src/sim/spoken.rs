@@ -48,6 +48,8 @@ impl World {
                 question,
                 answer: self.answer_heard(speaker, answer),
             },
+            Message::Probe(id, asked) => Message::Probe(id, self.question_heard(speaker, asked)),
+            Message::Report(id, answer) => Message::Report(id, self.answer_heard(speaker, answer)),
             Message::Deltas(deltas) if self.options.two_versions => {
                 let bytes = self.said(speaker, &deltas);
                 Message::Deltas(codec::decode_deltas(&bytes).expect(READ))

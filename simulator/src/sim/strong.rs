@@ -112,6 +112,10 @@ impl World {
 
     pub(crate) fn draw_strong(&mut self, bucket: &Bucket, key: usize) -> Action {
         let id = (bucket.number, key);
+        if let Some(Action::Delete) = self.draw_ending() {
+            let condition = Condition::Always;
+            return Action::Strong(Ask::Delete { condition });
+        }
         let open = self.histories.open(id);
         let ends = self.has_ends(bucket.number);
         let resolves = self.scenario.resolves;
@@ -302,6 +306,7 @@ impl World {
             now_us: self.now_us,
             at_ms: self.true_ms(),
             margin_ms: self.oracle.expiry_margin_ms(),
+            floor: self.oracle.floor(errand.bucket.number),
         };
         match result {
             Ok(done) => {
@@ -337,7 +342,8 @@ impl World {
         match ask {
             Ask::Read { .. } | Ask::Look { .. } => {
                 let (floor, _) = self.floor_of(client, op);
-                let checked = floor.check_register(op, version.unwrap_or_default(), done.stale);
+                let purged = Ballot::last_of(self.oracle.floor(errand.bucket.number).0);
+                let checked = floor.check_register(op, version.unwrap_or(purged), done.stale);
                 self.check(checked);
             }
             Ask::Resolve { .. } => return,
@@ -482,7 +488,7 @@ impl World {
         let owners = ReplicaSet::of(&at.view, policy, hash);
         let others = owners.all().filter(|node| *node != at.replica.node);
         let others: Vec<_> = others.collect();
-        let learn = learned([&at.store].iter(), &storage_key(hash, bucket, key));
+        let learn = learned([&*at.store].iter(), &storage_key(hash, bucket, key));
         if let (Some(learn), Some(other)) = (learn, others.choose(&mut self.rng)) {
             let number = self.next_number();
             let learn = Operation::Learn(Box::new(learn));

@@ -119,7 +119,7 @@ impl World {
     pub(crate) fn add_bucket(&mut self) {
         self.operator.buckets_made += 1;
         let number = self.operator.buckets_made;
-        let least = if self.scenario.loses_disks { 3 } else { 1 };
+        let least = self.scenario.least_replicas();
         self.change_view("bucket_added", |view, rng| {
             view.tip.next_bucket = number + 1;
             view.buckets.push(Bucket {

@@ -49,7 +49,7 @@ impl World {
 
     fn leads(&self, server: usize) -> bool {
         let at = &self.servers[server];
-        let idle = |part: &Part| part.begun && part.attempt.is_none();
+        let idle = |part: &Part| part.begun && !part.recovers && part.attempt.is_none();
         at.state == State::Up
             && at.part.as_ref().is_some_and(idle)
             && !self.chain_is_busy(server)

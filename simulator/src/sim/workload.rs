@@ -45,6 +45,10 @@ pub(crate) enum Action {
     Touch {
         ttl_ms: Option<u64>,
     },
+    /// The next write of a touch of siblings.
+    Renew {
+        touch: u64,
+    },
     /// Of this partition.
     Scan {
         partition: u32,
@@ -135,6 +139,7 @@ impl World {
         let level = self.draw_level();
         let scans = self.rng.random_bool(self.scenario.scans);
         let scan = scans.then(|| self.draw_scan(&view, &bucket, key));
+        let scan = scan.or_else(|| self.draw_ending());
         let rng = &mut self.rng;
         let action = match (scan, rng.random_range(0..12)) {
             (Some(scan), _) => scan,
@@ -154,7 +159,7 @@ impl World {
             },
         };
         let action = match action {
-            // Where concurrent values are kept there is none.
+            // A touch of siblings begins with a read: see `renewals`.
             Action::Touch { .. } if bucket.mode == Mode::Siblings => Action::Get,
             action => action,
         };
@@ -304,7 +309,9 @@ impl World {
         let machine = match errand.action {
             Action::Get => read(start, false).map(Machine::Get),
             Action::Exists => read(start, true).map(Machine::Exists),
-            Action::Delete | Action::Scan { .. } | Action::Strong(_) => write(None, None),
+            Action::Delete | Action::Scan { .. } | Action::Strong(_) | Action::Renew { .. } => {
+                write(None, None)
+            }
             Action::Touch { ttl_ms } => {
                 let now_ms = core.clock.corrected_ms(now.wall_ms);
                 let at_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
@@ -354,7 +361,7 @@ impl World {
             Action::Get => "get",
             Action::Exists => "exists",
             Action::Delete => "delete",
-            Action::Touch { .. } => "touch",
+            Action::Touch { .. } | Action::Renew { .. } => "touch",
             Action::Scan { .. } => "scan",
             Action::Put { bytes, .. } if bytes > 4096 => "large_put",
             Action::Put {

@@ -10,7 +10,10 @@ use super::network::Network;
 use super::operator::{Operator, Trouble};
 use super::oracle::{KeyId, Oracle};
 use super::probe::Probe;
+use super::purges::Settling;
 use super::queue::Queue;
+use super::renewals::Renewing;
+use super::repair::RepairStep;
 use super::scenario::{Micros, Scenario};
 use super::server::{Return, Server};
 use super::sessions::Steps;
@@ -20,6 +23,7 @@ use super::workload::Errand;
 use super::{Options, Report, Violation};
 use annulet_coordinator::client::IN_A_ROW;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
+use annulet_protocol::features;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -155,6 +159,11 @@ pub(crate) enum Event {
         life: u32,
         number: u64,
     },
+    Repair {
+        server: usize,
+        life: u32,
+        step: Box<RepairStep>,
+    },
     Chain(ChainEvent),
     Probes,
     Quiet,
@@ -186,6 +195,8 @@ pub(crate) struct World {
     pub(crate) given_up: BTreeSet<KeyId>,
     /// What applications remember of keys with concurrent values.
     pub(crate) remembered: BTreeMap<KeyId, Vec<Memory>>,
+    /// Touches of siblings, by the number of their read.
+    pub(crate) renewals: BTreeMap<u64, Renewing>,
     /// What was asked of strong buckets, and what came of it.
     pub(crate) histories: Histories,
     /// What the applications of clients with sessions have seen.
@@ -194,6 +205,9 @@ pub(crate) struct World {
     pub(crate) carried: Carried,
     /// Nothing goes wrong any more.
     pub(crate) quiet: bool,
+    /// When that began, by the true clock.
+    pub(crate) quiet_ms: u64,
+    pub(crate) settling: Settling,
     pub(crate) over: bool,
     pub(crate) oracle: Oracle,
     pub(crate) coverage: Coverage,
@@ -202,18 +216,8 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
-        let stream = |number| {
-            let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            rng.set_stream(number);
-            rng
-        };
-        let mut of_scenario = stream(0);
-        let drawn = Scenario::draw(&mut of_scenario);
-        let mut scenario = match options.elastic {
-            true => drawn.elastic(&mut of_scenario),
-            false => drawn.completed(&mut stream(COMPLETING)),
-        };
-        scenario.devote(seed);
+        let stream = |number| stream(seed, number);
+        let (scenario, options) = draw(seed, options);
         let mut rng = stream(1);
         let view = Arc::new(first_view(&scenario, &mut rng));
         let skew = scenario.server_skew_ms_max;
@@ -221,6 +225,7 @@ impl World {
             let skew_ms = rng.random_range(-skew..=skew);
             let named = (member.id, Incarnation(rng.random()));
             let mut server = Server::new(named, Arc::clone(&view), skew_ms, options.fault);
+            server.store = scenario.empty_store();
             if scenario.decides_views {
                 let file = View::clone(&view);
                 server.part = Some(Part::new(&server.store, member.id, file, options.fault));
@@ -241,10 +246,13 @@ impl World {
             operations_begun: 0,
             given_up: BTreeSet::new(),
             remembered: BTreeMap::new(),
+            renewals: BTreeMap::new(),
             histories: Histories::default(),
             steps: BTreeMap::new(),
             carried: Carried::default(),
             quiet: false,
+            quiet_ms: 0,
+            settling: Settling::default(),
             over: false,
             oracle: Oracle::default(),
             coverage: Coverage::default(),
@@ -359,6 +367,7 @@ impl World {
                 life,
                 number,
             } => self.peer_over(server, life, number),
+            Event::Repair { server, life, step } => self.repair_step(server, life, *step),
             Event::Chain(event) => self.chain_happens(event),
             Event::Probes => self.send_probe(),
             Event::Quiet => self.become_quiet(),
@@ -453,6 +462,33 @@ impl World {
     }
 }
 
+/// One of a seed's independent sources of random numbers.
+fn stream(seed: u64, number: u64) -> ChaCha8Rng {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    rng.set_stream(number);
+    rng
+}
+
+/// The scenario of a seed, and the options that the seed decides.
+fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
+    let mut of_repair = stream(seed, 4);
+    if options.repair {
+        options.elastic = of_repair.random_bool(0.3);
+        options.batches = of_repair.random_bool(0.2);
+    }
+    let mut of_scenario = stream(seed, 0);
+    let drawn = Scenario::draw(&mut of_scenario);
+    let mut scenario = match options.elastic {
+        true => drawn.elastic(&mut of_scenario),
+        false => drawn.completed(&mut stream(seed, COMPLETING)),
+    };
+    scenario.devote(seed);
+    if options.repair {
+        scenario.add_repair(&mut of_repair);
+    }
+    (scenario, options)
+}
+
 /// The names of a bucket's keys: no run has more.
 const KEYS: [&str; 9] = [
     "key 0", "key 1", "key 2", "key 3", "key 4", "key 5", "key 6", "key 7", "key 8",
@@ -468,6 +504,8 @@ const FIRST_NODE: u64 = 100;
 
 /// A bucket of the last write, made durable by groups.
 pub(crate) const GROUP: u32 = 1;
+/// The same, where writes are acknowledged before they are durable.
+pub(crate) const LAZY: u32 = 2;
 /// A bucket that keeps concurrent writes.
 pub(crate) const SIBLINGS: u32 = 5;
 /// The same, where writes are acknowledged before they are durable.
@@ -494,7 +532,7 @@ fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
     let group = Bucket::new(GROUP, "group");
     let lazy = Bucket {
         durability: Durability::Async,
-        ..Bucket::new(2, "async")
+        ..Bucket::new(LAZY, "async")
     };
     let wide = Bucket {
         replicas: 5,
@@ -527,9 +565,8 @@ fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
         *[1, 2, 4, 5].choose(rng).expect("not empty"),
     );
     let mut buckets = vec![group, lazy, wide, narrow, siblings, hasty, agreed, other];
-    if scenario.loses_disks {
-        let replicas = buckets.iter_mut().map(|bucket| &mut bucket.replicas);
-        replicas.for_each(|replicas| *replicas = 3.max(*replicas));
+    for bucket in &mut buckets {
+        bucket.replicas = bucket.replicas.max(scenario.least_replicas());
     }
     let plan = Plan {
         cluster: ClusterId(rng.random()),
@@ -542,5 +579,10 @@ fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
         members: (0..scenario.nodes * scenario.regions).map(member).collect(),
         buckets,
     };
-    plan.view().expect("a sound plan")
+    let mut view = plan.view().expect("a sound plan");
+    if scenario.repair.is_none() {
+        return view;
+    }
+    view.tip.features.set_level(features::PURGE);
+    annulet_ring::metadata::begin(view)
 }

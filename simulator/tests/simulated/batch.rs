@@ -11,6 +11,7 @@ const SEEDS: Seeds = Seeds {
         elastic: false,
         two_versions: false,
         batches: true,
+        repair: false,
     },
     count: 800,
     covered: 300,

@@ -13,6 +13,7 @@ const SEEDS: Seeds = Seeds {
         elastic: true,
         two_versions: false,
         batches: false,
+        repair: false,
     },
     count: 5_000,
     covered: 500,

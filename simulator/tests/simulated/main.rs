@@ -7,6 +7,7 @@ mod elastic;
 mod faults;
 mod metadata_model;
 mod recoveries;
+mod repair;
 mod ring_model;
 mod siblings_model;
 mod simulator;

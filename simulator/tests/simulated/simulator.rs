@@ -12,6 +12,7 @@ const SEEDS: Seeds = Seeds {
         elastic: false,
         two_versions: false,
         batches: false,
+        repair: false,
     },
     // Of them 10,000 have five servers or more.
     count: 10_800,

@@ -1,0 +1,94 @@
+//! Crashes after which a node must recover: unclean stops, and torn write-ahead logs.
+//!
+//! A torn tail is either an unsynced record, which any number of nodes may drop at once, or the
+//! last synced record. The protocol tolerates the loss of one copy, so no second node loses a
+//! synced record or a disk until the first has recovered.
+
+use super::operator::Trouble;
+use super::server::{Server, State};
+use super::world::World;
+use annulet_replica::metadata::resync;
+use annulet_replica::repair::marks::Loss;
+use annulet_replica::storage::Store;
+use rand::Rng;
+
+impl Server {
+    /// Whether it has crashed, and has not recovered all its ranges and its metadata since.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let part = self.part.as_ref();
+        let has_lost = self.suspects.is_some() || self.marks.loss().is_some();
+        self.state != State::Perished && (has_lost || part.is_some_and(|part| part.recovers))
+    }
+}
+
+impl World {
+    /// Whether a node has lost a synced record, and has not recovered yet.
+    pub(crate) fn is_any_torn(&self) -> bool {
+        let torn = self.operator.torn;
+        torn.is_some_and(|server| self.servers[server].is_recovering())
+    }
+
+    /// Whether majorities of `async` buckets survive a crash of this node: no other copy is at
+    /// risk, and the node recovers before it counts in a read.
+    pub(crate) fn crashes_alone(&self, server: usize) -> bool {
+        let risks = [Trouble::Joint, Trouble::Strand, Trouble::Damage];
+        let scenario = &self.scenario;
+        let is_stable = !scenario.elastic && !risks.iter().any(|t| scenario.troubles.contains(t));
+        let mut others = self.servers.iter().enumerate();
+        scenario.repair.is_some()
+            && is_stable
+            && others.all(|(other, at)| other == server || !at.is_recovering())
+    }
+
+    /// Decides what a node that has just crashed finds at the end of its log. `may_tear`: all its
+    /// unsynced records are lost, so the last record is a synced one.
+    pub(crate) fn end_log(&mut self, server: usize, may_tear: bool) {
+        let Some(repair) = self.scenario.repair else {
+            return;
+        };
+        let is_torn = self.operator.rng.random_bool(repair.tears);
+        let is_tolerated = self.may_lose_a_disk() || self.operator.torn == Some(server);
+        let is_tolerated = is_tolerated && !self.has_lost_a_disk();
+        let at = &mut self.servers[server];
+        let loss = if is_torn { Loss::Synced } else { Loss::Async };
+        at.suspects = at.suspects.max(Some(loss));
+        if !is_torn {
+            return self.coverage.hit("recovery", "unclean_stop");
+        }
+        if !may_tear || !is_tolerated || !at.store.tear() {
+            return self.coverage.hit("recovery", "unsynced_tail_torn");
+        }
+        self.coverage.hit("recovery", "synced_tail_torn");
+        self.log(|| format!("s{server} loses its last synced write"));
+        self.operator.torn = Some(server);
+        self.oracle.lost_unsynced(self.crashes_alone(server));
+        // Whatever fewer than a majority held may be gone.
+        self.oracle.moved();
+        self.carried.forgive(Some(server));
+        self.decided.forget_votes(server);
+    }
+
+    /// After a power failure, every node may find a torn record at the end of its log.
+    pub(crate) fn tear_unsynced_tails(&mut self) {
+        let tears = self.scenario.repair.is_some_and(|r| r.tears > 0.0);
+        if tears && self.operator.rng.random_bool(0.5) {
+            self.coverage.hit("recovery", "all_tails_torn");
+            let down = self.servers.iter_mut().filter(|at| at.state == State::Down);
+            down.for_each(|at| at.suspects = Some(Loss::Synced));
+        }
+    }
+
+    /// A node that starts records what it has to recover, before it serves anything.
+    pub(crate) fn note_losses(&mut self, server: usize) {
+        if self.scenario.repair.is_none() {
+            return;
+        }
+        let at = &mut self.servers[server];
+        let loss = at.suspects.take();
+        if loss == Some(Loss::Synced) && at.part.is_some() {
+            let written = at.store.write(vec![resync::mark()]);
+            written.expect("a store in memory does not fail");
+        }
+        at.open_ranges(loss);
+    }
+}

@@ -1,0 +1,101 @@
+//! Touches in `siblings` buckets: a quorum read, a put for each live value, and a closing write.
+//!
+//! The contexts and the closing write are those of the real [`Renewal`]. Each copy gets a value of
+//! its own, because the oracle tells puts apart by their values.
+
+use super::client::Machine;
+use super::workload::{Action, Errand, value_of};
+use super::world::{Event, World};
+use annulet_coordinator::Error;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::siblings::put::SiblingsPut;
+use annulet_coordinator::siblings::read::SiblingsDone;
+use annulet_coordinator::siblings::touch::Renewal;
+use annulet_protocol::level::Level;
+use annulet_protocol::siblings::{Siblings, Write};
+use rand::Rng;
+use std::collections::BTreeSet;
+
+/// A touch that is under way.
+#[derive(Debug)]
+pub(crate) struct Renewing {
+    renewal: Renewal,
+    /// The puts that its read has seen.
+    seen: BTreeSet<u64>,
+    /// It has several puts, and so a closing write.
+    closes: bool,
+    ends_ms: u64,
+}
+
+impl World {
+    /// Some quorum reads are the first step of a touch.
+    pub(crate) fn begin_renewal(
+        &mut self,
+        (client, op): (usize, u64),
+        errand: &Errand,
+        (read, seen): (SiblingsDone, BTreeSet<u64>),
+    ) {
+        let (_, level) = self.floor_of(client, op);
+        let is_due = self.scenario.repair.is_some() && level == Level::Quorum && !self.quiet;
+        if !is_due || read.values.is_empty() || !self.rng.random_bool(0.3) {
+            return;
+        }
+        let renewal = Renewal::new(read);
+        let renewing = Renewing {
+            closes: renewal.puts.len() > 1,
+            ends_ms: self.true_ms() + self.rng.random_range(1..1_500),
+            renewal,
+            seen,
+        };
+        self.renewals.insert(op, renewing);
+        self.renew_next(client, errand, op);
+    }
+
+    fn renew_next(&mut self, client: usize, errand: &Errand, touch: u64) {
+        let errand = Box::new(Errand {
+            action: Action::Renew { touch },
+            ..errand.clone()
+        });
+        self.schedule(0, Event::Follow { client, errand });
+    }
+
+    /// The next write of a touch.
+    pub(crate) fn make_renewal(
+        &mut self,
+        touch: u64,
+        start: OpContext,
+        op: u64,
+    ) -> Result<Machine, Error> {
+        let renewing = self.renewals.get_mut(&touch).expect("it has begun");
+        let (causal, seen) = (&mut self.oracle.causal, renewing.seen.clone());
+        if renewing.renewal.puts.is_empty() {
+            causal.writes(op, seen);
+            self.coverage.hit("call", "siblings_touch_closed");
+            return renewing.renewal.closing(start).map(Machine::DeleteUnder);
+        }
+        let (_, context) = renewing.renewal.puts.remove(0);
+        let (bucket, ends_ms) = (start.bucket().number, Some(renewing.ends_ms));
+        let write = Write::seal(bucket, &start.key, start.op, value_of(op, 0), ends_ms);
+        if renewing.closes {
+            // The originals may go from now on, and must be gone after the closing write.
+            causal.writes(touch, seen);
+            causal.put(op, &write, BTreeSet::new());
+        } else {
+            causal.put(op, &write, seen);
+        }
+        self.coverage.hit("call", "siblings_touch");
+        let context = context.seal(bucket, &start.key);
+        SiblingsPut::put(start, write, context).map(Machine::PutSiblings)
+    }
+
+    /// A put has succeeded. If it belongs to a touch, that goes on.
+    pub(crate) fn renewal_goes_on(&mut self, client: usize, errand: &Errand, record: &Siblings) {
+        let Action::Renew { touch } = errand.action else {
+            return;
+        };
+        if let Some(renewing) = self.renewals.get_mut(&touch).filter(|r| r.closes) {
+            renewing.renewal.handle_put(record);
+            self.renew_next(client, errand, touch);
+        }
+    }
+}

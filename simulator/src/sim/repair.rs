@@ -1,0 +1,244 @@
+//! Anti-entropy, purging and the inheritance of marks on simulated nodes, driven as the server
+//! drives them.
+
+use super::background::Asked;
+use super::scenario::Micros;
+use super::server::{Server, State};
+use super::world::{Event, World};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::{Answer, Operation};
+use annulet_replica::rebalance::ownership::OwnershipChange;
+use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local};
+use annulet_replica::repair::fingerprints::Fingerprints;
+use annulet_replica::repair::inheritance::Inheritance;
+use annulet_replica::repair::maintenance::{Maintenance, Progress};
+use annulet_replica::repair::marks::{Loss, RangeMarks};
+use annulet_replica::rules::{Mutation, Task};
+use annulet_replica::storage::Store;
+use rand::Rng;
+
+/// How often a node that does not serve yet checks whether it does.
+const POLL_US: Micros = 20_000;
+
+/// The background tasks of one node. They are in memory only.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    logic: AntiEntropy,
+    started_us: Micros,
+    /// The requests of the current comparison that are neither answered nor timed out.
+    unanswered: usize,
+    /// The attempt to inherit marks that is waiting for answers, and for how many.
+    inheritance: Option<(Inheritance, usize)>,
+    /// Set from the start of an attempt until its marks are written.
+    inherits: bool,
+}
+
+/// The next step of a task. Other events can come between a decision and its write.
+#[derive(Debug)]
+pub(crate) enum RepairStep {
+    Decide,
+    Merge(Vec<Task>),
+    Maintain(Maintenance),
+    Inherit(Maintenance),
+}
+
+impl Server {
+    /// Loads the marks and fingerprints at a start. A `loss` begins a recovery.
+    pub(crate) fn open_ranges(&mut self, loss: Option<Loss>) {
+        self.marks = RangeMarks::load(&self.store).expect("notes are never damaged here");
+        let mut batch;
+        (self.fingerprints, batch) = Fingerprints::load(&self.store);
+        batch.extend(loss.map(|loss| self.marks.begin_recovery(loss)));
+        let written = self.store.write(batch).and_then(|()| self.store.sync());
+        written.expect("a store in memory does not fail");
+    }
+
+    /// The token ranges that must be cleared, or inherit their marks, before they are streamed.
+    pub(crate) fn unstreamable(&self) -> Vec<OwnershipChange> {
+        let inheritance = Inheritance::of(&self.replica, &self.view, &self.marks);
+        let pending = inheritance.iter().flat_map(Inheritance::pending);
+        self.unready.iter().cloned().chain(pending).collect()
+    }
+}
+
+impl World {
+    /// Starts anti-entropy on a node that has just started.
+    pub(crate) fn begin_repair(&mut self, server: usize) {
+        let Some(repair) = self.scenario.repair else {
+            return;
+        };
+        let at = &mut self.servers[server];
+        at.tasks = Tasks {
+            logic: AntiEntropy::new(repair.timing),
+            started_us: self.now_us,
+            ..Tasks::default()
+        };
+        // A reply from before the crash could complete a quorum with votes cast after the merge.
+        let wait_ms = match at.marks.loss() {
+            Some(Loss::Synced) => self.scenario.timeout_ms_max + 1,
+            Some(Loss::Async) | None => 0,
+        };
+        self.step_after(wait_ms * 1_000, server, RepairStep::Decide);
+    }
+
+    fn step_after(&mut self, least_us: Micros, server: usize, step: RepairStep) {
+        let delay_us = least_us + self.rng.random_range(1..=self.scenario.service_us_max);
+        let (life, step) = (self.servers[server].life, Box::new(step));
+        self.schedule(delay_us, Event::Repair { server, life, step });
+    }
+
+    pub(crate) fn repair_step(&mut self, server: usize, life: u32, step: RepairStep) {
+        let at = &self.servers[server];
+        if at.life != life || at.state != State::Up {
+            return;
+        }
+        if at.stalled_until_us > self.now_us || !at.has_begun() {
+            return self.step_after(POLL_US, server, step);
+        }
+        match step {
+            RepairStep::Decide => {}
+            RepairStep::Merge(tasks) => {
+                tasks.iter().for_each(|task| self.note_task(task));
+                let epoch = self.servers[server].view.ordinal();
+                let tasks = tasks.into_iter().map(|task| (epoch, Mutation::Task(task)));
+                let tasks: Vec<_> = tasks.collect();
+                let (answers, _) = self.decide_writes(server, &tasks);
+                self.log(|| format!("s{server} merges {tasks:?}: {answers:?}"));
+                let logic = &mut self.servers[server].tasks.logic;
+                logic.handle_merged(Some(&answers));
+            }
+            RepairStep::Maintain(work) => {
+                let progress = self.maintain(server, work);
+                self.servers[server].tasks.logic.handle_progress(progress);
+            }
+            RepairStep::Inherit(work) => {
+                match self.maintain(server, work).rest {
+                    Some(rest) => self.step_after(0, server, RepairStep::Inherit(rest)),
+                    None => {
+                        self.servers[server].tasks.inherits = false;
+                        self.ask_for_pages(server);
+                    }
+                }
+                return;
+            }
+        }
+        self.decide_repair(server);
+    }
+
+    fn decide_repair(&mut self, server: usize) {
+        match self.with_local(server, |logic, local| logic.next(local)) {
+            Action::Ask(requests) => {
+                self.servers[server].tasks.unanswered = requests.len();
+                self.ask_replicas(server, requests, Asked::Comparison);
+            }
+            Action::Merge(tasks) => self.step_after(0, server, RepairStep::Merge(tasks)),
+            Action::Maintain(work) => self.step_after(0, server, RepairStep::Maintain(work)),
+            Action::Sleep(ms) => self.step_after(ms * 1_000, server, RepairStep::Decide),
+        }
+    }
+
+    fn with_local<T>(
+        &mut self,
+        server: usize,
+        work: impl FnOnce(&mut AntiEntropy, &Local<'_, super::wal::LoggedStore>) -> T,
+    ) -> T {
+        let now_ms = self.server_ms(server);
+        let mut logic = std::mem::take(&mut self.servers[server].tasks.logic);
+        let at = &self.servers[server];
+        let local = Local {
+            replica: &at.replica,
+            store: &at.store,
+            moment: at.moment(now_ms),
+            fingerprints: &at.fingerprints,
+            takes_values: !at.disk_full,
+            mono_ms: (self.now_us - at.tasks.started_us) / 1_000,
+        };
+        let result = work(&mut logic, &local);
+        self.servers[server].tasks.logic = logic;
+        result
+    }
+
+    fn ask_replicas(
+        &mut self,
+        server: usize,
+        requests: Vec<(NodeId, Vec<Operation>)>,
+        asked: fn(NodeId) -> Asked,
+    ) {
+        let patience_us = self.scenario.repair.map_or(0, |repair| repair.patience_us);
+        for (peer, operations) in requests {
+            let number = self.next_number();
+            self.ask_peer_within(patience_us, (server, number), peer, operations);
+            let upkeep = &mut self.servers[server].upkeep;
+            upkeep.asked.insert(number, asked(peer));
+        }
+    }
+
+    /// A replica has answered a comparison. `None`: the request timed out.
+    pub(crate) fn compared(&mut self, server: usize, peer: NodeId, answers: Option<Vec<Answer>>) {
+        self.with_local(server, |logic, local| {
+            logic.handle_answers(local, peer, answers);
+        });
+        let tasks = &mut self.servers[server].tasks;
+        tasks.unanswered -= 1;
+        if tasks.unanswered == 0 {
+            self.step_after(0, server, RepairStep::Decide);
+        }
+    }
+
+    /// Asks for the marks of the ranges that are moving to a node.
+    pub(crate) fn inherit(&mut self, server: usize) {
+        let at = &mut self.servers[server];
+        if at.tasks.inherits {
+            return;
+        }
+        if let Some(inheritance) = Inheritance::of(&at.replica, &at.view, &at.marks) {
+            let questions = inheritance.questions();
+            at.tasks.inherits = true;
+            at.tasks.inheritance = Some((inheritance, questions.len()));
+            self.ask_replicas(server, questions, Asked::Marks);
+        }
+    }
+
+    /// A replica has reported its marks. No answers: the request timed out.
+    pub(crate) fn marks_arrive(&mut self, server: usize, peer: NodeId, answers: &[Answer]) {
+        let at = &mut self.servers[server];
+        let Some((mut inheritance, unanswered)) = at.tasks.inheritance.take() else {
+            return;
+        };
+        inheritance.take(peer, answers);
+        if !inheritance.is_answered() && unanswered > 1 {
+            at.tasks.inheritance = Some((inheritance, unanswered - 1));
+            return;
+        }
+        let asked = &mut at.upkeep.asked;
+        asked.retain(|_, asked| !matches!(asked, Asked::Marks(_)));
+        match inheritance.end(&at.replica, &at.view) {
+            Some(work) => self.step_after(0, server, RepairStep::Inherit(work)),
+            None => at.tasks.inherits = false,
+        }
+    }
+
+    /// Does one step of maintenance. New marks are synced before they take effect.
+    fn maintain(&mut self, server: usize, work: Maintenance) -> Progress {
+        let at = &self.servers[server];
+        let moment = at.moment(self.server_ms(server));
+        let submitted = work.clone();
+        let done = at
+            .replica
+            .maintain(&at.store, moment, &at.fingerprints, work);
+        let done = done.expect("a store in memory does not fail");
+        self.note_maintenance(server, &submitted, &done);
+        let at = &mut self.servers[server];
+        if !done.batch.is_empty() {
+            let written = at.store.write(done.batch);
+            written.expect("a store in memory does not fail");
+        }
+        if let Some(marks) = done.marks {
+            at.store.sync().expect("a store in memory does not fail");
+            at.marks = marks;
+        }
+        let damaged = done.progress.damaged.iter().cloned();
+        at.upkeep.damaged.extend(damaged);
+        done.progress
+    }
+}

@@ -1,0 +1,111 @@
+//! What a seed draws in addition, for a run with anti-entropy, crash recovery and purging.
+
+use super::operator::Trouble;
+use super::scenario::{Micros, Scenario};
+use super::wal::LoggedStore;
+use super::workload::Action;
+use super::world::{GROUP, HASTY, LAZY, SIBLINGS, World};
+use annulet_protocol::level::Level;
+use annulet_replica::repair::anti_entropy::Timing;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha8Rng;
+
+/// The settings of such a run. The cluster is at the feature level that purges.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Repair {
+    pub(crate) timing: Timing,
+    /// The timeout of a comparison.
+    pub(crate) patience_us: Micros,
+    /// The chance that a crash tears the write-ahead log.
+    pub(crate) tears: f64,
+    /// No hint is delivered until anti-entropy alone has made the replicas converge.
+    pub(crate) holds_hints: bool,
+    /// The chances that an operation is replaced by a delete, and by a touch.
+    deletes: f64,
+    touches: f64,
+}
+
+fn one_of<T: Copy>(rng: &mut ChaCha8Rng, choices: &[T]) -> T {
+    *choices.choose(rng).expect("not empty")
+}
+
+impl Scenario {
+    /// Adds anti-entropy, with a grace period that is shorter than many delays and outages.
+    pub(crate) fn add_repair(&mut self, rng: &mut ChaCha8Rng) {
+        let mut repair = Repair {
+            timing: Timing {
+                interval_ms: one_of(rng, &[100, 200, 400]),
+                settle_ms_max: one_of(rng, &[0, 1_000]),
+                grace_ms_max: one_of(rng, &[20, 100, 400]),
+            },
+            patience_us: one_of(rng, &[100_000, 400_000]),
+            tears: 0.0,
+            holds_hints: !self.elastic && rng.random_bool(0.3),
+            deletes: one_of(rng, &[0.0, 0.15, 0.3]),
+            touches: one_of(rng, &[0.0, 0.1, 0.3]),
+        };
+        self.partitions = self.partitions.min(4);
+        // Keys must be left alone for a while to be purged.
+        self.gap_us = self.gap_us.max(one_of(rng, &[2_000, 20_000, 60_000]));
+        self.trouble_gap_us *= one_of(rng, &[1, 3, 8]);
+        self.focus(rng);
+        let is_replicated = self.nodes >= 3 && !self.grows;
+        if is_replicated && !self.returns_disks && rng.random_bool(0.4) {
+            repair.tears = one_of(rng, &[0.2, 0.8]);
+            self.tear_logs(rng);
+        }
+        // A sole replica has only its own clock, and closes the future if that stays ahead.
+        if is_replicated && self.troubles.contains(&Trouble::ServerClock) {
+            self.replicas_min = self.replicas_min.max(2);
+        } else {
+            self.troubles.retain(|t| *t != Trouble::ServerClock);
+        }
+        self.repair = Some(repair);
+    }
+
+    /// The store of a new node.
+    pub(crate) fn empty_store(&self) -> LoggedStore {
+        LoggedStore::new(self.repair.is_some_and(|repair| repair.tears > 0.0))
+    }
+
+    /// Half of the runs use few keys over a slow network, so that messages outlive the grace.
+    fn focus(&mut self, rng: &mut ChaCha8Rng) {
+        if self.grows || rng.random_bool(0.5) {
+            return;
+        }
+        let buckets: [&'static [u32]; 4] = [&[GROUP], &[GROUP, LAZY], &[SIBLINGS], &[HASTY, LAZY]];
+        self.only_buckets = one_of(rng, &buckets);
+        self.strong = one_of(rng, &[0.0, 0.0, 0.9]);
+        self.keys = rng.random_range(2..=6);
+        if self.nodes >= 3 {
+            self.only_level = one_of(rng, &[None, Some(Level::Quorum)]);
+        }
+        (self.network.spike, self.network.spike_us_max) = (one_of(rng, &[0.02, 0.1]), 1_500_000);
+    }
+
+    /// A torn log loses one copy, so there must be another, and nothing else may lose that.
+    fn tear_logs(&mut self, rng: &mut ChaCha8Rng) {
+        self.replicas_min = self.replicas_min.max(2);
+        let losses = [Trouble::Damage, Trouble::Perish];
+        self.troubles.retain(|trouble| !losses.contains(trouble));
+        self.troubles.extend([Trouble::Crash; 2]);
+        self.crash_after_ack = one_of(rng, &[0.0, 0.01, 0.03]);
+        // A recovery waits for the longest operation.
+        self.timeout_ms_max = self.timeout_ms_max.min(one_of(rng, &[100, 400]));
+        self.past = super::before::Past::default();
+    }
+}
+
+impl World {
+    /// In a run that purges, more operations end a value or renew it.
+    pub(crate) fn draw_ending(&mut self) -> Option<Action> {
+        let repair = self.scenario.repair?;
+        if self.rng.random_bool(repair.deletes) {
+            return Some(Action::Delete);
+        }
+        let ttl_ms = Some(self.rng.random_range(1..1_500));
+        let touches = self.rng.random_bool(repair.touches);
+        touches.then_some(Action::Touch { ttl_ms })
+    }
+}
