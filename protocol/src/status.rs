@@ -87,6 +87,8 @@ pub struct NodeHealth {
     pub writes_stopped: bool,
     /// The number of flushes and compactions that have failed since the node started.
     pub background_errors: u64,
+    /// Whether the node has stopped reclaiming disk space because a compaction met corrupt data.
+    pub reclaim_suspended: bool,
     /// The number of log lines that the node has dropped since it started.
     pub log_lines_dropped: u64,
 }

@@ -281,6 +281,7 @@ fn node_health(state: &State) -> NodeHealth {
     health.writes_delayed = store.stall == Stall::Delayed;
     health.writes_stopped = store.stall == Stall::Stopped;
     health.background_errors = store.background_errors;
+    health.reclaim_suspended = store.reclaim_suspended;
     health.log_lines_dropped = log::DROPPED.get();
     health
 }

@@ -95,6 +95,8 @@ pub struct Health {
     pub stall: Stall,
     /// The number of flushes and compactions that have failed since the store was opened.
     pub background_errors: u64,
+    /// Whether space is reclaimed only on request, because a compaction met corrupt data.
+    pub reclaim_suspended: bool,
 }
 
 /// How far a store restricts writes while its background work is behind.

@@ -5,7 +5,8 @@ use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::message::{DiskState, Hello};
 use annulet_protocol::status::{
-    CopyState, DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReason, StopReasonKind, StopReply,
+    CompactReply, CopyState, DAMAGED_MAX, NodeHealth, STOP_REASONS_MAX, StatusReply, StatusReport,
+    StopReason, StopReasonKind, StopReply,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -166,4 +167,36 @@ fn lists_over_their_limits_are_refused() {
         reasons: vec![reason; STOP_REASONS_MAX + 1],
     };
     assert!(decode_stop_reply(&encode(&reply)).is_err());
+}
+
+#[test]
+fn health_travels_beside_the_fields_that_older_releases_know() {
+    let report = StatusReport {
+        node: NodeId(2),
+        copies: vec![COPY],
+        ..StatusReport::default()
+    };
+    let mut reply = StatusReply {
+        report: report.clone(),
+        health: None,
+    };
+    assert_eq!(encode(&reply), encode(&report));
+    assert_eq!(StatusReply::decode(&encode(&report)).unwrap(), reply);
+    let mut health = NodeHealth::default();
+    health.background_errors = 3;
+    reply.health = Some(health);
+    assert_eq!(StatusReply::decode(&encode(&reply)).unwrap(), reply);
+    assert_eq!(decode_status(&encode(&reply)).unwrap(), report);
+}
+
+#[test]
+fn the_result_of_a_compaction_never_changes() {
+    let mut reply = CompactReply::default();
+    (reply.node, reply.bytes_before, reply.bytes_after) = (NodeId(2), 9, 4);
+    let golden = "83a46e6f646502ac62797465735f6265666f726509ab62797465735f616674657204";
+    assert_eq!(hex(&encode(&reply)), golden);
+    assert_eq!(
+        CompactReply::decode(&encode(&reply)).unwrap().bytes_freed(),
+        5
+    );
 }

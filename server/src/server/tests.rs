@@ -82,6 +82,7 @@ impl Engine for Frail {
         let stalled = Health {
             stall: Stall::Stopped,
             background_errors: 1,
+            ..Health::default()
         };
         self.stall
             .lock()

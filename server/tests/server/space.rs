@@ -266,3 +266,73 @@ fn nothing_is_written_without_room_or_after_cancelling() {
     assert_eq!(outcome, Ok(Reclaimed::Cancelled));
     assert!(bench.files(".sst").is_empty());
 }
+
+#[test]
+fn a_compaction_that_meets_corrupt_data_is_reported_and_not_repeated_after_a_restart() {
+    let bench = Bench::new();
+    bench.put(Family::Values, 0..15, 50_000);
+    bench.store.settle().unwrap();
+    let file = bench
+        .folder
+        .path()
+        .join(bench.files(".blob").first().unwrap());
+    let intact = std::fs::read(&file).unwrap();
+    let mut corrupt = intact.clone();
+    corrupt[100..]
+        .iter_mut()
+        .step_by(10_000)
+        .for_each(|byte| *byte ^= 1);
+    std::fs::write(&file, corrupt).unwrap();
+    bench.delete(Family::Values, 0..12);
+    assert!(
+        bench
+            .store
+            .reclaim(Urgency::DiskFull, &|| u64::MAX)
+            .is_err()
+    );
+    assert!(bench.store.health().background_errors > 0);
+
+    let bench = bench.reopened();
+    assert!(bench.store.health().reclaim_suspended);
+    assert!(bench.store.reclaim(Urgency::Routine, &|| u64::MAX).is_err());
+    bench.put(Family::Records, 0..1, 10);
+
+    std::fs::write(&file, intact).unwrap();
+    assert_eq!(
+        bench.store.reclaim(Urgency::Requested, &|| u64::MAX),
+        Ok(Reclaimed::Done)
+    );
+    assert!(!bench.store.health().reclaim_suspended);
+    assert!(!file.exists());
+}
+
+#[test]
+fn disk_use_stays_flat_while_sessions_come_and_go_during_the_passes() {
+    const ROUND: u64 = 2_000;
+    const LARGE: u64 = 40;
+    let bench = Bench::new();
+    let round = |round: u64, count| round * count..(round + 1) * count;
+    let mut most = 0;
+    for now in 0..30 {
+        std::thread::scope(|scope| {
+            scope.spawn(|| bench.store.reclaim(Urgency::Routine, &|| u64::MAX).unwrap());
+            bench.put(Family::Records, round(now, ROUND), 400);
+            bench.put(Family::Values, round(now, LARGE), 20_000);
+            if let Some(old) = now.checked_sub(2) {
+                bench.delete(Family::Records, round(old, ROUND));
+                bench.delete(Family::Values, round(old, LARGE));
+            }
+        });
+        most = most.max(bench.store.disk_bytes());
+    }
+    // Each round writes 1.6 MB, and two rounds are live.
+    assert!(most < 14 * MIB, "{most}");
+    assert_eq!(
+        bench.count(Family::Records, 0..30 * ROUND),
+        2 * ROUND as usize
+    );
+    assert_eq!(
+        bench.count(Family::Values, 0..30 * LARGE),
+        2 * LARGE as usize
+    );
+}

@@ -93,6 +93,7 @@ impl Engine for RocksStore {
         Health {
             stall,
             background_errors: number(BACKGROUND_ERRORS),
+            reclaim_suspended: reclaim::marker(self).exists(),
         }
     }
 

@@ -8,6 +8,7 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "writes_delayed": health.writes_delayed,
         "writes_stopped": health.writes_stopped,
         "background_errors": health.background_errors,
+        "reclaim_suspended": health.reclaim_suspended,
         "log_lines_dropped": health.log_lines_dropped,
     })
 }
@@ -29,6 +30,12 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
         lines.push(format!(
             "failed flushes or compactions since its start: {}; check its disk and `store/LOG`",
             health.background_errors
+        ));
+    }
+    if health.reclaim_suspended {
+        lines.push(String::from(
+            "disk space is not being reclaimed because a compaction met corrupt data; replace the \
+             node, or run `annulet node compact` once the data has been repaired",
         ));
     }
     if health.log_lines_dropped > 0 {

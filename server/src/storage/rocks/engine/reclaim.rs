@@ -4,6 +4,10 @@
 //! node or a full disk. A pass flushes the memtables, looks for garbage, and compacts the parts
 //! where that is at least a fixed share, which bounds write amplification. The temporary space of a
 //! compaction job depends on the write buffer and not on the size of the store.
+//!
+//! A compaction that meets corrupt data makes RocksDB refuse writes, which stops the node. It would
+//! do so again after every restart, so a marker file then suspends passes until a requested one
+//! succeeds.
 
 use super::garbage::{Region, Survey};
 use crate::storage::rocks::{RocksStore, failed};
@@ -13,7 +17,8 @@ use rocksdb::properties::{
     CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE,
     NUM_ENTRIES_ACTIVE_MEM_TABLE,
 };
-use rocksdb::{BottommostLevelCompaction, CompactOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, ErrorKind, WriteBatch};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -94,6 +99,7 @@ pub(super) fn run(
     let writes = sequence.saturating_sub(std::mem::replace(&mut history.sequence, sequence));
     let percent = match urgency {
         Urgency::Requested => 0,
+        _ if health.reclaim_suspended => return Err(StoreError::Damaged(SUSPENDED.into())),
         Urgency::DiskFull => FULL_PERCENT,
         // RocksDB's own compactions come first.
         Urgency::Routine if health.stall != Stall::None => return Ok(Reclaimed::Done),
@@ -108,11 +114,22 @@ pub(super) fn run(
         background_errors: health.background_errors,
     };
     match pass.run(&mut history.families) {
-        Ok(()) => Ok(Reclaimed::Done),
+        Ok(()) => {
+            if health.reclaim_suspended {
+                let removed = std::fs::remove_file(marker(store));
+                removed.map_err(|error| StoreError::Failed(error.to_string()))?;
+            }
+            Ok(Reclaimed::Done)
+        }
         Err(Halt::NeedsRoom(bytes)) => Ok(Reclaimed::NeedsRoom(bytes)),
         Err(Halt::Failed(error)) if !store.space.is_cancelled() => Err(error),
         Err(Halt::Cancelled | Halt::Failed(_)) => Ok(Reclaimed::Cancelled),
     }
+}
+
+/// The file that suspends passes.
+pub(super) fn marker(store: &RocksStore) -> PathBuf {
+    store.db.path().join("RECLAIM_SUSPENDED")
 }
 
 impl Pass<'_> {
@@ -145,10 +162,23 @@ impl Pass<'_> {
             .compact_range_cf_opt(store.family(family), from, until, &options);
         // The call has no result.
         if store.health().background_errors > self.background_errors {
-            let why = "a compaction failed; see `store/LOG` in the data directory";
-            return Err(Halt::Failed(StoreError::Failed(why.into())));
+            return Err(Halt::Failed(self.diagnose()));
         }
         self.need(0).map(drop)
+    }
+
+    /// Finds out why a compaction failed: an empty write returns the error that stops writes.
+    fn diagnose(&self) -> StoreError {
+        let Err(error) = self.store.db.write(WriteBatch::default()) else {
+            let why = "a compaction failed; see `store/LOG` in the data directory";
+            return StoreError::Failed(why.into());
+        };
+        if error.kind() == ErrorKind::Corruption
+            && let Err(error) = std::fs::File::create(marker(self.store))
+        {
+            tracing::warn!(%error, "failed to note that a compaction met corrupt data");
+        }
+        failed(error)
     }
 
     fn run(&self, seen: &mut [Seen]) -> Result<(), Halt> {
@@ -196,8 +226,8 @@ impl Pass<'_> {
                     number(NUM_DELETES_ACTIVE_MEM_TABLE) > 0
                         || entries >= number(ESTIMATE_NUM_KEYS) / FLUSH_FRACTION
                 }
-                // They are small, and go with the write-ahead log.
-                Family::Notes => false,
+                // An idle node keeps overwriting a few of them.
+                Family::Notes => number(NUM_DELETES_ACTIVE_MEM_TABLE) > 0,
             }
     }
 
@@ -267,6 +297,8 @@ impl Pass<'_> {
     }
 }
 
+const SUSPENDED: &str = "an earlier compaction met corrupt data; replace this node, or run \
+                         `annulet node compact` once the data has been repaired";
 /// The share of garbage that is worth a compaction: under load, on a quiet node, on a full disk.
 const BUSY_PERCENT: u64 = 25;
 const QUIET_PERCENT: u64 = 10;
