@@ -146,6 +146,9 @@ pub struct Limits {
     pub repair_ms: u64,
     /// Time between two steps of the look at all that is stored, in milliseconds.
     pub sweep_ms: u64,
+    /// The shortest pause between two searches for dead data to compact, in milliseconds. A full
+    /// disk is searched every second.
+    pub reclaim_ms: u64,
     /// How long the value of an expired record stays on disk, in milliseconds.
     pub expired_kept_ms: u64,
     /// How long a damaged record is left alone before it is fetched from its other owners, in
@@ -178,6 +181,7 @@ impl Default for Limits {
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
             sweep_ms: 100,
+            reclaim_ms: 10_000,
             expired_kept_ms: EXPIRED_KEPT_MS,
             damage_wait_ms: DAMAGE_WAIT_MS,
         }
@@ -248,6 +252,12 @@ impl Limits {
                 "limits.repair_ms",
                 self.repair_ms as usize,
                 100,
+                TIME_MS_MAX,
+            ),
+            (
+                "limits.reclaim_ms",
+                self.reclaim_ms as usize,
+                1_000,
                 TIME_MS_MAX,
             ),
             ("limits.sweep_ms", self.sweep_ms as usize, 1, TIME_MS_MAX),

@@ -14,6 +14,7 @@ use std::time::Duration;
 /// Runs passes until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
     let (mut ended, mut took) = (clock::now(), Duration::ZERO);
+    let pause_min = Duration::from_millis(state.limits.reclaim_ms);
     let mut last = Ok(Reclaimed::Done);
     loop {
         tokio::time::sleep(POLL).await;
@@ -25,7 +26,8 @@ pub(super) async fn run(state: &Arc<State>) {
             DiskState::Ok | DiskState::Filling | DiskState::Other => Urgency::Routine,
         };
         let hurries = urgency == Urgency::DiskFull && last == Ok(Reclaimed::Done);
-        if !hurries && clock::since(ended) < (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX) {
+        let pause = (took * PAUSE_FACTOR).min(PAUSE_MAX).max(pause_min);
+        if !hurries && clock::since(ended) < pause {
             continue;
         }
         let began = clock::now();
@@ -102,7 +104,6 @@ fn needs_room(bytes: u64) -> String {
 
 /// The interval between checks for a full disk, and between passes while it is full.
 const POLL: Duration = Duration::from_secs(1);
-/// The pause after a pass is this many times its duration, within the two bounds.
+/// The pause after a pass is this many times its duration, up to the bound.
 const PAUSE_FACTOR: u32 = 10;
-const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(30);

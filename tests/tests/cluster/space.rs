@@ -14,6 +14,7 @@ const VALUES: u64 = 500;
 async fn filled() -> (Cluster, Bucket) {
     let options = Options {
         settings: format!("write_buffer_bytes = {}", 4 << 20),
+        limits: "reclaim_ms = 1000".into(),
         ..Options::servers(1)
     };
     let cluster = Cluster::start_with(options).await;

@@ -60,6 +60,9 @@ impl Pass<'_> {
             return false;
         }
         let sample = self.store.sample(family, (&from, &until), SAMPLE, true);
+        let Ok(sample) = sample else {
+            return false;
+        };
         // A sample of very large values is too small to tell.
         sample.dead > 0 || (sample.live_bytes >= SAMPLE.bytes && sample.live < SAMPLE.entries / 4)
     }

@@ -7,8 +7,8 @@
 
 use super::files::Tables;
 use crate::storage::SHORT_BYTES_MAX;
-use crate::storage::rocks::RocksStore;
-use annulet_replica::storage::Family;
+use crate::storage::rocks::{RocksStore, unreadable};
+use annulet_replica::storage::{Family, StoreError};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use rocksdb::{ErrorKind, Range, ReadOptions};
 
@@ -78,30 +78,31 @@ impl Region {
 }
 
 impl RocksStore {
-    /// Cuts a family into regions of a few files, and estimates the garbage in each.
+    /// Cuts a family into regions of a few files, and estimates the garbage in each. It fails
+    /// if it meets corrupt data, which a compaction must not: RocksDB would refuse all writes.
     pub(super) fn survey(
         &self,
         family: Family,
         tables: &Tables,
         survey: Survey,
         has_range_deletions: bool,
-    ) -> Vec<Region> {
+    ) -> Result<Vec<Region>, StoreError> {
         let Some((from, until)) = tables.bounds() else {
-            return Vec::new();
+            return Ok(Vec::new());
         };
         let piece_bytes = (tables.bytes() / survey.pieces).max(PIECE_BYTES_MIN);
         let mut pieces = Vec::new();
         self.split(family, from, until, piece_bytes, &mut pieces);
         let mut pieces = join(pieces, piece_bytes / 4);
         for piece in pieces.iter_mut().take_while(|_| !self.space.is_cancelled()) {
-            self.estimate(family, piece, survey.sample, has_range_deletions);
+            self.estimate(family, piece, survey.sample, has_range_deletions)?;
         }
         // Files of level 0 span all keys, so they are compacted as one.
         let region_bytes = match tables.last_level() {
             Some(_) => REGION_FILES * tables.file_bytes(),
             None => u64::MAX,
         };
-        join(pieces, region_bytes)
+        Ok(join(pieces, region_bytes))
     }
 
     /// Reads the start of a range. With `uncover`, range tombstones hide nothing.
@@ -111,7 +112,7 @@ impl RocksStore {
         (from, until): (&[u8], &[u8]),
         limit: Limit,
         uncover: bool,
-    ) -> Sample {
+    ) -> Result<Sample, StoreError> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_upper_bound(until);
@@ -145,14 +146,19 @@ impl RocksStore {
         sample.dead = skipped(steps);
         set_perf_stats(PerfStatsLevel::Disable);
         match found.status() {
-            // A compaction that meets corrupt data would stop all writes.
-            Err(error) if error.kind() != ErrorKind::Incomplete => Sample::default(),
-            _ => sample,
+            Err(error) if error.kind() != ErrorKind::Incomplete => Err(unreadable(error)),
+            _ => Ok(sample),
         }
     }
 
-    fn estimate(&self, family: Family, piece: &mut Region, limit: Limit, has_ranges: bool) {
-        let sample = self.sample(family, (&piece.from, &piece.until), limit, true);
+    fn estimate(
+        &self,
+        family: Family,
+        piece: &mut Region,
+        limit: Limit,
+        has_ranges: bool,
+    ) -> Result<(), StoreError> {
+        let sample = self.sample(family, (&piece.from, &piece.until), limit, true)?;
         let end = sample.end.as_ref().unwrap_or(&piece.until);
         let entries = sample.live + sample.dead;
         if sample.dead > 0 {
@@ -165,10 +171,11 @@ impl RocksStore {
             piece.dead = by_count.max(share(piece.bytes, unexplained, on_disk));
         }
         if has_ranges {
-            let visible = self.sample(family, (&piece.from, end), limit, false).live;
+            let visible = self.sample(family, (&piece.from, end), limit, false)?.live;
             let covered = sample.live.saturating_sub(visible);
             piece.covered = share(piece.bytes - piece.dead, covered, sample.live);
         }
+        Ok(())
     }
 
     /// Bisects a range until each piece has at most `bytes_max`.

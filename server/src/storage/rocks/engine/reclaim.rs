@@ -277,6 +277,7 @@ impl Pass<'_> {
     fn reclaim_tables(&self, family: Family, survey: Survey, has_ranges: bool) -> Result<(), Halt> {
         let tables = self.store.tables(family);
         let regions = self.store.survey(family, &tables, survey, has_ranges);
+        let regions = regions.map_err(Halt::Failed)?;
         let garbage_of = |region: &Region| region.dead + region.covered;
         let mut garbage: u64 = regions.iter().map(garbage_of).sum();
         let is_worth_it = |region: &Region| {
