@@ -57,6 +57,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::{DiskState, FailureKind, Hello, KnownStore};
 use annulet_protocol::view::{MemberState, View};
+use annulet_replica::repair::marks::Loss;
 use body::Arriving;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
@@ -88,6 +89,11 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Whether the node is still recovering from a torn write-ahead log.
+    fn serves_nothing(&self) -> bool {
+        self.epochs.is_recovering() || self.pipeline.ranges().marks().loss() == Some(Loss::Synced)
+    }
+
     /// What this server says of itself to another one.
     pub(crate) fn hello(&self, time_ms: u64, to: NodeId) -> Hello {
         let disk = self.pipeline.disk().state();
@@ -343,7 +349,7 @@ async fn answer(
         Endpoint::Ready if state.stopping.load(Ordering::Acquire) => {
             Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "stopping\n"))
         }
-        Endpoint::Ready if state.epochs.is_recovering() => {
+        Endpoint::Ready if state.serves_nothing() => {
             Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "recovering\n"))
         }
         Endpoint::Ready if !state.epochs.has_begun() => {
@@ -356,6 +362,9 @@ async fn answer(
             StatusCode::SERVICE_UNAVAILABLE,
             "disk does not answer\n",
         )),
+        Endpoint::Ready if state.upkeep.repair.report().recovering_ranges > 0 => {
+            Ok(plain(StatusCode::OK, "ready, recovering\n"))
+        }
         Endpoint::Ready => Ok(plain(
             StatusCode::OK,
             match state.pipeline.disk().state() {

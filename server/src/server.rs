@@ -21,7 +21,7 @@ use crate::pipeline::ranges::Ranges;
 use crate::pipeline::{Parts, Pipeline};
 use crate::random;
 use crate::storage::Engine;
-use crate::storage::identity::{Folder, Identity, Owner};
+use crate::storage::identity::{Folder, Identity, Owner, Suspicion};
 use crate::storage::open::open;
 use crate::storage::wrap::Plain;
 use crate::tls::{Reload, Tls};
@@ -32,6 +32,7 @@ use annulet_replica::metadata::incarnation::{self, StoreIncarnations};
 use annulet_replica::metadata::open::{OpenError, Opened, is_begun, open as open_chain};
 use annulet_replica::metadata::{MetadataLog, resync};
 use annulet_replica::rebalance::ownership::RangeOwnership;
+use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Replica;
 use annulet_replica::storage::{Batch, Store, StoreError};
 use futures_util::future::select_all;
@@ -120,10 +121,11 @@ impl Server {
         let (mut folder, engine) = open(&config, owner)?;
         let node = folder.identity().node;
         let marks = marks_of(&config, &first, folder.identity(), &*engine)?;
-        note_suspicion(&mut folder, &*engine)?;
+        suspect_metadata(folder.suspicion(), &*engine)?;
         let chain = chain_of(&config, first, node, &tls, &*engine).await?;
         let view = Arc::clone(chain.view());
         let membership = Membership::of(&config, folder.identity(), &view);
+        let ranges = open_ranges(&mut folder, &*engine, &view)?;
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
         let tls = Arc::new(tls);
         let listener = match listener {
@@ -135,9 +137,8 @@ impl Server {
         };
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
-        let ranges = Ranges::open(&Plain(&*engine), None);
         let parts = Parts {
-            ranges: ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?,
+            ranges,
             replica: Replica {
                 hint_bytes_max: config.limits.hint_bytes,
                 ..Replica::new(node, folder.start())
@@ -382,14 +383,31 @@ fn marks_of(
     Ok(marks)
 }
 
-/// Records in the store what must be recovered, so that the data directory can forget why.
-fn note_suspicion(folder: &mut Folder, engine: &dyn Engine) -> Result<(), ServerError> {
-    if folder.suspicion().torn_tail {
+/// Marks the metadata log for recovery if it may have lost a synced write.
+fn suspect_metadata(suspicion: Suspicion, engine: &dyn Engine) -> Result<(), ServerError> {
+    if suspicion.torn_tail {
         let noted = engine.write(vec![resync::mark()]);
         let noted = noted.and_then(|()| engine.sync());
         noted.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
     }
-    Ok(folder.clear_suspicion()?)
+    Ok(())
+}
+
+/// Marks the ranges that may have lost writes for recovery. The store then holds all that must be
+/// recovered, so the data directory forgets why.
+fn open_ranges(
+    folder: &mut Folder,
+    engine: &dyn Engine,
+    view: &View,
+) -> Result<Ranges, ServerError> {
+    let Suspicion {
+        torn_tail,
+        unclean_stop,
+    } = folder.suspicion();
+    let ranges = Ranges::open(&Plain(engine), Loss::after(torn_tail, unclean_stop, view));
+    let ranges = ranges.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
+    folder.clear_suspicion()?;
+    Ok(ranges)
 }
 
 /// The chain of the store, or a new one with the first view that there is.

@@ -7,6 +7,7 @@ mod epochs;
 mod many;
 mod members;
 mod recovery;
+mod repair;
 mod session;
 mod siblings;
 mod status;

@@ -55,6 +55,19 @@ pub enum Loss {
     Synced = 2,
 }
 
+impl Loss {
+    /// The loss to recover from at startup.
+    ///
+    /// Below feature level 2 the peers may lack anti-entropy. A mere unclean stop then starts no
+    /// recovery, which could block reads until the upgrade ends.
+    pub fn after(torn_tail: bool, unclean_stop: bool, view: &View) -> Option<Self> {
+        if torn_tail {
+            return Some(Self::Synced);
+        }
+        (unclean_stop && view.feature_level() >= features::PURGE).then_some(Self::Async)
+    }
+}
+
 /// The marks of a range, and the node's role in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {

@@ -1,6 +1,7 @@
 //! Raw bytes to a server, by TLS settings of the tests' own and apart from the client library.
 
 use super::{Cluster, PATIENCE, connect_tcp};
+use annulet_protocol::repair::status::RepairReport;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -96,6 +97,19 @@ pub async fn metric(address: &str, tls: &Arc<ClientConfig>, name: &str) -> f64 {
     let text = String::from_utf8_lossy(&answer);
     assert!(text.starts_with("HTTP/1.1 200 "), "{text}");
     text.lines().filter_map(|line| value(line, name)).sum()
+}
+
+/// The sum of a metric at one server of a cluster.
+pub async fn metric_of(cluster: &Cluster, node: usize, name: &str) -> f64 {
+    metric(&cluster.address(node), &tls(cluster, Some("tester")), name).await
+}
+
+/// The repair status of one server.
+pub async fn repair_report(cluster: &Cluster, node: usize) -> RepairReport {
+    let request = http("GET", "/v1/repair", "text/plain", 0, b"");
+    let answer = ask(cluster, node, Some("tester"), &request).await;
+    let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+    RepairReport::decode(&answer[body.expect("a response") + 4..]).expect("a repair report")
 }
 
 /// The value of a line of this name, with labels or without.

@@ -7,6 +7,7 @@
 mod epochs;
 mod examples;
 mod messages;
+mod repair;
 mod session;
 mod status;
 mod stored;
@@ -30,6 +31,7 @@ pub fn all() -> Vec<Seed> {
     messages::add(&mut seeds);
     epochs::add(&mut seeds);
     status::add(&mut seeds);
+    repair::add(&mut seeds);
     stored::add(&mut seeds);
     session::add(&mut seeds);
     strong::add(&mut seeds);
@@ -44,6 +46,7 @@ pub fn crowded() -> Vec<Seed> {
     messages::add_crowded(&mut seeds);
     epochs::add_crowded(&mut seeds);
     status::add_crowded(&mut seeds);
+    repair::add_crowded(&mut seeds);
     seeds.list
 }
 

@@ -3,6 +3,7 @@
 use super::messages::round_trip;
 use annulet_protocol::codec::{decode_status, decode_stop_reply};
 use annulet_protocol::limits::JOINT_MAX;
+use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
 use annulet_protocol::status::{DAMAGED_MAX, STOP_REASONS_MAX};
 
 pub(super) fn report(bytes: &[u8]) -> bool {
@@ -22,4 +23,21 @@ pub(super) fn stop_reply(bytes: &[u8]) -> bool {
     let content: usize = reply.reasons.iter().map(|one| one.message.len()).sum();
     assert!(content <= bytes.len(), "{content} bytes out of nothing");
     true
+}
+
+pub(super) fn repair_report(bytes: &[u8]) -> bool {
+    let Some(report) = round_trip(bytes, RepairReport::decode) else {
+        return false;
+    };
+    assert!(report.lags.len() <= LISTED_MAX && report.purge_delays.len() <= LISTED_MAX);
+    assert!(report.buckets.len() <= bytes.len());
+    true
+}
+
+pub(super) fn repair_request(bytes: &[u8]) -> bool {
+    round_trip(bytes, RepairRequest::decode).is_some()
+}
+
+pub(super) fn full_repair(bytes: &[u8]) -> bool {
+    round_trip(bytes, FullRepair::decode).is_some()
 }

@@ -17,10 +17,12 @@ mod members;
 mod migration;
 mod plan;
 mod promises;
+mod purge;
 mod recover;
 #[cfg(target_os = "linux")]
 mod regions;
 mod relay;
+mod repair;
 mod rolling;
 mod scan;
 mod sessions;

@@ -1,7 +1,7 @@
 //! Servers whose write-ahead logs have torn tails.
 
 use annulet::Level;
-use annulet_tests::cluster::calls::{until, write_at};
+use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::{Cluster, binary, wal, wire};
 use bytes::Bytes;
 use std::process::{Command, Stdio};
@@ -77,6 +77,50 @@ async fn a_server_that_loses_a_synced_record_recovers_only_from_both_other_voter
         .delete_bucket("default")
         .await
         .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_gets_back_the_acknowledged_write_that_its_torn_tail_held() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let all = write_at(Level::All);
+    let bucket = client.bucket("default");
+    bucket.put_with("k", "old", &all).await.unwrap();
+    bucket.put_with("k", "new", &all).await.unwrap();
+    client.close().await;
+    cluster.kill(2);
+    wal::tear_last_record(&cluster.data(2));
+    cluster.restart(2).await;
+    until_says(&cluster, 2, "ready").await;
+    let repaired = wire::metric_of(&cluster, 2, "annulet_repair_records_total").await;
+    assert_eq!(repaired, 1.0, "the write was lost");
+    cluster.kill(0);
+    cluster.kill(1);
+    let alone = cluster.client().await.bucket("default");
+    let entry = alone.get_with("k", &read_at(Level::One)).await.unwrap();
+    assert_eq!(entry.unwrap().value, "new");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_an_unclean_stop_only_reads_of_async_buckets_wait_for_the_other_replicas() {
+    let mut cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    let (synced, unsynced) = (client.bucket("default"), client.bucket("async"));
+    for bucket in [&synced, &unsynced] {
+        let written = bucket.put_with("k", "v", &write_at(Level::All)).await;
+        written.unwrap();
+    }
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.restart(2).await;
+    until_says(&cluster, 2, "ready, recovering").await;
+    until("it serves", async || synced.get("k").await.is_ok()).await;
+    unsynced.put("other", "v").await.unwrap();
+    let refused = unsynced.get("k").await.unwrap_err();
+    assert!(refused.is_retryable(), "{refused}");
+    cluster.restart(1).await;
+    until_says(&cluster, 2, "ready\n").await;
+    until("it recovers", async || unsynced.get("k").await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,146 @@
+//! Seeds of anti-entropy messages and of the repair status.
+
+use super::Seeds;
+use super::examples::{BUCKET, KEY, copied, record, reply, request};
+use super::messages::{changed, crowded, without_names};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::codec::encode;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::repair::status::{
+    BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport, RepairRequest,
+};
+use annulet_protocol::repair::{
+    FANOUT, Fetch, Fetched, List, Listed, ListedKey, Parts, RangeId, RangeState, Ranges,
+    RepairAnswer, RepairQuestion, States,
+};
+
+fn questions() -> [(&'static str, RepairQuestion); 4] {
+    let (bucket, from, until) = (BUCKET, KeyHash(0), KeyHash(u64::MAX));
+    let ranges = Ranges {
+        partitions: 8,
+        ranges: vec![RangeId::from((1, 5))],
+    };
+    let list = List {
+        bucket,
+        from,
+        until,
+        after: KEY,
+        last: KEY,
+        digest: 4,
+    };
+    let fetch = Fetch {
+        keys: vec![KEY],
+        bytes_max: 4_096,
+    };
+    [
+        ("repair_ranges", RepairQuestion::Ranges(ranges)),
+        (
+            "repair_parts",
+            RepairQuestion::Parts(Parts {
+                bucket,
+                from,
+                until,
+            }),
+        ),
+        ("repair_list", RepairQuestion::List(list)),
+        ("repair_fetch", RepairQuestion::Fetch(fetch)),
+    ]
+}
+
+fn answers() -> [(&'static str, RepairAnswer); 4] {
+    let state = RangeState {
+        fingerprint: Some(7),
+        closed: Stamp::at(30),
+        merged: Stamp::at(20),
+        ..RangeState::default()
+    };
+    let states = States {
+        time_ms: 40,
+        states: vec![Some(state), None],
+    };
+    let key = ListedKey {
+        key: KEY,
+        digest: 4,
+        stamp: Stamp::at(5),
+        empty: true,
+    };
+    let listed = Listed {
+        keys: vec![key],
+        reached: Some(KEY),
+    };
+    let fetched = Fetched {
+        count: 2,
+        entries: copied(&record(Some("value"), None)).entries,
+        failed: vec![KEY],
+    };
+    [
+        ("repair_states", RepairAnswer::States(states)),
+        (
+            "repair_fingerprints",
+            RepairAnswer::Fingerprints(Box::new([1; FANOUT])),
+        ),
+        ("repair_listed", RepairAnswer::Listed(listed)),
+        ("repair_fetched", RepairAnswer::Fetched(fetched)),
+    ]
+}
+
+fn report() -> RepairReport {
+    let mut report = RepairReport::default();
+    report.lags = vec![RepairLag::default()];
+    report.purge_delays = vec![PurgeDelay::new(
+        BUCKET,
+        PurgeDelayCause::Clock,
+        Some(NodeId(3)),
+    )];
+    report.buckets = vec![BucketShare::default()];
+    report.full_repair = Some(FullRepair::default());
+    report
+}
+
+pub(super) fn add(seeds: &mut Seeds) {
+    for (name, question) in questions() {
+        seeds.add(
+            "request",
+            name,
+            encode(&request(vec![Operation::Repair(question)])),
+        );
+    }
+    for (name, answer) in answers() {
+        seeds.add("reply", name, encode(&reply(vec![Answer::Repair(answer)])));
+    }
+    seeds.add("repair_report", "delayed", encode(&report()));
+    seeds.add("repair_report", "without_names", without_names(&report()));
+    let newer = changed(&encode(&report()), b"\xa5clock", b"\xa5later");
+    seeds.add("repair_report", "unknown_cause", newer);
+    let many = changed(&encode(&report()), b"lags\x91", b"lags\xdd\xff\xff\xff\xff");
+    seeds.add("repair_report", "list_of_4_gib", many);
+    let start = RepairRequest {
+        cluster: ClusterId([0xc1; 16]),
+        bucket: Some(BUCKET),
+    };
+    for (decoder, bytes) in [
+        ("repair_request", encode(&start)),
+        ("full_repair", encode(&FullRepair::default())),
+    ] {
+        seeds.add(decoder, "whole", &bytes[..]);
+        seeds.add(decoder, "cut_short", &bytes[..bytes.len() - 1]);
+    }
+}
+
+pub(super) fn add_crowded(seeds: &mut Seeds) {
+    let [(_, ranges), ..] = questions();
+    let ranges = encode(&request(vec![Operation::Repair(ranges)]));
+    seeds.add(
+        "request",
+        "ranges",
+        crowded(&ranges, b"\x91\x92\x01\x05", b"\x92\x01\x05"),
+    );
+    let states = States {
+        time_ms: 40,
+        states: vec![None],
+    };
+    let states = encode(&reply(vec![Answer::Repair(RepairAnswer::States(states))]));
+    seeds.add("reply", "states", crowded(&states, b"\x91\xc0", b"\xc0"));
+}
