@@ -128,13 +128,7 @@ impl Server {
         let ranges = open_ranges(&mut folder, &*engine, &view)?;
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
         let tls = Arc::new(tls);
-        let listener = match listener {
-            Some(listener) => listener,
-            None => net::listen(&config.listen).map_err(|source| ServerError::Listen {
-                address: config.listen.clone(),
-                source,
-            })?,
-        };
+        let listener = listener.map_or_else(|| listen(&config.listen), Ok)?;
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
         let parts = Parts {
@@ -381,6 +375,13 @@ fn marks_of(
     store.sync().map_err(failed)?;
     marks.set(node, own);
     Ok(marks)
+}
+
+fn listen(address: &str) -> Result<TcpListener, ServerError> {
+    net::listen(address).map_err(|source| ServerError::Listen {
+        address: address.into(),
+        source,
+    })
 }
 
 /// Marks the metadata log for recovery if it may have lost a synced write.

@@ -5,6 +5,7 @@ use super::*;
 use crate::read::SLOW_MS;
 use crate::testing::*;
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::RefusalKind;
@@ -368,12 +369,18 @@ fn keys_of_other_modes_are_left_to_be_read_unless_all_say_they_are_absent() {
     }
 }
 
+/// The timestamp of the version that the session has seen.
+const SEEN: Stamp = Stamp(5);
+
 /// A scan at level `one` in a session that has seen this key of this bucket in another process.
 fn scan_in_session(name: &str, bucket: u32) -> Rig<ScanOperation> {
     let seen = Seen {
         hash: view(1).hash(BUCKET, name.as_bytes()),
         bucket: Some(bucket),
-        known: Known::Version(Version::default()),
+        known: Known::Version(Version {
+            stamp: SEEN,
+            ..Version::default()
+        }),
     };
     let session = Session::from_token(Token {
         entries: vec![seen],
@@ -411,6 +418,20 @@ fn owners_are_asked_until_one_shows_what_a_session_has_seen() {
             assert_eq!(error.kind(), ErrorKind::Unavailable);
         }
     }
+}
+
+#[test]
+fn a_session_does_not_look_for_a_key_that_may_have_been_purged() {
+    let mut rig = scan_in_session("mine", BUCKET);
+    let nodes: Vec<_> = rig.sent.iter().map(|send| send.node.0).collect();
+    let purged = Page {
+        floor: SEEN,
+        ..Page::default()
+    };
+    for node in nodes {
+        rig.answer(node, Answer::Page(purged.clone()));
+    }
+    assert_eq!(done(&rig).entries, []);
 }
 
 #[test]

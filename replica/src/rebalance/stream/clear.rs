@@ -55,10 +55,9 @@ impl RangeClearer {
             Some((of, after)) if of == holding => after,
             _ => Bytes::new(),
         };
-        // Unreadable data stays in place and is refused as corrupt. If it becomes readable later,
-        // it resurrects nothing, because the other replicas have every newer record, including
-        // tombstones. That relies on tombstones never being purged. The case takes two failures,
-        // since a node that loses a range drops everything in it that is readable.
+        // Unreadable data stays in place and is refused as corrupt. It cannot resurrect a purged
+        // key later, because the node inherits no marks until it has read the whole range and
+        // discarded its old records.
         let Part {
             entries, reached, ..
         } = unreadable::read_on(store, holding, &after, (STEP, STEP_BYTES))?;

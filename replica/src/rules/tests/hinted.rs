@@ -306,11 +306,8 @@ fn what_is_set_aside_is_listed_and_not_handed_over() {
     );
     let tally = rig.tally();
     assert_eq!((tally.aside, tally.waiting.len()), (1, 0));
-    assert_eq!(
-        rig.read_hinted(&key),
-        Answer::Found(old.record),
-        "and can be read"
-    );
+    // Its key may have been deleted and purged since.
+    assert!(matches!(rig.read_hinted(&key), Answer::Absent(_)));
     let newer = hint(&key, NOW_MS + 1, text("newer"));
     assert_eq!(rig.keep(&newer), WRITTEN);
     assert_eq!(

@@ -201,7 +201,7 @@ mod tests {
     fn the_disk_format_never_changes() {
         let marks = Marks {
             tenure: Some(Stamp(6)),
-            changed: Some(Stamp(5)),
+            changed: None,
         };
         let (entry, values) = encode(&record(1), marks);
         let hex: String = entry.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -213,6 +213,10 @@ mod tests {
              0505050505050505050000000000000007000000000000005a22e2f610bc32b25e0000000101000100000\
              00000000000030404040404040404040404040404040400000000000000020000000000000009ab66be1d"
         );
+        let changed = Some(Stamp(7));
+        let (entry, _) = encode(&record(1), Marks { changed, ..marks });
+        assert_eq!(entry[..2], [5, 6]);
+        assert_eq!(entry[10..18], 7_u64.to_be_bytes());
         let (entry, values) = encode(&record(4_097), marks);
         let (apart, values) = values.expect("they are long");
         assert_eq!(entry[..2], [5, 3]);

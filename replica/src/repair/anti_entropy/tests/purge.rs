@@ -185,7 +185,11 @@ fn siblings_drop_old_vector_entries_and_a_delete_of_an_old_value_reaches_all() {
     assert_eq!((stale.vector().len(), stale.iter().len()), (3, 1));
     cluster.run_past_grace();
     let old = cluster.siblings(1);
-    assert_eq!((old.vector().len(), values(&old)), (0, vec![text("v")]));
+    assert!(
+        old.vector().len() <= 1,
+        "only the live value's entry may stay"
+    );
+    assert_eq!(values(&old), [text("v")]);
 
     // The delete carries no new timestamp, and only one replica gets it.
     assert_eq!(
