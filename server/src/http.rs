@@ -264,7 +264,7 @@ tokio::task_local! {
     static IN_REQUEST: ();
 }
 
-/// Whether the calling code is answering a request. A panic there closes one connection and leaves
+/// Whether the calling code is serving a connection. A panic there closes one connection and leaves
 /// the node intact; after any other panic, the node must stop.
 pub fn is_in_request() -> bool {
     IN_REQUEST.try_with(|()| ()).is_ok()

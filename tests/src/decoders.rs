@@ -62,6 +62,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("hints_report", Shape::Message, messages::hints_report),
     Decoder::new("status_report", Shape::Message, status::report),
     Decoder::new("stop_reply", Shape::Message, status::stop_reply),
+    Decoder::new("compact_reply", Shape::Message, status::compact_reply),
     Decoder::new("repair_report", Shape::Message, status::repair_report),
     Decoder::new("repair_request", Shape::Message, status::repair_request),
     Decoder::new("full_repair", Shape::Message, status::full_repair),

@@ -77,7 +77,8 @@ pub(crate) async fn serve(
             seat = room.seat() => seat,
         };
         let (state, tls, stop) = (state.clone(), tls.clone(), stop.clone());
-        connections.spawn(connection(stream, state, tls, stop, seat));
+        let served = connection(stream, state, tls, stop, seat);
+        connections.spawn(super::IN_REQUEST.scope((), served));
     }
     drop(listener);
     let time = Duration::from_millis(state.limits.stop_ms);

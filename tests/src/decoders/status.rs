@@ -4,7 +4,7 @@ use super::messages::round_trip;
 use annulet_protocol::codec::{decode_status, decode_stop_reply};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
-use annulet_protocol::status::{DAMAGED_MAX, STOP_REASONS_MAX};
+use annulet_protocol::status::{CompactReply, DAMAGED_MAX, STOP_REASONS_MAX};
 
 pub(super) fn report(bytes: &[u8]) -> bool {
     let Some(report) = round_trip(bytes, decode_status) else {
@@ -23,6 +23,14 @@ pub(super) fn stop_reply(bytes: &[u8]) -> bool {
     let content: usize = reply.reasons.iter().map(|one| one.message.len()).sum();
     assert!(content <= bytes.len(), "{content} bytes out of nothing");
     true
+}
+
+pub(super) fn compact_reply(bytes: &[u8]) -> bool {
+    let reply = round_trip(bytes, CompactReply::decode);
+    reply.is_some_and(|reply| {
+        assert!(reply.bytes_freed() <= reply.bytes_before);
+        true
+    })
 }
 
 pub(super) fn repair_report(bytes: &[u8]) -> bool {

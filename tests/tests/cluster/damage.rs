@@ -30,7 +30,7 @@ fn value(number: usize) -> Bytes {
 /// Three servers with the same keys; the last one was killed, and has all in its log.
 async fn hurt_one() -> Cluster {
     let options = Options {
-        limits: "damage_wait_ms = 1\nsweep_ms = 10\n".into(),
+        limits: "damage_wait_ms = 1\nsweep_ms = 10\nreclaim_ms = 600000\n".into(),
         ..Options::servers(3)
     };
     let mut cluster = Cluster::start_with(options).await;

@@ -43,14 +43,28 @@ struct Inner {
     requested: u64,
 }
 
+impl Inner {
+    fn latest_request(&self) -> FullRepair {
+        let mut request = FullRepair::default();
+        request.number = self.requested;
+        request
+    }
+}
+
 impl Shared {
     /// The latest status, without the sizes of the buckets.
     pub(crate) fn report(&self) -> RepairReport {
-        let Some((taken, mut report)) = self.lock().report.clone() else {
-            return RepairReport::default();
-        };
+        let inner = self.lock();
+        let (taken, mut report) = inner
+            .report
+            .clone()
+            .unwrap_or_else(|| (clock::now(), RepairReport::default()));
         let age_ms = clock::since(taken).as_millis() as u64;
         report.lags.iter_mut().for_each(|lag| lag.lag_ms += age_ms);
+        // A request shows at once, so that only a restart makes it disappear.
+        if report.full_repair.map_or(0, |full| full.number) < inner.requested {
+            report.full_repair = Some(inner.latest_request());
+        }
         report
     }
 
@@ -74,9 +88,7 @@ impl Shared {
             false => inner.requests[0] = None,
         }
         self.wake.notify_one();
-        let mut started = FullRepair::default();
-        started.number = inner.requested;
-        started
+        inner.latest_request()
     }
 
     /// Every update is complete when the lock is released, so poisoning needs no handling.

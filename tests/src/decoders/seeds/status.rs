@@ -4,7 +4,9 @@ use super::Seeds;
 use super::messages::{changed, crowded, without_names};
 use annulet_protocol::codec::encode;
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::status::{CopyState, StatusReport, StopReason, StopReasonKind, StopReply};
+use annulet_protocol::status::{
+    CompactReply, CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
+};
 
 /// A server that copies one partition.
 fn report() -> StatusReport {
@@ -63,6 +65,9 @@ pub(super) fn add(seeds: &mut Seeds) {
     let mut cut = encode(&reply());
     cut.truncate(cut.len() - 3);
     seeds.add("stop_reply", "cut_short", cut);
+    let compacted = encode(&CompactReply::default());
+    seeds.add("compact_reply", "whole", &compacted[..]);
+    seeds.add("compact_reply", "cut_short", &compacted[..5]);
 }
 
 pub(super) fn add_crowded(seeds: &mut Seeds) {
