@@ -191,6 +191,7 @@ impl Default for Limits {
 impl Limits {
     /// Each limit that has a range: its name, what it is, the least and the most.
     fn ranges(&self) -> impl Iterator<Item = (&'static str, usize, usize, usize)> {
+        let time = |name, ms: u64, least| (name, ms as usize, least, TIME_MS_MAX);
         let files = self.open_files;
         let files = files.map(|files| ("limits.open_files", files as usize, 64, 1 << 20));
         [
@@ -215,52 +216,22 @@ impl Limits {
                 usize::MAX,
             ),
             ("limits.reader_threads", self.reader_threads, 1, 64),
-            (
-                "limits.handshake_ms",
-                self.handshake_ms as usize,
-                1,
-                TIME_MS_MAX,
-            ),
-            (
-                "limits.request_ms",
-                self.request_ms as usize,
-                1,
-                TIME_MS_MAX,
-            ),
-            ("limits.idle_ms", self.idle_ms as usize, 1, TIME_MS_MAX),
-            ("limits.stop_ms", self.stop_ms as usize, 0, TIME_MS_MAX),
-            (
-                "limits.certificates_ms",
-                self.certificates_ms as usize,
-                1,
-                TIME_MS_MAX,
-            ),
-            ("limits.hello_ms", self.hello_ms as usize, 1, TIME_MS_MAX),
+            time("limits.handshake_ms", self.handshake_ms, 1),
+            time("limits.request_ms", self.request_ms, 1),
+            time("limits.idle_ms", self.idle_ms, 1),
+            time("limits.stop_ms", self.stop_ms, 0),
+            time("limits.certificates_ms", self.certificates_ms, 1),
+            time("limits.hello_ms", self.hello_ms, 1),
             (
                 "limits.disk_soft_percent",
                 self.disk_soft_percent as usize,
                 1,
                 100,
             ),
-            (
-                "limits.deliver_ms",
-                self.deliver_ms as usize,
-                1,
-                TIME_MS_MAX,
-            ),
-            (
-                "limits.repair_ms",
-                self.repair_ms as usize,
-                100,
-                TIME_MS_MAX,
-            ),
-            (
-                "limits.reclaim_ms",
-                self.reclaim_ms as usize,
-                1_000,
-                TIME_MS_MAX,
-            ),
-            ("limits.sweep_ms", self.sweep_ms as usize, 1, TIME_MS_MAX),
+            time("limits.deliver_ms", self.deliver_ms, 1),
+            time("limits.repair_ms", self.repair_ms, 100),
+            time("limits.reclaim_ms", self.reclaim_ms, 1_000),
+            time("limits.sweep_ms", self.sweep_ms, 1),
         ]
         .into_iter()
         .chain(files)
