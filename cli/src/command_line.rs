@@ -58,7 +58,7 @@ pub(crate) enum Command {
     /// Create a CA and issue certificates
     #[command(subcommand)]
     Cert(CertCommand),
-    /// Show cluster status, plan and apply rebalances, and recover from lost nodes
+    /// Show cluster status, plan and apply rebalances, repair replicas, and recover from lost nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Decommission, replace or resize a node, or check that it is safe to stop

@@ -9,6 +9,8 @@
 //! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
 //! | Check before a restart | [`safe_to_stop`] | [`StopReply`] |
 //! | Follow an upgrade | [`feature_status`] | [`FeatureStatus`], [`Holdout`] |
+//! | Check repair lag and bucket sizes | [`repair_status`] | [`RepairStatus`], [`BucketSize`] |
+//! | Force a repair | [`start_repair`] | [`Repair`], [`RepairProgress`] |
 //! | Reclaim disk space now | [`compact`] | [`CompactReply`] |
 //! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
 //!
@@ -34,6 +36,8 @@
 //! [`plan`]: crate::Client::plan
 //! [`safe_to_stop`]: crate::Client::safe_to_stop
 //! [`feature_status`]: crate::Client::feature_status
+//! [`repair_status`]: crate::Client::repair_status
+//! [`start_repair`]: crate::Client::start_repair
 //! [`compact`]: crate::Client::compact
 //! [`recover`]: crate::Client::recover
 
@@ -44,6 +48,7 @@ mod features;
 mod members;
 mod plan;
 mod recover;
+mod repair;
 
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
@@ -61,6 +66,10 @@ pub use annulet_protocol::metadata::recovery::{
 #[doc(inline)]
 pub use annulet_protocol::placement::Joint;
 #[doc(inline)]
+pub use annulet_protocol::repair::status::{
+    BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport,
+};
+#[doc(inline)]
 pub use annulet_protocol::status::{
     CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
 };
@@ -76,3 +85,4 @@ pub use annulet_ring::rebalance::plan::{
 pub use features::FeatureStatus;
 pub use members::MemberChanges;
 pub use plan::{MoveProgress, Progress, ReplicaProgress};
+pub use repair::{BucketSize, MemberRepair, Repair, RepairProgress, RepairState, RepairStatus};

@@ -19,7 +19,8 @@ pub struct HintsReport {
     pub bytes_max: u64,
     /// The number of undelivered hints per target, sorted by id. Targets without hints are omitted.
     pub waiting: Vec<HintsWaiting>,
-    /// The number of quarantined hints, which are too old to replay or were rejected as corrupt.
+    /// The number of quarantined hints. A replica rejected them as corrupt, or as older than its
+    /// `closed` mark, below which it may have purged tombstones.
     pub aside: u64,
     /// The first quarantined hints, at most [`ASIDE_LISTED_MAX`].
     pub aside_listed: Vec<HintAside>,

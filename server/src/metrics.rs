@@ -212,7 +212,7 @@ impl Metrics {
         } = self;
         let help = "Hints waiting for delivery, counted once per target node";
         r.register("hints_waiting", help, hints.waiting.clone());
-        let help = "Quarantined hints: too old to replay, or rejected by their target as corrupt";
+        let help = "Quarantined hints: a replica rejected them as corrupt or below its closed mark";
         r.register("hints_aside", help, hints.aside.clone());
         r.register("hint_bytes", "Bytes of stored hints", hints.bytes.clone());
         let help = "Hints delivered to their target nodes";

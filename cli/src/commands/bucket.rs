@@ -10,6 +10,7 @@ use annulet::{
     Merge, Mode, Ttl,
 };
 use clap::{Args, Subcommand};
+use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -30,7 +31,8 @@ pub(crate) enum BucketCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// List the buckets
+    /// List the buckets, with their settings and sizes
+    #[command(after_help = LIST_HELP)]
     List,
     /// Show a bucket's settings
     Show {
@@ -97,7 +99,7 @@ pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit,
         BucketCommand::Create(args) => create(&client, args, common).await,
         BucketCommand::Set(args) => set(&client, args, common).await,
         BucketCommand::Delete { name, yes } => delete(&client, &name, yes, common).await,
-        BucketCommand::List => list(&client.buckets().await?, &client.view(), common),
+        BucketCommand::List => list(&client, common).await,
         BucketCommand::Show { name } => match find(&client, &name).await? {
             Some(bucket) => show(&bucket, &client.view(), "found", common),
             None => missing(&name, common),
@@ -208,9 +210,22 @@ fn refused(error: annulet::Error) -> Failure {
     Failure::from(error).advise(advice)
 }
 
-fn list(buckets: &[Bucket], view: &View, common: &Common) -> Result<Exit, Failure> {
+const LIST_HELP: &str = "KEYS and BYTES describe one copy of the keys and values, including values \
+    that expired recently. They are estimates while replicas differ or nodes are down, and \
+    `unknown` until a node has indexed the bucket.";
+
+async fn list(client: &Client, common: &Common) -> Result<Exit, Failure> {
+    let (buckets, status) = tokio::join!(client.buckets(), client.repair_status());
+    let (buckets, view) = (buckets?, client.view());
     if common.json {
-        let buckets: Vec<Value> = buckets.iter().map(|bucket| to_json(bucket, view)).collect();
+        let with_size = |bucket: &Bucket| {
+            let size = status.bucket_size(bucket.number);
+            let mut object = to_json(bucket, &view);
+            object["keys"] = json!(size.map(|size| size.keys));
+            object["bytes"] = json!(size.map(|size| size.bytes));
+            object
+        };
+        let buckets: Vec<Value> = buckets.iter().map(with_size).collect();
         output::json(&json!({ "buckets": buckets }))?;
         return Ok(Exit::Done);
     }
@@ -223,9 +238,13 @@ fn list(buckets: &[Bucket], view: &View, common: &Common) -> Result<Exit, Failur
         "DURABILITY",
         "TTL",
         "GRACE",
+        "KEYS",
+        "BYTES",
     ];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(buckets.iter().map(|bucket| {
+        let size = status.bucket_size(bucket.number);
+        let unknown = || "unknown".to_owned();
         vec![
             bucket.name.clone(),
             bucket.mode.to_string(),
@@ -235,6 +254,8 @@ fn list(buckets: &[Bucket], view: &View, common: &Common) -> Result<Exit, Failur
             bucket.durability.to_string(),
             ttl(bucket),
             duration(view.grace_ms(bucket.number)),
+            size.map_or_else(unknown, |size| size.keys.to_string()),
+            size.map_or_else(unknown, |size| BinaryBytes(size.bytes).to_string()),
         ]
     }));
     output::table(&rows)?;

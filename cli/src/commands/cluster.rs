@@ -6,6 +6,7 @@ mod guide;
 mod hints;
 mod plan;
 mod recover;
+mod repair;
 pub(super) mod status;
 
 use crate::args::Common;
@@ -15,7 +16,7 @@ use clap::Subcommand;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
-    /// Show node status, data distribution and rebalance progress
+    /// Show node status, data distribution, repair lag and rebalance progress
     Status(status::StatusArgs),
     /// Preview the rebalance that a change would cause, without applying it. Without flags, show
     /// the moves that are still pending
@@ -28,6 +29,9 @@ pub(crate) enum ClusterCommand {
     /// Show each node's pending and quarantined hints
     #[command(after_help = hints::HELP)]
     Hints,
+    /// Start a full repair on every node (requires an admin certificate)
+    #[command(after_help = repair::HELP)]
+    Repair(repair::RepairArgs),
     /// Recover from the PERMANENT loss of a majority of the metadata voters or of a partition's
     /// replicas (requires an admin certificate)
     Recover(recover::RecoverArgs),
@@ -39,7 +43,10 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
     }
     let changes = matches!(
         command,
-        ClusterCommand::Apply(_) | ClusterCommand::Set(_) | ClusterCommand::Recover(_)
+        ClusterCommand::Apply(_)
+            | ClusterCommand::Set(_)
+            | ClusterCommand::Repair(_)
+            | ClusterCommand::Recover(_)
     );
     let client = connect::client(common).await?;
     let result = match command {
@@ -48,6 +55,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::Apply(args) => apply::run(&client, &args, common.json).await,
         ClusterCommand::Set(args) => apply::run(&client, &args.into(), common.json).await,
         ClusterCommand::Hints => hints::run(&client, common.json).await,
+        ClusterCommand::Repair(args) => repair::run(&client, &args, common.json).await,
         ClusterCommand::Recover(args) => recover::run(&client, &args, common).await,
     };
     client.close().await;

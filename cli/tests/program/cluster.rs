@@ -293,7 +293,7 @@ fn import(dev: &Dev) {
     dev.run(&["exists", "y"]).expect(1);
 }
 
-const FIELDS_OF_MEMBERS: [&str; 10] = [
+const FIELDS_OF_MEMBERS: [&str; 12] = [
     "id",
     "address",
     "state",
@@ -303,6 +303,8 @@ const FIELDS_OF_MEMBERS: [&str; 10] = [
     "region",
     "share",
     "stored_bytes",
+    "health",
+    "repair",
     "error",
 ];
 

@@ -5,8 +5,9 @@
 //! offered again only while some replica holds the very same `lww` record. A `siblings` record is
 //! always offered again, because the replicas judge each of its values.
 //!
-//! A hint is dropped, and its space freed, once all replicas have its record or a newer one. Any
-//! other hint stays until the key is written again or an operator discards it.
+//! A hint is dropped, and its space freed, once all replicas have its record or a newer one, or
+//! would have purged it. Any other hint stays until its key is written or deleted, or its bucket
+//! is deleted.
 
 use crate::hints::store::{self, StoredHint};
 use crate::rebalance::drain::digest::RecordDigest;

@@ -45,7 +45,7 @@ pub struct StoredHint {
     pub since_ms: u64,
     /// The epoch whose owners it was for.
     pub epoch: u64,
-    /// It is too old to be handed over as it is: see [`crate::hints::quarantine`].
+    /// A replica rejected it, so it is not replayed: see [`crate::hints::quarantine`].
     pub aside: bool,
     /// Owners that have not got it, each once.
     pub owners: Vec<NodeId>,

@@ -139,6 +139,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         "Client",
         &[
             "accept_loss",
+            "compact",
             // In the packages it is an option of `create_bucket`.
             "create_bucket_with_grace",
             "feature_status",
@@ -152,9 +153,11 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "progress",
             "recover",
             "remove_member",
+            "repair_status",
             "safe_to_stop",
             "set_list_length",
             "set_member",
+            "start_repair",
             "view",
         ],
     ),

@@ -23,6 +23,7 @@ mod recover;
 mod regions;
 mod relay;
 mod repair;
+mod repair_commands;
 mod rolling;
 mod scan;
 mod sessions;

@@ -184,12 +184,14 @@ fn date(since_epoch_ms: u64) -> String {
 const YEAR_10_000_MS: u64 = 253_402_300_800_000;
 
 pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST is its limit. SET \
-    ASIDE counts quarantined hints. WAITING counts pending hints by target node.";
+    ASIDE counts quarantined hints, which a replica rejected as corrupt or because it has closed \
+    their time for purging. WAITING counts pending hints by target node.";
 
-const ASIDE_TO_DO: &str = "to do: these hints are quarantined (set aside) because replaying them \
-    could resurrect deleted data. Restart or replace the nodes that are down; once all replicas of \
-    a key are up, its hint is delivered or dropped automatically. If a hint still remains, no \
-    replica has that write: put the value that you want, or delete the key.";
+const ASIDE_TO_DO: &str = "to do: these hints are quarantined (set aside) because a replica \
+    rejected them: they are corrupt, or could resurrect data that was deleted and purged. Restart \
+    or replace the nodes that are down. A hint is dropped once all replicas of its key have that \
+    write or a newer one. If a hint remains while they are all up, no replica has that write: put \
+    the value that you want, or delete the key.";
 
 #[cfg(test)]
 mod tests;

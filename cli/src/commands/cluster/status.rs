@@ -1,12 +1,15 @@
 //! `annulet cluster status`: how servers are, and how far it is with what moves.
 
+mod features;
 mod health;
 mod held_up;
+mod repair;
 mod unavailable;
 
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
 use crate::{output, units};
+use annulet::admin::{FeatureStatus, RepairStatus};
 use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
 use annulet::{BucketPolicy, Client};
 use clap::Args;
@@ -14,6 +17,7 @@ use held_up::HeldUp;
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::Duration;
 use unavailable::Unavailable;
 
@@ -32,6 +36,11 @@ pub(crate) struct StatusArgs {
 
 /// Most moves that are listed for people.
 const MOVES_LISTED: usize = 20;
+/// The most names in a list within a sentence.
+const NAMES_LISTED: usize = 3;
+/// Up to this many nodes get all questions at once, each over a connection of its own. Larger
+/// clusters get them in turn, to stay within the usual limit on open files.
+const ASKED_TOGETHER_MAX: usize = 170;
 
 pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let Some(pause) = args.watch else {
@@ -57,7 +66,7 @@ pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Resul
 }
 
 async fn show(client: &Client, json: bool) -> Result<(), Failure> {
-    let members = client.members().await;
+    let (members, repairs, features) = ask(client).await;
     let view = client.view();
     let progress = Progress::of(&view, &members);
     let lacking = under_replicated(&view);
@@ -66,14 +75,30 @@ async fn show(client: &Client, json: bool) -> Result<(), Failure> {
     let unavailable = Unavailable::of(&view, &silent);
     let held_up = HeldUp::of(client, &view, &members).await?;
     if json {
-        let mut json = to_json(&view, &members, &progress, &lacking);
+        let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
+        json["purge_delays"] = repair::delays_json(&view, &repairs);
+        json["features"] = features::to_json(&features);
         return output::json(&json);
     }
-    text(&view, &members, &progress, &lacking)?;
+    let (level, lag) = (features.level, repair::summary(&repairs));
+    let mut notes = vec![format!("feature level {level}, {lag}")];
+    notes.extend(features::holdouts(&features));
+    notes.extend(repair::problems(&view, &repairs));
+    text(&view, &members, &notes, &progress, &lacking)?;
     unavailable.show(&view)?;
     held_up.iter().try_for_each(|held_up| held_up.show(&view))
+}
+
+/// Asks the nodes. A silent node delays questions that are asked together only once.
+async fn ask(client: &Client) -> (Vec<MemberStatus>, RepairStatus, FeatureStatus) {
+    let members = client.members();
+    let (repairs, features) = (client.repair_status(), client.feature_status());
+    if client.view().members.len() <= ASKED_TOGETHER_MAX {
+        return tokio::join!(members, repairs, features);
+    }
+    (members.await, repairs.await, features.await)
 }
 
 /// A bucket that asks for more replicas than a region has servers, and the one that has fewest.
@@ -117,16 +142,27 @@ impl Lacking<'_> {
 }
 
 /// So many of these.
-fn counted(count: u64, what: &str) -> String {
+pub(super) fn counted(count: u64, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
         _ => format!("{count} {what}s"),
     }
 }
 
+/// The first few names, and how many more there are.
+pub(super) fn listed(names: &[impl Display]) -> String {
+    let first = names.iter().take(NAMES_LISTED).map(ToString::to_string);
+    let first = first.collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(NAMES_LISTED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
 fn to_json(
     view: &View,
     members: &[MemberStatus],
+    repairs: &RepairStatus,
     progress: &Progress,
     lacking: &[Lacking<'_>],
 ) -> Value {
@@ -145,6 +181,7 @@ fn to_json(
                 "share": member.share,
                 "stored_bytes": member.report.as_ref().map(|report| report.stored_bytes),
                 "health": member.health.as_ref().map(health::to_json),
+                "repair": repair::member_json(repairs, member.id),
                 "error": member.error,
             })
         })
@@ -199,9 +236,11 @@ fn membership(view: &View, member: &MemberStatus) -> &'static str {
         .map_or("", |member| member.state.as_str())
 }
 
+/// Prints the status. `notes` are lines that follow the table of nodes.
 fn text(
     view: &View,
     members: &[MemberStatus],
+    notes: &[String],
     progress: &Progress,
     lacking: &[Lacking<'_>],
 ) -> Result<(), Failure> {
@@ -211,6 +250,7 @@ fn text(
         output::line(&one.text())?;
     }
     output::table(&rows(view, members))?;
+    notes.iter().try_for_each(|line| output::line(line))?;
     for member in members {
         let problems = member.health.iter().flat_map(health::problems);
         for problem in member.error.clone().into_iter().chain(problems) {

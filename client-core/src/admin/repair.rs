@@ -1,0 +1,190 @@
+//! The nodes' repair reports, and the figures for the whole cluster that follow from them.
+
+mod full;
+#[cfg(test)]
+mod tests;
+
+use crate::client::Client;
+use crate::net::connection::{self, Connection};
+use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::repair::status::{PurgeDelay, RepairReport};
+use annulet_protocol::view::{Member, MemberState, View};
+use futures_util::{StreamExt, stream};
+use http::StatusCode;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+pub use full::{Repair, RepairProgress, RepairState};
+
+/// The longest time that a node has to report.
+const REPORT_MAX: Duration = Duration::from_secs(2);
+/// The most nodes that are asked at a time.
+const ASKED_MAX: usize = 512;
+/// The whole ring, in parts per billion.
+const RING_PPB: u128 = 1_000_000_000;
+
+/// The repair reports of a cluster's nodes.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct RepairStatus {
+    /// The members, except those that are marked as lost.
+    pub members: Vec<MemberRepair>,
+}
+
+/// One node's repair report.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct MemberRepair {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's `host:port`.
+    pub address: String,
+    /// The report, or the reason why there is none: the node is unreachable or too old.
+    pub report: std::result::Result<RepairReport, String>,
+}
+
+/// The size of one logical copy of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BucketSize {
+    /// The keys that have a value, including values that expired recently.
+    pub keys: u64,
+    /// The bytes of those keys and their values.
+    pub bytes: u64,
+}
+
+impl Client {
+    /// Asks every node for its repair lag, its purge delays and its share of each bucket. It asks
+    /// 512 nodes at a time, and each has two seconds to answer. The call itself does not fail.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let status = client.repair_status().await;
+    /// for bucket in client.buckets().await? {
+    ///     if let Some(size) = status.bucket_size(bucket.number) {
+    ///         println!("{} has {} keys", bucket.name, size.keys);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn repair_status(&self) -> RepairStatus {
+        let asked = stream::iter(members(&self.view())).map(|member| async move {
+            let report = self.ask_repair(member.id, &member.address).await;
+            MemberRepair::new(&member, report.map_err(|error| error.message().to_owned()))
+        });
+        RepairStatus {
+            members: asked.buffered(ASKED_MAX).collect().await,
+        }
+    }
+
+    async fn ask_repair(&self, id: NodeId, address: &str) -> Result<RepairReport> {
+        let asking = async {
+            let mut connection = self.connect_to(address).await.map_err(failed)?;
+            report(&mut connection, id).await
+        };
+        within(REPORT_MAX, asking).await
+    }
+}
+
+impl RepairStatus {
+    /// The size of the bucket with this number, or `None` if no node has indexed any of it.
+    ///
+    /// It is exact if all replicas reported and agree. Otherwise it is extrapolated from the share
+    /// of the ring that the reports cover.
+    pub fn bucket_size(&self, bucket: u32) -> Option<BucketSize> {
+        let shares = self.reports().flat_map(|report| &report.buckets);
+        let (mut ring_ppb, mut keys, mut bytes) = (0, 0, 0);
+        for share in shares.filter(|share| share.bucket == bucket) {
+            ring_ppb += u128::from(share.ring_ppb);
+            keys += u128::from(share.keys);
+            bytes += u128::from(share.bytes);
+        }
+        let one_copy = |sum: u128| {
+            let rounded = (sum * RING_PPB + ring_ppb / 2).checked_div(ring_ppb)?;
+            Some(u64::try_from(rounded).unwrap_or(u64::MAX))
+        };
+        Some(BucketSize {
+            keys: one_copy(keys)?,
+            bytes: one_copy(bytes)?,
+        })
+    }
+
+    /// The purge delays that any node reports, each once, sorted by bucket number.
+    pub fn purge_delays(&self) -> Vec<PurgeDelay> {
+        let delays = self.reports().flat_map(|report| &report.purge_delays);
+        BTreeSet::from_iter(delays.copied()).into_iter().collect()
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &RepairReport> {
+        let members = self.members.iter();
+        members.filter_map(|member| member.report.as_ref().ok())
+    }
+}
+
+impl MemberRepair {
+    #[doc(hidden)]
+    pub fn new(member: &Member, report: std::result::Result<RepairReport, String>) -> Self {
+        Self {
+            id: member.id,
+            address: member.address.clone(),
+            report,
+        }
+    }
+
+    /// The node's longest lag behind a peer, in milliseconds. It is `None` if the node did not
+    /// report, or has not compared with each of its peers since it started.
+    pub fn lag_ms(&self) -> Option<u64> {
+        let mut lags = self.report.as_ref().ok()?.lags.iter();
+        lags.try_fold(0, |longest: u64, lag| {
+            lag.compared.then_some(longest.max(lag.lag_ms))
+        })
+    }
+}
+
+/// The members that are expected to answer.
+fn members(view: &View) -> Vec<Member> {
+    let members = view.members.iter();
+    let members = members.filter(|member| member.state != MemberState::Lost);
+    members.cloned().collect()
+}
+
+/// Fetches a node's report. The error is `InvalidInput` if the node is too old to have one.
+async fn report(connection: &mut Connection, id: NodeId) -> Result<RepairReport> {
+    let (status, body) = connection.get_any("/v1/repair").await.map_err(failed)?;
+    if status == StatusCode::NOT_FOUND {
+        let why = "its version does not support repair";
+        return Err(Error::new(ErrorKind::InvalidInput, why));
+    }
+    let body = connection::accepted(status, body).map_err(failed)?;
+    let report = RepairReport::decode(&body).map_err(invalid)?;
+    if report.node != id {
+        let why = format!("node {} responds at this address", report.node);
+        return Err(Error::new(ErrorKind::Unavailable, why));
+    }
+    Ok(report)
+}
+
+async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T>>) -> Result<T> {
+    let answer = tokio::time::timeout(limit, asking).await;
+    answer.unwrap_or_else(|_| {
+        let why = format!("no response within {} ms", limit.as_millis());
+        Err(Error::new(ErrorKind::Unavailable, why))
+    })
+}
+
+fn failed(failure: SendFailure) -> Error {
+    match failure {
+        SendFailure::Rejected(error, _) => error,
+        SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
+            Error::new(ErrorKind::Unavailable, why)
+        }
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> Error {
+    Error::new(ErrorKind::Internal, format!("invalid response: {error}"))
+}
