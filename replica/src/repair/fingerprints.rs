@@ -19,7 +19,7 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const TAG: [u8; 2] = *b"Rf";
@@ -123,7 +123,8 @@ fn leaf_of(hash: KeyHash, partitions: u32) -> u16 {
     ((hash.0 << partitions.trailing_zeros()) >> (64 - LEAVES.trailing_zeros())) as u16
 }
 
-/// The fingerprints of a node's ranges. Only the thread that writes to the store changes them.
+/// The fingerprints of a node's ranges. Only the thread that writes to the store changes them,
+/// except through [`Fingerprints::note_corrupt`].
 #[derive(Debug, Default)]
 pub struct Fingerprints(Mutex<Inner>);
 
@@ -134,6 +135,8 @@ struct Inner {
     ranges: BTreeMap<RangeId, Summary>,
     /// The scans in progress: the storage key reached, and the summary up to it.
     scans: BTreeMap<RangeId, (Bytes, Summary)>,
+    /// The scans in progress that may have read a record before it became corrupt.
+    outdated: BTreeSet<RangeId>,
 }
 
 impl Inner {
@@ -225,6 +228,21 @@ impl Fingerprints {
         inner.retain(|range| !deleted.contains(&range.partition));
     }
 
+    /// Has the range of a corrupt record scanned again. Any thread may call this, and it must be
+    /// called before the other replicas are asked for their copies.
+    ///
+    /// The summary still describes the lost record. If it matched the other replicas', this one
+    /// would report a tombstone as merged, and could then restore the value that it deleted.
+    pub fn note_corrupt(&self, key: &[u8]) {
+        let mut inner = self.lock();
+        if let Some(Position { range, .. }) = Position::of(key, inner.partitions.max(1)) {
+            inner.ranges.remove(&range);
+            if inner.scans.contains_key(&range) {
+                inner.outdated.insert(range);
+            }
+        }
+    }
+
     /// Keeps only the summaries of these ranges, under this partition count.
     pub(crate) fn retain(&self, partitions: u32, keeps: impl Fn(RangeId) -> bool) {
         let mut inner = self.lock();
@@ -290,6 +308,7 @@ impl Fingerprints {
         }
         match reached {
             Some(reached) => drop(inner.scans.insert(range, (reached, summary))),
+            None if inner.outdated.remove(&range) => {}
             None => drop(inner.ranges.insert(range, summary)),
         }
     }

@@ -40,6 +40,8 @@ impl Replica {
         let is_late = |stamp| self.is_late(standing, source, stamp);
         let version = head.version.stamp;
         let renewed = head.expiry.map_or(version, |e| e.stamp.max(version));
+        // Until then, another replica may have an older value that this record has to supersede.
+        let is_merged = standing.complete && version <= standing.marks.merged;
         match current {
             _ if !is_late(version) => Lateness::InTime,
             _ if self.judges_by_renewal() && !is_late(renewed) => Lateness::InTime,
@@ -53,7 +55,7 @@ impl Replica {
                 }
             }
             _ if source == Source::FirstHand => Lateness::Late,
-            None if standing.complete && !head.is_live(moment.now_ms) => Lateness::Covered,
+            None if is_merged && !head.is_live(moment.now_ms) => Lateness::Covered,
             _ if standing.complete => Lateness::Late,
             // A future replica is still streaming. Every current replica has the records at or
             // below the floor. A client saw a later renewal at a current replica, because hints

@@ -179,8 +179,10 @@ impl Pull {
         listed: Listed,
     ) {
         for theirs in listed.keys {
+            // A corrupt record is listed without a timestamp, and may be the newer one.
+            let is_older = |own: &Digest| theirs.stamp.0 > 0 && theirs.stamp < own.stamp;
             let held = match own.get(&theirs.key) {
-                Some(own) => own.fingerprint == theirs.digest || own.stamp > theirs.stamp,
+                Some(own) => own.fingerprint == theirs.digest || is_older(own),
                 None => theirs.digest == 0,
             };
             match (held, takes_values || theirs.empty) {
