@@ -8,11 +8,15 @@
 //! - [`recoveries`]: simulates forced reconfigurations of the metadata log
 //! - [`ring_model`]: model of one key during a rebalance
 //! - [`siblings_model`]: model of the concurrent values of one key
+//! - [`floor_model`]: model of purging one key of an `lww` bucket
+//! - [`ballot_floor_model`]: model of purging one key of a `strong` bucket
 //! - [`metadata_model`]: model of the metadata log and its voters
 //! - [`seeds`]: runs many seeds, or replays one
 //! - [`versions`]: builds messages as older and newer releases would write them
 //! - `mixed`, `origins`: the hasher and the trace reconstruction that the models share
 
+pub mod ballot_floor_model;
+pub mod floor_model;
 pub mod metadata_model;
 mod mixed;
 mod origins;

@@ -1,10 +1,12 @@
 //! The real core in one thread: whole clusters and single protocols from seeds, and models that try
 //! every course of few operations. With the feature `faults`, also rules broken on purpose.
 
+mod ballot_floor_model;
 mod batch;
 mod elastic;
 #[cfg(feature = "faults")]
 mod faults;
+mod floor_model;
 mod metadata_model;
 mod recoveries;
 mod repair;
