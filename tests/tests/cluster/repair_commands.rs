@@ -191,6 +191,9 @@ async fn a_node_that_is_down_delays_purging_and_fails_a_repair() {
 
     let delay = format!("purging delayed in bucket brief: unreachable replicas ({down}");
     until_shown(&cluster, "cluster status", &delay).await;
+    // After its crash, node 1 needs both other replicas for the `async` bucket.
+    let recovering = format!("{}: recovering ", cluster.address(1));
+    until_shown(&cluster, "cluster status", &recovering).await;
     let status = run_json(&cluster, "cluster status", 0);
     assert_eq!(status["purge_delays"][0]["bucket"], "brief", "{status}");
     assert_eq!(status["members"][2]["repair"], Value::Null, "{status}");
