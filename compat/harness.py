@@ -95,6 +95,10 @@ class Build:
         directory = Path(found.strip()).resolve()
         return Build(directory / "annulet", directory / "source", directory / "python")
 
+    @property
+    def is_current(self) -> bool:
+        return self.python is None
+
     def command(self, *args: object) -> list[str]:
         return [str(self.binary), *map(str, args)]
 

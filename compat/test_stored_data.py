@@ -11,7 +11,6 @@ from annulet import sync
 import stored
 from harness import NODES, Cluster, wait_for
 
-# The checked-in hints are old enough to be quarantined. Those of a fresh fixture are not.
 FIXTURES = [
     *(pytest.param(path, id=path.name) for path in stored.CHECKED_IN),
     pytest.param(None, id="fresh", marks=pytest.mark.long),
@@ -91,7 +90,6 @@ def test_buckets_and_records_read_back_whole(private, manifest):
 
 def test_hints_reach_their_replica(private, manifest):
     private.start(1, 2)
-    # Quarantine moves a hint between two counters, which are not read atomically.
     wait_for("all hints to be listed", lambda: private.hints() == manifest["hints"] > 0)
     private.start(3)
     # Nothing is read while the other replicas are up, so read repair cannot deliver the data.

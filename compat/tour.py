@@ -72,6 +72,8 @@ class Tour:
             self.loads()
             self.outage(cluster)
         self.membership()
+        if self.client.is_current and self.server.is_current:
+            self.repair()
         return self.names
 
     def certificates(self) -> None:
@@ -79,7 +81,7 @@ class Tour:
             self.cli(f"cert {line} --dir", self.work / "certs")
 
     def stored_cluster(self, routes: set[str]) -> None:
-        """Only a stored cluster has hints that are old enough to be quarantined."""
+        """Its hints are so old that the release quarantines them, and its feature level is 1."""
         stored.unpack(HERE / "data/069ecba", self.work / "stored")
         with Cluster(self.server, self.work / "stored") as cluster:
             self.profile = cluster.profile
@@ -92,7 +94,10 @@ class Tour:
                 idle.connect()
                 for path in routes:
                     self.names["routes"] |= set(probe(cluster, path))
-                wait_for("quarantine", lambda: self.hints("aside_listed"))
+                if not self.server.is_current:
+                    wait_for("quarantine", lambda: self.hints("aside_listed"))
+                elif self.client.is_current:
+                    assert self.cli("cluster status")["features"]["holdouts"]
                 wait_for("metrics with labels", lambda: self.scrape(cluster))
 
     def hints(self, field: str) -> bool:
@@ -163,6 +168,33 @@ class Tour:
                 return third not in active and active[second]["capacity"] == 3
 
             wait_for("the changes to show", applied)
+
+    def repair(self) -> None:
+        """Ends with hints that arrive after their keys were deleted and purged."""
+        lay_out(self.server, self.work / "repair", partitions=8)
+        with Cluster(self.server, self.work / "repair") as cluster:
+            self.profile = cluster.profile
+            for node in NODES:
+                substitute(cluster.config(node), r"\[limits\]", "[limits]\nrepair_ms = 200")
+            cluster.start(*NODES)
+            self.cli("bucket create brief --mode lww --replicas 1 --grace 10s")
+            assert self.cli("bucket set default --grace 10s")["grace_ms"] == 10_000
+            assert self.cli("cluster repair --wait")["ranges"]
+            assert self.cli("cluster status")["members"][0]["repair"]["lags"]
+            self.cli("node compact", cluster.addresses[1])
+            keys = [f"late-{n}" for n in range(64)]
+            cluster.stop(3)
+            self.cli("mput --bucket brief --level available", *(f"{key}=1" for key in keys))
+            cluster.stop(1, 2)
+            cluster.start(3)
+            with stored.connect(cluster.profile) as client:
+                client.bucket("brief").multi_delete(keys, level="available")
+                client.bucket("default").delete("delayed", level="one")
+            wait_for("a purge delay", lambda: self.cli("cluster status")["purge_delays"])
+            unpurged = b"annulet_purged_records_total 0\n"
+            wait_for("a purge", lambda: unpurged not in cluster.request(3, "GET", "/metrics")[2])
+            cluster.start(1, 2)
+            wait_for("quarantine", lambda: self.hints("aside_listed"))
 
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)

@@ -265,11 +265,12 @@ impl StrongOperation {
             true => core.proposer.take(&self.slot(), epoch),
             false => None,
         };
-        if let Some(reserved) = reserved {
+        let now_ms = core.clock.corrected_ms(now.wall_ms);
+        let grace_ms = self.start.view.grace_ms(self.start.bucket().number);
+        if let Some(reserved) = reserved.filter(|one| one.is_recent(now_ms, grace_ms)) {
             self.ballot = reserved.next;
             return self.propose(core, now, &Basis::reserved(&reserved), effects);
         }
-        let now_ms = core.clock.corrected_ms(now.wall_ms);
         self.highest = self.highest.max(self.votes.promised());
         let above = self.highest.max(self.lead(now_ms));
         self.ballot = core.proposer.mint(&self.slot(), above, now_ms);

@@ -280,7 +280,9 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
     let guide: String = pages.map(|file| file.text).collect();
     let reference = read(&root().join("docs/operations/reference.md"));
-    let metrics = read(&root().join("server/src/metrics.rs"));
+    let sources = rust_files().into_iter();
+    let sources = sources.filter(|file| file.path.starts_with("server/src/metrics"));
+    let metrics: String = sources.map(|file| file.text).collect();
     // A name is the first word in quotes after a registration.
     let registered = metrics.split(".register(").skip(1);
     let names = registered.filter_map(|call| call.split('"').nth(1));

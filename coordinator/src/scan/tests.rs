@@ -5,7 +5,6 @@ use super::*;
 use crate::read::SLOW_MS;
 use crate::testing::*;
 use annulet_protocol::clock::Stamp;
-use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::RefusalKind;

@@ -33,6 +33,12 @@ pub struct Reservation {
 }
 
 impl Reservation {
+    /// Whether it is well within the bucket's grace period. A write under an older ballot could
+    /// fall below the purge floor, and a retry could then not tell whether it was applied.
+    pub(super) fn is_recent(&self, now_ms: u64, grace_ms: u64) -> bool {
+        now_ms.saturating_sub(Stamp(self.next.number).millis()) < grace_ms / 2
+    }
+
     /// About what it takes.
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.register.log.bytes().len()

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// The most records that one step reads. Starting on a range counts as [`SEEK`] records.
-const STEP: usize = 256;
+const STEP: usize = 1_024;
 const SEEK: usize = 8;
 /// The most bytes that one step reads from one range.
 pub const STEP_BYTES: usize = 256 << 10;

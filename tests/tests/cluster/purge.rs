@@ -4,8 +4,8 @@ use super::members::until_balanced;
 use annulet::{Bucket, BucketChanges, BucketOptions, Client, Level, Mode, Resolved};
 use annulet::{Ttl, WriteOptions};
 use annulet_protocol::repair::status::PurgeDelayCause;
-use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
-use annulet_tests::cluster::{Cluster, Options, wire};
+use annulet_tests::cluster::calls::{owners, read_at, until, until_within, write_at};
+use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -44,7 +44,11 @@ async fn create(admin: &Client, name: &str, mode: Mode) -> Bucket {
 
 async fn put(bucket: &Bucket, numbers: Range<usize>, options: &WriteOptions) {
     let rows = keys(numbers.clone()).zip(keys(numbers));
-    for written in bucket.multi_put_with(rows, options).await {
+    let options = WriteOptions {
+        timeout: Some(PATIENCE),
+        ..options.clone()
+    };
+    for written in bucket.multi_put_with(rows, &options).await {
         written.unwrap();
     }
 }
@@ -102,10 +106,7 @@ async fn dead_keys_give_their_disk_space_back() {
     let (cluster, admin) = start("").await;
     let bucket = create(&admin, "sessions", Mode::Lww).await;
     for first in (0..KEYS).step_by(5_000) {
-        let options = WriteOptions {
-            timeout: Some(Duration::from_secs(60)),
-            ..expiring(Duration::from_secs(1))
-        };
+        let options = expiring(Duration::from_secs(1));
         put(&bucket, first..first + 5_000, &options).await;
     }
     until_purged(&cluster, KEYS).await;
@@ -146,6 +147,43 @@ async fn a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
         assert_eq!(found.unwrap(), None);
     }
     expect_only(&bucket, 0..50, 0..100).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
+    let (mut cluster, admin) = start("").await;
+    let options = BucketOptions {
+        replicas: Some(1),
+        ..BucketOptions::new(Mode::Lww)
+    };
+    let created = admin.create_bucket_with_grace("brief", &options, GRACE);
+    created.await.unwrap();
+    let bucket = admin.bucket("brief");
+    let is_on_last = |key: &String| owners(&admin.view(), &bucket, key) == [2];
+    let key = (0..).map(|n| format!("k{n}")).find(is_on_last).unwrap();
+    bucket.put(&key, "first").await.unwrap();
+    assert!(cluster.stop(2));
+    let available = write_at(Level::Available);
+    bucket.put_with(&key, "late", &available).await.unwrap();
+    assert!(cluster.stop(0) && cluster.stop(1));
+    cluster.restart(2).await;
+    until("the delete", async || bucket.delete(&key).await.is_ok()).await;
+    until_within(PURGE_PATIENCE, "the purge", async || {
+        purged(&cluster, 2).await == 1
+    })
+    .await;
+
+    cluster.restart(0).await;
+    cluster.restart(1).await;
+    until("the quarantine", async || {
+        let reports = admin.hints().await.into_iter();
+        let mut reports = reports.filter_map(|hints| hints.report.ok());
+        reports.any(|report| report.aside == 1)
+    })
+    .await;
+    for level in [Level::Available, Level::All] {
+        assert_eq!(bucket.get_with(&key, &read_at(level)).await.unwrap(), None);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,9 +245,9 @@ async fn a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
         changes.grace = Some(grace);
         admin.set_bucket("kept", &changes).await.unwrap();
     };
-    let deleted = Instant::now();
-    delete(&kept, 0..100).await;
     set_grace(Duration::from_secs(3_600)).await;
+    delete(&kept, 0..100).await;
+    let deleted = Instant::now();
     delete(&witness, 0..1).await;
     until_purged(&cluster, 1).await;
     assert!(deleted.elapsed() >= GRACE);

@@ -1,13 +1,21 @@
 //! Anti-entropy between real servers, with no hints and no read repair.
 
-use annulet::{BucketOptions, Level, Mode, ReadOptions};
+use annulet::{BucketOptions, Level, Mode, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
-use annulet_tests::cluster::{Cluster, Options, wire};
+use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
 use bytes::Bytes;
 use std::time::Duration;
 
 fn keys(count: usize) -> impl Iterator<Item = Bytes> {
     (0..count).map(|number| format!("k{number}").into())
+}
+
+/// Options for thousands of writes at once.
+fn patient(level: Level) -> WriteOptions {
+    WriteOptions {
+        timeout: Some(PATIENCE),
+        ..write_at(level)
+    }
 }
 
 async fn start_without_hints() -> Cluster {
@@ -40,7 +48,8 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
     assert!(cluster.stop(2));
     for (name, count) in counts {
         let bucket = admin.bucket(name);
-        for written in bucket.multi_put(keys(count).zip(keys(count))).await {
+        let rows = keys(count).zip(keys(count));
+        for written in bucket.multi_put_with(rows, &patient(Level::Quorum)).await {
             written.unwrap();
         }
         bucket.delete("deleted").await.unwrap();
@@ -81,7 +90,7 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
 async fn equal_replicas_exchange_no_records_after_a_clean_restart() {
     let mut cluster = start_without_hints().await;
     let client = cluster.client().await;
-    let all = write_at(Level::All);
+    let all = patient(Level::All);
     let rows = keys(5_000).zip(keys(5_000));
     for written in client.bucket("default").multi_put_with(rows, &all).await {
         written.unwrap();

@@ -160,7 +160,9 @@ async fn a_forced_reconfiguration_ends_a_recovery_that_lacks_a_voter() {
     let profile = cluster.folder().join("admin.toml");
     cluster.admin_profile().save(&profile).unwrap();
     let output = Command::new(binary())
-        .args(["cluster", "recover", "--yes", "--profile"])
+        .args(["cluster", "recover", "--yes", "--accept-loss"])
+        .arg(cluster.address(0))
+        .arg("--profile")
         .arg(&profile)
         .stdin(Stdio::null())
         .output()
