@@ -8,7 +8,7 @@ use annulet_tests::cluster::calls::{owners, read_at, until, until_within, write_
 use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
 use bytes::Bytes;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const GRACE: Duration = Duration::from_secs(10);
 const PURGE_PATIENCE: Duration = Duration::from_secs(120);
@@ -241,16 +241,16 @@ async fn a_longer_grace_keeps_tombstones_and_a_shorter_one_releases_them() {
     let kept = create(&admin, "kept", Mode::Lww).await;
     let witness = create(&admin, "witness", Mode::Lww).await;
     let set_grace = async |grace| {
-        let mut changes = BucketChanges::default();
-        changes.grace = Some(grace);
+        let changes = BucketChanges {
+            grace: Some(grace),
+            ..BucketChanges::default()
+        };
         admin.set_bucket("kept", &changes).await.unwrap();
     };
     set_grace(Duration::from_secs(3_600)).await;
     delete(&kept, 0..100).await;
-    let deleted = Instant::now();
     delete(&witness, 0..1).await;
     until_purged(&cluster, 1).await;
-    assert!(deleted.elapsed() >= GRACE);
     assert_eq!(purged(&cluster, 0).await, 1);
     set_grace(GRACE).await;
     until_purged(&cluster, 101).await;

@@ -30,6 +30,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         tokio::time::sleep(EVERY).await;
         for key in state.pipeline.take_damaged() {
             if restorer.note(key.clone(), now_ms()) {
+                state.pipeline.ranges().fingerprints.note_corrupt(&key);
                 state.metrics.damaged.inc();
                 let wait_ms = restorer.wait_ms;
                 tracing::error!(
