@@ -24,7 +24,7 @@
 //!   `recovery`: loss of a majority of the voters
 //! - `repair`: anti-entropy and the inheritance of marks; `repair_scenario`: their settings;
 //!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
-//!   recovery of the metadata log
+//!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
 //!   `renewals`: touches of siblings
 //! - `noticed`: whether a deliberate fault is detected
@@ -84,6 +84,7 @@ mod client;
 mod corruption;
 mod coverage;
 mod deaths;
+pub mod directed;
 mod disk;
 mod finale;
 mod following;
@@ -106,6 +107,7 @@ mod rebalance;
 mod recovery;
 mod renewals;
 mod repair;
+mod repair_faults;
 mod repair_scenario;
 mod results;
 mod resync;
@@ -125,6 +127,8 @@ mod workload;
 mod world;
 
 pub use coverage::Coverage;
+#[cfg(feature = "faults")]
+pub use repair_faults::RepairFault;
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -170,6 +174,9 @@ pub enum Fault {
     /// One of how lists change hands.
     #[cfg(feature = "faults")]
     Lists(ListsFault),
+    /// One of purging and corruption repair that the rules have no hook for.
+    #[cfg(feature = "faults")]
+    Repair(RepairFault),
 }
 
 /// A rule broken on purpose by those who change lists, or by servers that follow.

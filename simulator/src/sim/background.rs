@@ -6,6 +6,7 @@ use super::Fault;
 use super::ListsFault;
 use super::network::Link;
 use super::oracle::KeyId;
+use super::repair_faults::RepairFault;
 use super::scenario::Micros;
 use super::server::{Return, Server, State};
 use super::world::{Event, World, key_bytes};
@@ -45,7 +46,7 @@ pub(crate) struct Upkeep {
     pub(crate) courier: Replayer,
     sweep: Sweep,
     remover: BucketRemover,
-    restorer: CorruptionRepair,
+    pub(crate) restorer: CorruptionRepair,
     spreader: SiblingRepair,
     confirmed: Confirmed,
     pub(crate) copier: Streamer,
@@ -98,7 +99,10 @@ impl Upkeep {
             courier: Replayer::default(),
             sweep: Sweep::new(expired_kept_ms),
             remover: BucketRemover::default(),
-            restorer: CorruptionRepair::new(DAMAGE_WAIT_MS),
+            restorer: CorruptionRepair::new(match fault.is(RepairFault::RestoredAtOnce) {
+                true => 0,
+                false => DAMAGE_WAIT_MS,
+            }),
             spreader: SiblingRepair::new(CLIENT_HAS_MS),
             confirmed: Confirmed::default(),
             asked: BTreeMap::new(),
@@ -358,7 +362,8 @@ impl World {
                 self.note_tasks(server, tasks);
                 self.begin_round(server, next);
             }
-            Some(Asked::Inquiry(inquiry, answers)) => {
+            Some(Asked::Inquiry(inquiry, mut answers)) => {
+                self.options.fault.misreport(&inquiry, &mut answers);
                 let (view, own) = (std::sync::Arc::clone(&at.view), at.replica.node);
                 let restorer = &mut at.upkeep.restorer;
                 if let Some(task) = restorer.handle_answers(&view, own, &inquiry, answers) {

@@ -222,7 +222,7 @@ impl World {
     }
 
     /// The servers that own the first key of a bucket, and where that lies.
-    fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
+    pub(crate) fn owners_of_first(&self, bucket: u32) -> (Vec<usize>, Bytes) {
         let (view, key) = (&self.operator.view, key_bytes(0));
         let hash = view.hash(bucket, &key);
         let owners = ReplicaSet::of(view, view.bucket(bucket).expect("it stays"), hash);

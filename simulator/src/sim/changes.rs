@@ -61,7 +61,7 @@ impl World {
         }
     }
 
-    fn new_change(&mut self, command: BucketCommand) -> Change {
+    pub(crate) fn new_change(&mut self, command: BucketCommand) -> Change {
         Change {
             id: ChangeId(self.operator.rng.random()),
             command,

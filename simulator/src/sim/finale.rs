@@ -37,7 +37,7 @@ impl World {
         for at in &mut self.servers {
             at.queue_max = QUEUE_MAX;
             at.disk_full = false;
-            at.slow_disk_until_us = 0;
+            (at.slow_disk_until_us, at.throttled_until_us) = (0, 0);
             at.stalled_until_us = at.stalled_until_us.min(now_us + 1_000);
         }
         for server in 0..self.servers.len() {

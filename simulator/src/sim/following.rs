@@ -281,6 +281,7 @@ impl World {
         if still && more.is_none() && self.is_spread() {
             return true;
         }
+        self.unblock_recoveries();
         let looks = &mut self.operator.members.looks;
         *looks += 1;
         if *looks > LOOKS_MAX {

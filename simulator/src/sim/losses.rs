@@ -4,9 +4,11 @@
 //! last synced record. The protocol tolerates the loss of one copy, so no second node loses a
 //! synced record or a disk until the first has recovered.
 
+use super::members::Wish;
 use super::operator::Trouble;
 use super::server::{Server, State};
 use super::world::World;
+use annulet_protocol::view::MemberState;
 use annulet_replica::metadata::resync;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::storage::Store;
@@ -28,6 +30,20 @@ impl World {
         torn.is_some_and(|server| self.servers[server].is_recovering())
     }
 
+    /// Whether a node has yet to recover its metadata log.
+    pub(crate) fn is_any_log_torn(&self) -> bool {
+        let is_torn = |at: &Server| {
+            let part = at.part.as_ref().filter(|_| at.state != State::Perished);
+            part.is_some_and(|part| part.recovers || at.suspects == Some(Loss::Synced))
+        };
+        self.servers.iter().any(is_torn)
+    }
+
+    /// With one of three voters lost, a torn log on another needs a forced reconfiguration.
+    fn can_recover_metadata(&self) -> bool {
+        !self.scenario.decides_views || !self.has_lost_a_disk()
+    }
+
     /// Whether majorities of `async` buckets survive a crash of this node: no other copy is at
     /// risk, and the node recovers before it counts in a read.
     pub(crate) fn crashes_alone(&self, server: usize) -> bool {
@@ -46,7 +62,7 @@ impl World {
         let Some(repair) = self.scenario.repair else {
             return;
         };
-        let is_torn = self.operator.rng.random_bool(repair.tears);
+        let is_torn = self.operator.rng.random_bool(repair.tears) && self.can_recover_metadata();
         let is_tolerated = self.may_lose_a_disk() || self.operator.torn == Some(server);
         let is_tolerated = is_tolerated && !self.has_lost_a_disk();
         let at = &mut self.servers[server];
@@ -71,10 +87,23 @@ impl World {
     /// After a power failure, every node may find a torn record at the end of its log.
     pub(crate) fn tear_unsynced_tails(&mut self) {
         let tears = self.scenario.repair.is_some_and(|r| r.tears > 0.0);
-        if tears && self.operator.rng.random_bool(0.5) {
+        if tears && self.can_recover_metadata() && self.operator.rng.random_bool(0.5) {
             self.coverage.hit("recovery", "all_tails_torn");
             let down = self.servers.iter_mut().filter(|at| at.state == State::Down);
             down.for_each(|at| at.suspects = Some(Loss::Synced));
+        }
+    }
+
+    /// A node with a torn log waits even for a replica whose disk is lost, and so does the move
+    /// that replaces that replica. The operator then accepts the loss.
+    pub(crate) fn unblock_recoveries(&mut self) {
+        let is_blocked = |at: &Server| at.is_recovering() && at.marks.loss() == Some(Loss::Synced);
+        let members = &mut self.operator.members;
+        let lost = members.lost.and_then(|id| self.operator.view.member(id));
+        let lost = lost.filter(|member| member.state != MemberState::Lost);
+        if let Some(lost) = lost.filter(|_| self.servers.iter().any(is_blocked)) {
+            members.wishes.push_back(Wish::AcceptLoss(lost.id));
+            self.coverage.hit("recovery", "loss_accepted");
         }
     }
 

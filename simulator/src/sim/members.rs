@@ -44,7 +44,7 @@ pub(crate) struct Members {
     /// Sees to what follows by itself, where no keepers do.
     pub(crate) controller: Controller,
     /// The member whose disk is lost, until it is one no more.
-    lost: Option<NodeId>,
+    pub(crate) lost: Option<NodeId>,
     /// A server's disk as it was some time ago, if somebody has a copy.
     pub(crate) copy: Option<DiskCopy>,
     /// How often partitions may still be cut in halves.
@@ -191,7 +191,11 @@ impl World {
         let view = &self.operator.view;
         // Without the only keeper nothing is ever decided again.
         let decides = !self.scenario.decides_views || view.tip.keepers.len() > 1;
-        !self.quiet && !self.has_lost_a_disk() && !self.is_any_torn() && decides
+        !self.quiet
+            && !self.has_lost_a_disk()
+            && !self.is_any_torn()
+            && decides
+            && !self.is_any_log_torn()
     }
 
     /// Whether there is somebody to take a server's place.

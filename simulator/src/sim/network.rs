@@ -39,6 +39,13 @@ impl Network {
 
     /// What becomes of one message.
     pub(crate) fn fate(&mut self, link: Link) -> Fate {
+        if self.rates.spares_peers && matches!(link, Link::Peer(..)) && !self.is_cut(link) {
+            let copies = vec![self.rng.random_range(50..=500)];
+            return Fate {
+                copies,
+                spike: false,
+            };
+        }
         if self.is_cut(link) || self.rng.random_bool(self.rates.lost) {
             return Fate::default();
         }

@@ -46,6 +46,8 @@ pub(crate) enum Trouble {
     LoseDisk,
     CopyDisk,
     SetCapacity,
+    Throttle,
+    Isolate,
 }
 
 impl Trouble {
@@ -176,6 +178,8 @@ impl World {
             Trouble::Depart => self.depart(),
             Trouble::LoseDisk => self.lose_disk(),
             Trouble::CopyDisk => self.copy_disk(),
+            Trouble::Throttle => self.servers[server].throttled_until_us = until_us,
+            Trouble::Isolate => self.isolate(server, until_us),
             Trouble::SetCapacity => self.set_capacity(),
         }
     }
@@ -338,6 +342,15 @@ impl World {
             "partition"
         };
         self.coverage.hit("network", name);
+        self.schedule_at(until_us, Event::TroubleEnds { trouble, number });
+    }
+
+    /// No client reaches a server for a while, but the other servers do.
+    fn isolate(&mut self, server: usize, until_us: u64) {
+        let (trouble, number) = (Trouble::Partition, self.next_number());
+        for client in 0..self.clients.len() {
+            self.network.cut(Link::Request(client, server), number);
+        }
         self.schedule_at(until_us, Event::TroubleEnds { trouble, number });
     }
 

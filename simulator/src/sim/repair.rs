@@ -92,7 +92,7 @@ impl World {
         if at.life != life || at.state != State::Up {
             return;
         }
-        if at.stalled_until_us > self.now_us || !at.has_begun() {
+        if at.stalled_until_us.max(at.throttled_until_us) > self.now_us || !at.has_begun() {
             return self.step_after(POLL_US, server, step);
         }
         match step {

@@ -1,7 +1,7 @@
 //! What a seed draws in addition, for a run with anti-entropy, crash recovery and purging.
 
 use super::operator::Trouble;
-use super::scenario::{Micros, Scenario};
+use super::scenario::{Micros, Rates, Scenario};
 use super::wal::LoggedStore;
 use super::workload::Action;
 use super::world::{GROUP, HASTY, LAZY, SIBLINGS, World};
@@ -50,6 +50,9 @@ impl Scenario {
         self.gap_us = self.gap_us.max(one_of(rng, &[2_000, 20_000, 60_000]));
         self.trouble_gap_us *= one_of(rng, &[1, 3, 8]);
         self.focus(rng);
+        if !self.grows && rng.random_bool(0.5) {
+            self.race(rng, &mut repair);
+        }
         let is_replicated = self.nodes >= 3 && !self.grows;
         if is_replicated && !self.returns_disks && rng.random_bool(0.4) {
             repair.tears = one_of(rng, &[0.2, 0.8]);
@@ -82,6 +85,62 @@ impl Scenario {
             self.only_level = one_of(rng, &[None, Some(Level::Quorum)]);
         }
         (self.network.spike, self.network.spike_us_max) = (one_of(rng, &[0.02, 0.1]), 1_500_000);
+    }
+
+    /// Proofs are quick and clients slow, so that writes arrive at every step of a proof, and each
+    /// replica takes the steps at its own pace.
+    fn race(&mut self, rng: &mut ChaCha8Rng, repair: &mut Repair) {
+        (repair.timing.grace_ms_max, repair.timing.settle_ms_max) = (one_of(rng, &[5, 50]), 0);
+        (self.partitions, self.keys) = (1, self.keys.min(3));
+        (self.service_us_max, self.server_skew_ms_max) = (500, 0);
+        self.timeout_ms_max = 2_000;
+        let network = &mut self.network;
+        (network.spares_peers, network.spike) = (true, one_of(rng, &[0.1, 0.3]));
+        network.spike_us_max = one_of(rng, &[100_000, 600_000]);
+        let count = self.troubles.len().max(1);
+        self.troubles
+            .extend([Trouble::Throttle, Trouble::Isolate].repeat(count));
+        self.trouble_gap_us = one_of(rng, &[50_000, 150_000]);
+        self.gap_us = one_of(rng, &[20_000, 60_000]);
+    }
+
+    /// The cluster of a directed script: four nodes, one client, and no failures.
+    pub(crate) fn directed() -> Self {
+        let repair = Repair {
+            timing: Timing {
+                interval_ms: 100,
+                settle_ms_max: 0,
+                grace_ms_max: 50,
+            },
+            patience_us: 100_000,
+            tears: 1.0,
+            holds_hints: true,
+            deletes: 0.0,
+            touches: 0.0,
+        };
+        Self {
+            regions: 1,
+            nodes: 4,
+            list_length: 3,
+            partitions: 1,
+            clients: 1,
+            keys: 2,
+            operations: 0,
+            timeout_ms_max: 100,
+            patience_ms: 50,
+            network: Rates {
+                delay_us_max: 500,
+                ..Rates::default()
+            },
+            service_us_max: 200,
+            sync_us_max: 300,
+            hurry: 1.0,
+            expired_kept_ms: 10_000,
+            siblings_tidied: 2,
+            replicas_min: 2,
+            repair: Some(repair),
+            ..Self::default()
+        }
     }
 
     /// A torn log loses one copy, so there must be another, and nothing else may lose that.

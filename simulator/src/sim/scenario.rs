@@ -15,7 +15,7 @@ use rand_chacha::ChaCha8Rng;
 pub(crate) type Micros = u64;
 
 /// See the module.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Scenario {
     pub(crate) regions: usize,
     /// Servers in each region.
@@ -122,6 +122,8 @@ pub(crate) struct Rates {
     pub(crate) delay_us_max: Micros,
     /// Longest time of any message.
     pub(crate) spike_us_max: Micros,
+    /// Messages between servers are neither lost nor late, unless their link is cut.
+    pub(crate) spares_peers: bool,
 }
 
 /// By how much clocks of clients may be off where they are off by some seconds.

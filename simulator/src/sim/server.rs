@@ -87,6 +87,8 @@ pub(crate) struct Server {
     pub(crate) view_before: Arc<View>,
     pub(crate) queue_max: usize,
     pub(crate) stalled_until_us: Micros,
+    /// Until then its anti-entropy does nothing, as under the throttle.
+    pub(crate) throttled_until_us: Micros,
     pub(crate) slow_disk_until_us: Micros,
     queue: VecDeque<Queued>,
     pub(crate) parked: Vec<Parked>,
@@ -169,6 +171,7 @@ impl Server {
             unready: Vec::new(),
             queue_max: QUEUE_MAX,
             stalled_until_us: 0,
+            throttled_until_us: 0,
             slow_disk_until_us: 0,
             queue: VecDeque::new(),
             parked: Vec::new(),
@@ -413,6 +416,7 @@ impl World {
             at.upkeep.damaged.extend(damaged);
             all.extend(answers);
         }
+        self.options.fault.hide_corruption(&mut all);
         (all, point)
     }
 
@@ -430,6 +434,10 @@ impl World {
         let stamp = at.clock.reserve(now_ms, writes.len() as u64);
         let moment = Moment {
             stamp,
+            marks: match self.options.fault.ignores_marks(at, writes) {
+                true => RangeMarks::NONE,
+                false => &at.marks,
+            },
             ..at.moment(now_ms)
         };
         let kept = Kept::before(&at.store, &view, writes);

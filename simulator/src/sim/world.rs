@@ -216,8 +216,18 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
-        let stream = |number| stream(seed, number);
         let (scenario, options) = draw(seed, options);
+        let mut world = Self::of(seed, scenario, options);
+        world.schedule(1_000, Event::Trouble);
+        world.schedule(5_000, Event::Probes);
+        world.begin_members();
+        world.begin_before();
+        world
+    }
+
+    /// A running cluster in which nothing goes wrong yet.
+    pub(crate) fn of(seed: u64, scenario: Scenario, options: Options) -> Self {
+        let stream = |number| stream(seed, number);
         let mut rng = stream(1);
         let view = Arc::new(first_view(&scenario, &mut rng));
         let skew = scenario.server_skew_ms_max;
@@ -271,10 +281,6 @@ impl World {
             world.begin_upkeep(server);
         }
         world.know_keys(&view);
-        world.schedule(1_000, Event::Trouble);
-        world.schedule(5_000, Event::Probes);
-        world.begin_members();
-        world.begin_before();
         world
     }
 
@@ -282,24 +288,12 @@ impl World {
         let scenario = &self.scenario;
         self.trace.line(0, || format!("{scenario:?}"));
         let mut events = 0;
-        while !self.over
-            && let Some(((at_us, number), event)) = self.queue.pop()
-        {
-            self.now_us = at_us;
-            self.trace.note(&[at_us, number]);
-            self.happen(event);
+        while !self.over {
             events += 1;
             if events > EVENTS_MAX {
                 self.oracle.fail("liveness", "the run does not end");
             }
-            if let Some((oracle, detail)) = self.oracle.violation() {
-                let trace = self.trace.take();
-                return Err(Box::new(Violation {
-                    oracle,
-                    detail,
-                    trace,
-                }));
-            }
+            self.step()?;
         }
         let servers = self.scenario.nodes * self.scenario.regions;
         self.coverage.note_run(servers, self.operations_begun);
@@ -308,6 +302,26 @@ impl World {
             coverage: self.coverage,
             trace: self.trace.take(),
         })
+    }
+
+    /// Runs the next event.
+    pub(crate) fn step(&mut self) -> Result<(), Box<Violation>> {
+        match self.queue.pop() {
+            Some(((at_us, number), event)) => {
+                self.now_us = at_us;
+                self.trace.note(&[at_us, number]);
+                self.happen(event);
+            }
+            None => self.over = true,
+        }
+        let Some((oracle, detail)) = self.oracle.violation() else {
+            return Ok(());
+        };
+        Err(Box::new(Violation {
+            oracle,
+            detail,
+            trace: self.trace.take(),
+        }))
     }
 
     fn happen(&mut self, event: Event) {

@@ -2,4 +2,5 @@
 
 mod lists;
 mod members;
+mod repair;
 mod rules;

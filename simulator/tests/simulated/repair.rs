@@ -1,6 +1,7 @@
 //! Whole clusters from seeds, with anti-entropy, crash recovery and purging.
 
 use annulet_simulator::seeds::Seeds;
+use annulet_simulator::sim::directed::{self, purging, recovery};
 use annulet_simulator::sim::{Coverage, Fault, Options};
 
 const SEEDS: Seeds = Seeds {
@@ -21,6 +22,39 @@ const SEEDS: Seeds = Seeds {
 #[test]
 fn replicas_converge_recover_and_purge() {
     SEEDS.run();
+}
+
+#[test]
+fn directed_scenarios_keep_every_promise() {
+    let scripts = [
+        purging::a_replica_lags,
+        purging::a_delete_reaches_an_open_replica,
+        purging::a_delete_arrives_below_the_floor,
+        purging::a_purged_value_arrives_after_a_restart,
+        purging::a_purged_value_is_renewed,
+        purging::an_expired_value_is_renewed,
+        purging::a_purged_value_reaches_a_future_replica,
+        purging::a_former_replica_drains_a_purged_value,
+        purging::a_former_replica_regains_a_purged_value,
+        recovery::a_log_is_torn,
+        recovery::a_record_is_corrupt,
+        recovery::a_record_is_corrupted_during_its_write,
+        recovery::an_old_record_is_corrupt,
+        recovery::a_tombstone_is_purged_during_its_restore,
+        recovery::a_vote_is_torn,
+        purging::a_tombstone_is_written_back_before_the_merge,
+    ];
+    let mut failed = Vec::new();
+    for (index, script) in scripts.into_iter().enumerate() {
+        if let Err(violation) = directed::run(script, Fault::None) {
+            println!("{}", violation.trace.join("\n"));
+            failed.push(format!(
+                "script {index}: {}: {}",
+                violation.oracle, violation.detail
+            ));
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
 }
 
 #[test]

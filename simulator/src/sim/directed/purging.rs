@@ -1,0 +1,166 @@
+//! Scripts in which a write or a replica is late for a proof.
+#![expect(clippy::missing_errors_doc, reason = "see `Step`")]
+
+use super::{Stage, Step};
+use crate::sim::Violation;
+use crate::sim::workload::Action;
+use crate::sim::world::Event;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{Source, Touch, Write};
+use annulet_replica::rules::Mutation;
+
+impl Stage {
+    /// Gives every replica a value, and starts a proof that covers the returned tombstone.
+    fn hold_back_delete(&mut self) -> Write {
+        let (value, tombstone) = (self.value(), self.tombstone());
+        self.send_to_all(&value);
+        self.demand_proof();
+        tombstone
+    }
+
+    /// Deletes the key at every replica, and waits for its purge.
+    fn delete_and_purge(&mut self) -> Step {
+        let tombstone = self.tombstone();
+        self.send_to_all(&tombstone);
+        self.wait_for_purge()
+    }
+
+    /// Returns a value that was deleted and purged.
+    fn purged_value(&mut self) -> Result<Write, Box<Violation>> {
+        let value = self.value();
+        self.send_to_all(&value);
+        self.delete_and_purge()?;
+        Ok(value)
+    }
+
+    fn wait_until_closed(&mut self, server: usize) -> Step {
+        self.wait_until(|stage| stage.marks(server).closed > Stamp::default())
+    }
+
+    /// Leaves a purged value on the spare node, which cannot drain it.
+    fn strand_purged_value(&mut self) -> Step {
+        self.begin_move()?;
+        let value = self.value();
+        self.send_to_all(&value);
+        self.send(&[self.spare], Source::FirstHand, &value);
+        assert!(self.holds(self.spare));
+        self.cut(&[], &[self.spare]);
+        self.abort_move();
+        self.delete_and_purge()
+    }
+}
+
+/// One replica misses a delete, and is cut off once the proof has begun.
+pub fn a_replica_lags(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.pause(&[c]);
+    let tombstone = stage.hold_back_delete();
+    stage.send(&[a, b], Source::FirstHand, &tombstone);
+    stage.wait_until_closed(a)?;
+    stage.wait_until_closed(b)?;
+    stage.cut(&[], &[c]);
+    stage.wait(1_000)
+}
+
+/// A delete reaches the last replica to close, after the others have compared with it.
+pub fn a_delete_reaches_an_open_replica(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.pause(&[b]);
+    let tombstone = stage.hold_back_delete();
+    stage.wait(1_000)?;
+    stage.pause(&[a, c]);
+    stage.send(&[b], Source::FirstHand, &tombstone);
+    stage.wait(1_000)
+}
+
+/// A delete from below the floor reaches one replica that has the key.
+pub fn a_delete_arrives_below_the_floor(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    let tombstone = stage.hold_back_delete();
+    stage.wait(1_000)?;
+    stage.pause(&[b, c]);
+    stage.send(&[a], Source::FirstHand, &tombstone);
+    stage.wait(1_000)
+}
+
+/// A reader writes a tombstone back to a replica that has closed it, but has yet to merge the value
+/// that it deletes.
+pub fn a_tombstone_is_written_back_before_the_merge(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.pause(&[b, c]);
+    let (value, tombstone) = (stage.value(), stage.tombstone());
+    stage.demand_proof();
+    stage.wait_until_closed(a)?;
+    stage.pause(&[a, b, c]);
+    stage.send(&[b], Source::FirstHand, &value);
+    stage.send(&[c], Source::FirstHand, &tombstone);
+    stage.cut(&[b], &[]);
+    stage.complete(Level::Quorum, Action::Get)?;
+    stage.cut(&[c], &[c]);
+    stage.pause(&[b, c]);
+    stage.wait(1_000)?;
+    stage.complete(Level::Quorum, Action::Get)
+}
+
+/// A purged value arrives at a replica that has just restarted.
+pub fn a_purged_value_arrives_after_a_restart(stage: &mut Stage) -> Step {
+    let [a, ..] = stage.replicas;
+    let value = stage.purged_value()?;
+    stage.pause(&[a]);
+    stage.restart(a, false)?;
+    stage.send(&[a], Source::FirstHand, &value);
+    stage.wait(200)
+}
+
+/// A touch that read a value before its delete brings the record after the purge.
+pub fn a_purged_value_is_renewed(stage: &mut Stage) -> Step {
+    let mut value = stage.purged_value()?;
+    value.record.head.expiry = Some(stage.renewal(&value));
+    stage.send(&[stage.replicas[0]], Source::Repair, &value);
+    stage.wait(200)
+}
+
+/// A touch reaches the last replica that still has an expired value.
+pub fn an_expired_value_is_renewed(stage: &mut Stage) -> Step {
+    let [a, b, _] = stage.replicas;
+    let value = stage.mint(0, true, Some(10));
+    stage.send_to_all(&value);
+    stage.wait_until(|stage| stage.marks(b).merged > Stamp::default())?;
+    stage.pause(&[b]);
+    stage.wait_until(|stage| !stage.holds(a))?;
+    let touch = Touch {
+        bucket: value.bucket,
+        key: value.key.clone(),
+        version: value.record.head.version,
+        expiry: stage.renewal(&value),
+    };
+    stage.world.note(b, &[Mutation::Touch(touch)]);
+    stage.wait(200)
+}
+
+/// A hint of a purged value reaches a future replica.
+pub fn a_purged_value_reaches_a_future_replica(stage: &mut Stage) -> Step {
+    let value = stage.purged_value()?;
+    stage.begin_move()?;
+    stage.send(&[stage.spare], Source::Handoff, &value);
+    stage.world.schedule(200_000, Event::ListsClose);
+    stage.wait(200)
+}
+
+/// A former replica drains a purged value.
+pub fn a_former_replica_drains_a_purged_value(stage: &mut Stage) -> Step {
+    stage.strand_purged_value()?;
+    stage.cut(&[], &[]);
+    stage.wait_until(|stage| !stage.holds(stage.spare))?;
+    stage.wait(200)
+}
+
+/// A former replica regains the range before it has drained a purged value.
+pub fn a_former_replica_regains_a_purged_value(stage: &mut Stage) -> Step {
+    stage.strand_purged_value()?;
+    stage.begin_move()?;
+    stage.cut(&[], &[]);
+    stage.world.schedule(1_000_000, Event::ListsClose);
+    stage.wait(1_000)
+}

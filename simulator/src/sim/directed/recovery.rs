@@ -1,0 +1,143 @@
+//! Scripts in which a replica loses a record to corruption or to a torn log.
+#![expect(clippy::missing_errors_doc, reason = "see `Step`")]
+
+use super::{PUT, Stage, Step};
+use crate::sim::background::Asked;
+use crate::sim::scenario::Scenario;
+use crate::sim::workload::Action;
+use crate::sim::world::{GROUP, key_bytes};
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{Answer, Read, Source};
+use annulet_protocol::metadata::BucketCommand;
+use annulet_replica::repair::corruption::CorruptionRepair;
+
+/// Time enough to restore a corrupt record, in milliseconds.
+const RESTORE_MS: u64 = 3_500;
+
+impl Stage {
+    /// Puts a value that the last replica misses, and that neither a hint nor anti-entropy spreads.
+    fn put_at_two(&mut self) -> Step {
+        for at in &mut self.world.servers {
+            at.replica.hint_bytes_max = 0;
+        }
+        self.pause(&self.replicas.clone());
+        self.cut(&[self.replicas[2]], &[]);
+        self.complete(Level::Quorum, PUT)
+    }
+
+    /// A node's answer to a read of the key.
+    fn answer_of(&self, server: usize) -> (NodeId, Answer) {
+        let at = &self.world.servers[server];
+        let moment = at.moment(self.world.server_ms(server));
+        let read = Read::new(GROUP, key_bytes(0));
+        let asked = [(at.view.ordinal(), &read)];
+        let answer = at.replica.read(&at.store, moment, asked).answers.pop();
+        (at.replica.node, answer.expect("one answer for each read"))
+    }
+
+    /// A node proposes an epoch.
+    fn create_bucket(&mut self, server: usize, name: &str) {
+        let command = BucketCommand::Create(Bucket::new(0, name));
+        let change = self.world.new_change(command);
+        self.world.begin_change(server, change);
+    }
+}
+
+/// One of the two replicas with a value loses it to a torn log, and the other is unreachable.
+pub fn a_log_is_torn(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.put_at_two()?;
+    stage.cut(&[b], &[b]);
+    stage.restart(a, true)?;
+    assert!(!stage.holds(a));
+    stage.pause(&[c]);
+    stage.wait(1_000)?;
+    stage.complete(Level::Quorum, Action::Get)
+}
+
+/// The same, where the value is lost to corruption.
+pub fn a_record_is_corrupt(stage: &mut Stage) -> Step {
+    let [a, b, _] = stage.replicas;
+    stage.put_at_two()?;
+    stage.cut(&[b], &[b]);
+    stage.corrupt(a);
+    stage.wait(RESTORE_MS)?;
+    stage.complete(Level::Quorum, Action::Get)
+}
+
+/// A record is corrupted after its replica acknowledged it, and before the write completes.
+pub fn a_record_is_corrupted_during_its_write(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.pause(&[a, b, c]);
+    stage.cut(&[b, c], &[]);
+    stage.call(Level::Quorum, PUT);
+    stage.wait(20)?;
+    stage.corrupt(a);
+    stage.wait(500)?;
+    stage.cut(&[c], &[]);
+    stage.wait(RESTORE_MS)?;
+    stage.cut(&[b], &[]);
+    stage.complete(Level::Quorum, Action::Get)
+}
+
+/// A live record below the floor is corrupted.
+pub fn an_old_record_is_corrupt(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    stage.complete(Level::All, PUT)?;
+    stage.wait(10)?;
+    stage.demand_proof();
+    stage.wait(1_000)?;
+    stage.pause(&[a]);
+    stage.corrupt(a);
+    stage.wait(RESTORE_MS)?;
+    stage.cut(&[b, c], &[]);
+    stage.complete(Level::One, Action::Get)
+}
+
+/// A corrupt tombstone is fetched again. One replica answers before it has the tombstone, and the
+/// other after it has purged it.
+pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
+    let [a, b, c] = stage.replicas;
+    let (value, tombstone) = (stage.value(), stage.tombstone());
+    stage.send_to_all(&value);
+    stage.send(&[a, c], Source::FirstHand, &tombstone);
+    stage.corrupt(a);
+    let early = stage.answer_of(b);
+    stage.wait_until(|stage| !stage.holds(c))?;
+    let answers = vec![early, stage.answer_of(c)];
+    let (number, now_ms) = (stage.world.next_number(), stage.world.server_ms(a));
+    let at = &mut stage.world.servers[a];
+    let restorer = &mut at.upkeep.restorer;
+    *restorer = CorruptionRepair::new(0);
+    restorer.note(stage.storage_key.clone(), now_ms);
+    let inquiry = restorer.due(&at.view, at.replica.node, now_ms);
+    let asked = Asked::Inquiry(inquiry.expect("it is due at once"), answers);
+    at.upkeep.asked.insert(number, asked);
+    let life = at.life;
+    stage.world.peer_over(a, life, number);
+    stage.wait(200)
+}
+
+/// One of the two voters that decided an epoch loses its vote, and the other is unreachable.
+pub fn a_vote_is_torn(stage: &mut Stage) -> Step {
+    let scenario = Scenario {
+        decides_views: true,
+        ..Scenario::directed()
+    };
+    *stage = Stage::new(scenario, stage.world.options);
+    let view = std::sync::Arc::clone(&stage.world.operator.view);
+    let [a, b, c] = [0, 1, 2].map(|at| stage.world.server_of(view.tip.keepers[at]));
+    stage.cut(&[], &[c]);
+    stage.create_bucket(b, "first");
+    stage.wait_until(|stage| {
+        let part = stage.world.servers[b].part.as_ref();
+        part.is_some_and(|part| part.chain.newest() != view.point())
+    })?;
+    stage.cut(&[], &[b]);
+    stage.restart(a, true)?;
+    stage.wait(1_000)?;
+    stage.create_bucket(c, "second");
+    stage.wait(1_000)
+}

@@ -1,0 +1,174 @@
+//! Deliberate faults in anti-entropy, crash recovery and purging.
+
+use annulet_replica::metadata::Fault as Chain;
+use annulet_replica::rules::Fault as Replica;
+use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
+use annulet_simulator::sim::noticed::noticed_with_repair;
+use annulet_simulator::sim::{Fault, RepairFault as Repair};
+
+/// `repair::directed_scenarios_keep_every_promise` runs the same scripts without a fault.
+fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
+    let Err(violation) = directed::run(script, fault) else {
+        panic!("{fault:?} was not noticed");
+    };
+    assert_eq!(violation.oracle, oracle, "{}", violation.detail);
+}
+
+#[test]
+fn a_write_below_the_closed_mark_that_is_stored_is_noticed() {
+    noticed_with_repair(8, Fault::Replica(Replica::ClosedIgnored), &["resurrected"]);
+}
+
+#[test]
+fn a_late_hint_that_is_stored_is_noticed() {
+    noticed_with_repair(8, Fault::Replica(Replica::LateHintsTaken), &["resurrected"]);
+}
+
+#[test]
+fn a_purged_strong_key_that_looks_unwritten_is_noticed() {
+    noticed_with_repair(1, Fault::Replica(Replica::PurgeForgotten), &["not-applied"]);
+}
+
+#[test]
+fn a_proof_by_a_majority_is_noticed() {
+    let fault = Fault::Replica(Replica::ProvedByMajority);
+    noticed_in(purging::a_replica_lags, fault, "resurrected");
+}
+
+#[test]
+fn a_merge_from_a_replica_that_has_not_closed_is_noticed() {
+    let fault = Fault::Replica(Replica::SourceOpen);
+    noticed_in(
+        purging::a_delete_reaches_an_open_replica,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_floor_that_one_replica_raises_alone_is_noticed() {
+    let fault = Fault::Replica(Replica::FloorAlone);
+    noticed_in(
+        purging::a_delete_reaches_an_open_replica,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_late_write_that_is_merged_into_a_present_key_is_noticed() {
+    let fault = Fault::Repair(Repair::PresentMerged);
+    noticed_in(
+        purging::a_delete_arrives_below_the_floor,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_closed_mark_that_a_crash_loses_is_noticed() {
+    let fault = Fault::Replica(Replica::ClosedVolatile);
+    noticed_in(
+        purging::a_purged_value_arrives_after_a_restart,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_purged_value_that_a_renewal_brings_back_is_noticed() {
+    let fault = Fault::Replica(Replica::JudgedByRenewal);
+    noticed_in(purging::a_purged_value_is_renewed, fault, "resurrected");
+}
+
+#[test]
+fn a_renewal_after_the_closed_mark_has_passed_the_expiry_is_noticed() {
+    let fault = Fault::Replica(Replica::ExpiredRenewed);
+    noticed_in(purging::an_expired_value_is_renewed, fault, "resurrected");
+}
+
+#[test]
+fn a_new_replica_without_the_marks_is_noticed() {
+    let fault = Fault::Replica(Replica::MarksNotInherited);
+    noticed_in(
+        purging::a_purged_value_reaches_a_future_replica,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_late_drain_that_is_stored_is_noticed() {
+    let fault = Fault::Replica(Replica::LateHintsTaken);
+    noticed_in(
+        purging::a_former_replica_drains_a_purged_value,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn an_old_record_that_is_kept_in_a_regained_range_is_noticed() {
+    let fault = Fault::Replica(Replica::OldRecordsKept);
+    noticed_in(
+        purging::a_former_replica_regains_a_purged_value,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_replica_that_serves_before_it_has_recovered_is_noticed() {
+    let fault = Fault::Replica(Replica::UnrecoveredServes);
+    noticed_in(recovery::a_log_is_torn, fault, "lost");
+}
+
+#[test]
+fn a_recovery_from_one_replica_is_noticed() {
+    let fault = Fault::Replica(Replica::RecoveredFromOne);
+    noticed_in(recovery::a_log_is_torn, fault, "lost");
+}
+
+#[test]
+fn a_restore_from_one_replica_is_noticed() {
+    let fault = Fault::Repair(Repair::RestoredFromOne);
+    noticed_in(recovery::a_record_is_corrupt, fault, "lost");
+}
+
+#[test]
+fn a_corrupt_record_that_counts_as_absent_is_noticed() {
+    let fault = Fault::Repair(Repair::CorruptCounted);
+    noticed_in(recovery::a_record_is_corrupt, fault, "lost");
+}
+
+#[test]
+fn a_restore_that_does_not_wait_for_writes_under_way_is_noticed() {
+    let fault = Fault::Repair(Repair::RestoredAtOnce);
+    noticed_in(
+        recovery::a_record_is_corrupted_during_its_write,
+        fault,
+        "lost",
+    );
+}
+
+#[test]
+fn a_corrupt_record_below_the_floor_that_is_not_restored_is_noticed() {
+    let fault = Fault::Replica(Replica::RestoredAboveFloor);
+    noticed_in(recovery::an_old_record_is_corrupt, fault, "lost");
+}
+
+#[test]
+fn a_restore_that_ignores_the_floor_of_an_absent_key_is_noticed() {
+    let fault = Fault::Repair(Repair::RestoredBesideAbsent);
+    noticed_in(
+        recovery::a_tombstone_is_purged_during_its_restore,
+        fault,
+        "resurrected",
+    );
+}
+
+#[test]
+fn a_metadata_voter_that_recovers_from_too_few_is_noticed() {
+    let fault = Fault::Chain(Chain::RecoversEarly);
+    noticed_in(recovery::a_vote_is_torn, fault, "agreement");
+}
