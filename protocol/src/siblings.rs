@@ -213,7 +213,8 @@ impl Siblings {
             .map(|(&actor, &stamp)| Dot { actor, stamp })
     }
 
-    /// The record with a purge floor as its base, and without the siblings that had expired by then.
+    /// The record with a purge floor as its base, and without the siblings that had expired by
+    /// then.
     #[must_use]
     pub fn trimmed(&self, floor: Stamp) -> Self {
         let mut trimmed = self.without_expired(floor.millis());

@@ -165,7 +165,7 @@ impl Metrics {
         metrics.register_traffic();
         metrics.register_upkeep();
         metrics.register_levels();
-        metrics.repair.register(&mut metrics.registry);
+        metrics.repair.add_to(&mut metrics.registry);
         metrics.register_health();
         metrics
     }

@@ -95,6 +95,18 @@ impl RepairStatus {
     ///
     /// It is exact if all replicas reported and agree. Otherwise it is extrapolated from the share
     /// of the ring that the reports cover.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let number = client.buckets().await?[0].number;
+    /// if let Some(size) = client.repair_status().await.bucket_size(number) {
+    ///     println!("{} keys, {} bytes", size.keys, size.bytes);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn bucket_size(&self, bucket: u32) -> Option<BucketSize> {
         let shares = self.reports().flat_map(|report| &report.buckets);
         let (mut ring_ppb, mut keys, mut bytes) = (0, 0, 0);
@@ -114,6 +126,17 @@ impl RepairStatus {
     }
 
     /// The purge delays that any node reports, each once, sorted by bucket number.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// for delay in client.repair_status().await.purge_delays() {
+    ///     println!("bucket {}: {}", delay.bucket, delay.cause.as_str());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn purge_delays(&self) -> Vec<PurgeDelay> {
         let delays = self.reports().flat_map(|report| &report.purge_delays);
         BTreeSet::from_iter(delays.copied()).into_iter().collect()
@@ -137,6 +160,17 @@ impl MemberRepair {
 
     /// The node's longest lag behind a peer, in milliseconds. It is `None` if the node did not
     /// report, or has not compared with each of its peers since it started.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// for member in client.repair_status().await.members {
+    ///     println!("{}: {:?} ms", member.address, member.lag_ms());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn lag_ms(&self) -> Option<u64> {
         let mut lags = self.report.as_ref().ok()?.lags.iter();
         lags.try_fold(0, |longest: u64, lag| {

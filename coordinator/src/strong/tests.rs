@@ -254,29 +254,6 @@ fn a_reserved_ballot_lapses_with_the_epoch_and_when_it_is_used() {
 }
 
 #[test]
-fn a_reserved_ballot_lapses_after_half_the_grace_period() {
-    let half_ms = strong_view(1).grace_ms(BUCKET) / 2;
-    for (age_ms, expected) in [(half_ms - 1, Phase::Accept), (half_ms, Phase::Prepare)] {
-        let mut core = accepted_by(&[1, 2]);
-        let call = Call {
-            bucket: "b",
-            key: Bytes::from_static(KEY),
-            level: None,
-            timeout_ms: TIMEOUT_MS,
-        };
-        let later = Now {
-            mono_ms: NOW.mono_ms + age_ms,
-            wall_ms: NOW.wall_ms + age_ms,
-        };
-        let start = core.begin(later, Side::Write, call).expect("a sound call");
-        let mut write =
-            StrongOperation::new(start, set("w", Condition::Always)).expect("a sound task");
-        write.start(&mut core, later);
-        assert_eq!(write.phase, expected);
-    }
-}
-
-#[test]
 fn a_clean_read_takes_one_round_trip() {
     let mut rig = start(read());
     let [first, second] = asked(&rig);

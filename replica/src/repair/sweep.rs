@@ -1,9 +1,9 @@
 //! The sweep: an incremental scan of a replica's data for long-expired values and corrupt records.
 //!
 //! It drops the value of an expired `lww` or `siblings` record and keeps the header, so that large
-//! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header later.
-//! If a later TTL renewal reached other replicas, repair restores the value. Records of `strong`
-//! buckets are only checked for corruption.
+//! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header
+//! later. If a later TTL renewal reached other replicas, repair restores the value. Records of
+//! `strong` buckets are only checked for corruption.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::unreadable::{self, Part};

@@ -1,5 +1,5 @@
-//! Decides whether this node answers for a key: its bucket, the request's epoch, the key's replicas,
-//! and whether the node is ready to be one of them.
+//! Decides whether this node answers for a key: its bucket, the request's epoch, the key's
+//! replicas, and whether the node is ready to be one of them.
 
 use super::{Moment, Replica};
 use crate::rebalance::ownership::OwnershipChange;

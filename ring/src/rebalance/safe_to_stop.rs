@@ -323,11 +323,13 @@ impl Reason {
                  replicas: background replication sends them shortly"
             ),
             Self::RepairLag(peer, None) => format!(
-                "{} has not yet been compared with the node since it started: try again in a moment",
+                "{} has not yet been compared with the node since it started: try again \
+                 in a moment",
                 place(peer)
             ),
             Self::RepairLag(peer, Some(lag_ms)) => format!(
-                "{} may lack the node's writes of the last {} s: run `annulet cluster repair --wait`",
+                "{} may lack the node's writes of the last {} s: run `annulet cluster repair \
+                 --wait`",
                 place(peer),
                 lag_ms / 1_000
             ),

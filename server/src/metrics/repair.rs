@@ -16,7 +16,7 @@ pub(crate) struct RepairMetrics {
 }
 
 impl RepairMetrics {
-    pub(super) fn register(&self, registry: &mut Registry) {
+    pub(super) fn add_to(&self, registry: &mut Registry) {
         let help = "Records that anti-entropy pulled from other replicas";
         registry.register("repair_records", help, self.records.clone());
         let help = "Bytes of the anti-entropy requests that this node sent, and of their replies";

@@ -1,5 +1,5 @@
-//! The marks and fingerprints of this node's ranges. Only the writer thread changes them, except that
-//! any thread may invalidate the fingerprints of a corrupt range.
+//! The marks and fingerprints of this node's ranges. Only the writer thread changes them, except
+//! that any thread may invalidate the fingerprints of a corrupt range.
 
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};

@@ -133,16 +133,48 @@ impl Client {
 
 impl Repair {
     /// Each node's progress at the last [`Repair::refresh`].
+    ///
+    /// ```no_run
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// for member in client.start_repair(None).await?.members() {
+    ///     println!("{}: {}", member.address, member.state.as_str());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn members(&self) -> &[RepairProgress] {
         &self.members
     }
 
     /// Whether any node was still repairing at the last [`Repair::refresh`].
+    ///
+    /// ```no_run
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// if !client.start_repair(None).await?.is_running() {
+    ///     println!("no node accepted the request");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn is_running(&self) -> bool {
         self.members.iter().any(RepairProgress::is_running)
     }
 
     /// Asks the nodes that are still repairing for their progress.
+    ///
+    /// ```no_run
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let mut repair = client.start_repair(None).await?;
+    /// while repair.is_running() {
+    ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    ///     repair.refresh().await;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn refresh(&mut self) {
         let running = self.members.iter().enumerate();
         let running = running.filter(|(_, member)| member.is_running());
@@ -217,6 +249,10 @@ impl RepairProgress {
 
 impl RepairState {
     /// The name that the CLI prints.
+    ///
+    /// ```
+    /// assert_eq!(annulet::admin::RepairState::Running.as_str(), "running");
+    /// ```
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",
