@@ -60,6 +60,20 @@ bench-bindings: release-bindings ## What the packages of other languages do, bes
 bench-memory: release-bindings ## What processes of other languages hold over two million operations
 	scripts/bench-bindings.sh memory
 
+# These two use the `quick` profile: it keeps the assertions, and the released version that
+# `bench-storage` compares with is built with it.
+MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=compat scripts/python.sh run python -u
+.PHONY: bench-storage soak quick-python
+bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
+	$(MEASURE) benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
+soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
+	scripts/python.sh run pip install --quiet --disable-pip-version-check \
+	    --requirement benchmarks/requirements.txt
+	$(MEASURE) benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
+quick-python: setup rocksdb
+	cargo build --profile $(PROFILE) -p annulet-cli
+	scripts/python.sh install $(PROFILE)
+
 .PHONY: release-bindings
 release-bindings: setup rocksdb
 	cargo build --release -p annulet-cli
@@ -195,11 +209,12 @@ lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := bindings/python compat examples
+PYTHON := benchmarks bindings/python compat examples
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
 	$(STAGE) $@-types scripts/python.sh run mypy --config-file compat/pyproject.toml
+	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file benchmarks/pyproject.toml
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources
 # With private items: a module's text may name its internals, and those links are checked as well.
