@@ -140,7 +140,7 @@ impl World {
             return;
         }
         let holds_hints = self.scenario.repair.is_some_and(|r| r.holds_hints);
-        if !holds_hints || self.settling.is_over {
+        if !holds_hints || self.settling.over_ms.is_some() {
             self.deliver(server);
         }
         self.check_purged(server);
@@ -249,7 +249,9 @@ impl World {
             restorer, damaged, ..
         } = &mut at.upkeep;
         for key in damaged.drain(..) {
-            restorer.note(key, now_ms);
+            if restorer.note(key.clone(), now_ms) {
+                at.fingerprints.note_corrupt(&key);
+            }
         }
         let (view, own) = (std::sync::Arc::clone(&at.view), at.replica.node);
         while let Some(inquiry) = self.servers[server].upkeep.restorer.due(&view, own, now_ms) {

@@ -459,6 +459,7 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
             "floor_inherited",
             "old_record_discarded",
             "late_handoff_refused",
+            "renewed_below_the_floor",
         ],
     ),
     (

@@ -66,8 +66,7 @@ impl World {
         let is_tolerated = self.may_lose_a_disk() || self.operator.torn == Some(server);
         let is_tolerated = is_tolerated && !self.has_lost_a_disk();
         let at = &mut self.servers[server];
-        let loss = if is_torn { Loss::Synced } else { Loss::Async };
-        at.suspects = at.suspects.max(Some(loss));
+        at.suspects = at.suspects.max(Loss::after(is_torn, true, &at.view));
         if !is_torn {
             return self.coverage.hit("recovery", "unclean_stop");
         }

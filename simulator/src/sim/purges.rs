@@ -26,13 +26,8 @@ const LOOKS_MAX: u32 = 30;
 #[derive(Debug, Default)]
 pub(crate) struct Settling {
     looks: u32,
-    /// The replicas have converged and purged.
-    pub(crate) is_over: bool,
-}
-
-/// Whether an `lww` record has no value at this time.
-pub(crate) fn is_dead(head: &Head, at_ms: u64) -> bool {
-    !head.is_live(at_ms)
+    /// When the replicas had converged and purged, by the true clock.
+    pub(crate) over_ms: Option<u64>,
 }
 
 impl Server {
@@ -43,7 +38,7 @@ impl Server {
             Mode::Lww => {
                 let head = held(&self.store, key)?.head;
                 let renewed = head.expiry.map(|expiry| expiry.stamp).unwrap_or_default();
-                is_dead(&head, at_ms).then_some(head.version.stamp.max(renewed))
+                (!head.is_live(at_ms)).then_some(head.version.stamp.max(renewed))
             }
             Mode::Siblings => {
                 let record = held_siblings(&self.store, key)?.record;
@@ -202,7 +197,7 @@ impl World {
             };
             let head = record.head;
             let has_returned = head.version <= dead.version
-                && !is_dead(&head, self.true_ms() + self.oracle.expiry_margin_ms())
+                && head.is_live(self.true_ms() + self.oracle.expiry_margin_ms())
                 && table.lists_epoch(hash.partition(table.partitions)) >= dead.since
                 && record.verify(bucket, &read.key).is_ok();
             has_returned.then(|| format!("s{server} serves {head:?} of {bucket}/{key}: {dead:?}"))
@@ -231,7 +226,7 @@ impl World {
         let is_impaired = self.is_impaired();
         let leftover = || (!is_impaired).then(|| self.leftover()).flatten();
         let Some((oracle, why)) = self.divergence().or_else(leftover) else {
-            self.settling.is_over = true;
+            self.settling.over_ms = Some(self.true_ms());
             return true;
         };
         self.settling.looks += 1;

@@ -20,6 +20,9 @@ use rand::Rng;
 /// How often a node that does not serve yet checks whether it does.
 const POLL_US: Micros = 20_000;
 
+/// More than any clock is off in the quiet phase, once its client has had a reply.
+const SKEW_MS: u64 = 1_000;
+
 /// The background tasks of one node. They are in memory only.
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
@@ -142,7 +145,10 @@ impl World {
         server: usize,
         work: impl FnOnce(&mut AntiEntropy, &Local<'_, super::wal::LoggedStore>) -> T,
     ) -> T {
-        let now_ms = self.server_ms(server);
+        // A strong write that outlives the grace period may end with an unknown outcome. The final
+        // operations must succeed, so nothing as recent as they are is closed.
+        let latest_ms = self.settling.over_ms.map_or(u64::MAX, |ms| ms - SKEW_MS);
+        let now_ms = self.server_ms(server).min(latest_ms);
         let mut logic = std::mem::take(&mut self.servers[server].tasks.logic);
         let at = &self.servers[server];
         let local = Local {

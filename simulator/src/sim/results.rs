@@ -107,6 +107,9 @@ impl World {
                     None => "touched",
                 };
                 self.coverage.hit("outcome", name);
+                if version.stamp <= self.oracle.floor(errand.bucket.number) {
+                    self.coverage.hit("purge", "renewed_below_the_floor");
+                }
                 self.oracle.touched(op, version, expiry);
             }
             Ok(TouchDone { touched: None, .. }) => {

@@ -15,7 +15,7 @@ const SEEDS: Seeds = Seeds {
         repair: true,
     },
     count: 5_000,
-    covered: 200,
+    covered: 120,
     missing: Coverage::missing_of_repair,
 };
 

@@ -7,9 +7,10 @@ use crate::sim::scenario::Scenario;
 use crate::sim::workload::Action;
 use crate::sim::world::{GROUP, key_bytes};
 use annulet_protocol::bucket::Bucket;
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Answer, Read, Source};
+use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::metadata::BucketCommand;
 use annulet_replica::repair::corruption::CorruptionRepair;
 
@@ -96,16 +97,18 @@ pub fn an_old_record_is_corrupt(stage: &mut Stage) -> Step {
     stage.complete(Level::One, Action::Get)
 }
 
-/// A corrupt tombstone is fetched again. One replica answers before it has the tombstone, and the
-/// other after it has purged it.
+/// A corrupt tombstone is fetched again. One answer dates from before the tombstone, and the other
+/// from after its purge.
 pub fn a_tombstone_is_purged_during_its_restore(stage: &mut Stage) -> Step {
     let [a, b, c] = stage.replicas;
     let (value, tombstone) = (stage.value(), stage.tombstone());
     stage.send_to_all(&value);
-    stage.send(&[a, c], Source::FirstHand, &tombstone);
-    stage.corrupt(a);
     let early = stage.answer_of(b);
+    stage.send_to_all(&tombstone);
+    stage.wait_until(|stage| stage.marks(a).merged > Stamp::default())?;
+    stage.pause(&[a]);
     stage.wait_until(|stage| !stage.holds(c))?;
+    stage.corrupt(a);
     let answers = vec![early, stage.answer_of(c)];
     let (number, now_ms) = (stage.world.next_number(), stage.world.server_ms(a));
     let at = &mut stage.world.servers[a];
