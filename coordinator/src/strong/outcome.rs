@@ -54,8 +54,8 @@ pub enum Resolved<V = String> {
     },
     /// The write was not applied and never will be.
     NotApplied,
-    /// The outcome can no longer be determined, because too many later writes of the key followed.
-    /// The write will not be applied from now on.
+    /// The outcome can no longer be determined, because too many later writes of the key followed,
+    /// or the write is older than the bucket's grace period. It will not be applied from now on.
     Forgotten,
 }
 
@@ -127,7 +127,8 @@ impl StrongOperation {
             }
             (Task::Write(_), Verdict::Forgotten) => {
                 let why = "cannot tell whether the write was applied, because too many later \
-                           writes of the key followed; it was not retried";
+                           writes of the key followed or it outlasted the bucket's grace period; \
+                           it was not retried";
                 let error = Error::new(ErrorKind::Unavailable, why);
                 Err(self.unknown(error))
             }

@@ -269,7 +269,7 @@ impl Histories {
         Ok(())
     }
 
-    /// Whether a floor covers the version from before an operation, or a later one, without a value.
+    /// Whether a floor covers a version without a value that the operation could have seen.
     fn may_be_purged(&self, asked: &Asked, moment: Moment) -> bool {
         let (key, floor) = (asked.key, Ballot::last_of(moment.floor.0));
         let is_covered = |of: KeyId, version| of == key && (asked.floor..=floor).contains(version);

@@ -142,6 +142,8 @@ const STRANDING: u64 = 50;
 const SCANNING: u64 = 10;
 /// In one of so many seeds in which members come and go a cluster grows from its first server on.
 const GROWING: u64 = 10;
+/// In one of so many seeds buckets are deleted while hints for them wait.
+const CHURNING: u64 = 200;
 /// Zones of each of two regions in which members come and go.
 const ZONES: usize = 3;
 
@@ -426,6 +428,9 @@ impl Scenario {
         if seed % SCANNING == 7 {
             self.scan_in_sessions();
         }
+        if seed % CHURNING == CHURNING - 1 && !self.decides_views {
+            self.churn_buckets();
+        }
     }
 
     /// A cluster that begins with one server or two, as all do, while clients are at work: lists
@@ -450,6 +455,15 @@ impl Scenario {
         (self.gap_us, self.timeout_ms_max) = (10_000, 400);
         (self.network.lost, self.trouble_gap_us) = (0.2, 20_000);
         self.troubles.extend([Trouble::ClientDies; 4]);
+    }
+
+    /// Most operations go to buckets that are soon deleted, while some replicas are unreachable.
+    fn churn_buckets(&mut self) {
+        self.only_buckets = &[GROUP, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20];
+        (self.strong, self.only_level, self.timeout_ms_max) = (0.0, None, 100);
+        (self.gap_us, self.trouble_gap_us, self.hurry) = (20_000, 40_000, 1.0);
+        let buckets = [Trouble::AddBucket, Trouble::DeleteBucket];
+        self.troubles = [buckets, [Trouble::Crash; 2]].concat();
     }
 
     /// What a bucket of one replica has is to move, and its owner cannot be reached.
