@@ -31,7 +31,8 @@ DOWN_SECONDS = 10
 SAMPLE_SECONDS = 5
 PERCENTILES = {"p50": 0.5, "p99": 0.99, "max": 1.0}
 METRICS = ("purged_records_total", "repair_records_total", "repair_lag_seconds", "store_keys")
-# Disk use is flat if its peak in the last quarter is at most this multiple of that in the third.
+# Disk use is flat if its mean in the last quarter is at most this multiple of that in the third.
+# A peak would depend on whether a sample falls into a compaction.
 GROWTH_MAX = 1.1
 # A shorter run has too few compactions in a quarter to judge that.
 JUDGED_MINUTES = 20
@@ -154,7 +155,7 @@ class Soak:
         for node in NODES:
             sizes = [sample[f"node{node}_file_bytes"] / MIB for sample in self.samples]
             third, fourth = sizes[len(sizes) // 2 : -len(sizes) // 4], sizes[-len(sizes) // 4 :]
-            flat &= max(fourth) <= GROWTH_MAX * max(third)
+            flat &= statistics.mean(fourth) <= GROWTH_MAX * statistics.mean(third)
             print(
                 f"node {node}, third and last quarter: "
                 f"peak {max(third):.1f} and {max(fourth):.1f} MiB, "
