@@ -125,10 +125,10 @@ impl Server {
         let chain = chain_of(&config, first, node, &tls, &*engine).await?;
         let view = Arc::clone(chain.view());
         let membership = Membership::of(&config, folder.identity(), &view);
-        let ranges = open_ranges(&mut folder, &*engine, &view)?;
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
         let tls = Arc::new(tls);
         let listener = listener.map_or_else(|| listen(&config.listen), Ok)?;
+        let ranges = open_ranges(&mut folder, &*engine, &view)?;
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
         let parts = Parts {

@@ -43,6 +43,8 @@ const HURRY_RECOVERY: u64 = 20;
 const SCANS_AT_ONCE: usize = 32;
 /// A full repair gives up after this many passes with failures.
 const FULL_PASSES_MAX: u32 = 10;
+/// A range that a replica has not indexed after this many milliseconds is taken to be unreadable.
+const STALL_MS: u64 = 120_000;
 /// A larger change of the wall clock against the monotonic clock counts as a jump.
 const JUMP_MS: u64 = 2_000;
 
@@ -181,6 +183,8 @@ struct Full {
     /// The ranges that are still to be scanned. `None`: they have not been listed yet.
     scans: Option<VecDeque<RangeId>>,
     passes: u32,
+    /// The fewest ranges that failed in a pass, and when that pass ended.
+    best: Option<(usize, u64)>,
 }
 
 impl Full {
@@ -314,6 +318,7 @@ impl AntiEntropy {
             buckets,
             scans: None,
             passes: 0,
+            best: None,
         });
         report
     }
@@ -421,7 +426,16 @@ impl AntiEntropy {
             // Ranges that peers are still indexing will succeed later.
             full.passes += u32::from(!findings.hurry || !findings.silent.is_empty());
             full.report.failed = failed.len() as u64;
-            full.report.finished = failed.is_empty() || full.passes >= FULL_PASSES_MAX;
+            let best = full
+                .best
+                .take()
+                .filter(|(fewest, _)| *fewest <= failed.len());
+            let (_, progressed_ms) = *full
+                .best
+                .insert(best.unwrap_or((failed.len(), local.mono_ms)));
+            let is_stalled = progressed_ms + STALL_MS <= local.mono_ms;
+            full.report.finished =
+                failed.is_empty() || full.passes >= FULL_PASSES_MAX || is_stalled;
             hurry |= !full.report.finished;
         }
         self.peers.end_cycle(&findings);

@@ -206,6 +206,8 @@ impl Writer {
             .maintain(&store, shared.moment(&at), fingerprints, work)?;
         if !done.batch.is_empty() {
             store.write(done.batch)?;
+            // A long unsynced tail could tear in the middle, which looks like corruption.
+            self.unsynced.get_or_insert_with(clock::now);
         }
         if let Some(marks) = done.marks {
             self.sync()?;

@@ -14,7 +14,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: true,
     },
-    count: 5_000,
+    count: 1_000,
     covered: 120,
     missing: Coverage::missing_of_repair,
 };

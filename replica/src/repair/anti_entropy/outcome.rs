@@ -2,7 +2,7 @@
 
 use super::lag::Peers;
 use super::pass::{Compared, Pass};
-use super::{Findings, Local, Timing};
+use super::{Findings, Local, STALL_MS, Timing};
 use crate::rebalance::stream::is_lost;
 use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::Marks;
@@ -80,7 +80,8 @@ impl Policy<'_> {
         let is_due = due.is_some_and(|due| own.floor < due && due <= latest);
         let is_open = own.closed > own.floor;
         let delay = self.delay(local, compared, grace_ms);
-        if let Some((cause, node)) = delay.filter(|_| is_due || is_open) {
+        let reported = delay.or_else(|| self.unindexed(local, compared));
+        if let Some((cause, node)) = reported.filter(|_| is_due || is_open) {
             let delay = PurgeDelay::new(range.bucket, cause, node);
             findings.delays.insert(delay);
         }
@@ -99,6 +100,23 @@ impl Policy<'_> {
         };
         let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
         local.replica.advance(own, &reports, closing)
+    }
+
+    /// A peer that has long had no fingerprint for a range, so that no round can end.
+    fn unindexed<S>(
+        &self,
+        local: &Local<'_, S>,
+        compared: &Compared,
+    ) -> Option<(Cause, Option<NodeId>)> {
+        let (peer, _) = compared.peers.iter().find(|(peer, report)| {
+            let pulled_ms = self.peers.pulled_ms(*peer, compared.range);
+            let since_ms = pulled_ms.or(self.peers.reachable_since_ms(*peer));
+            report
+                .state
+                .is_some_and(|state| state.fingerprint.is_none())
+                && since_ms.is_some_and(|ms| ms + STALL_MS <= local.mono_ms)
+        })?;
+        Some((Cause::Unrepaired, Some(*peer)))
     }
 
     /// Why this replica does not start a round for a range now.

@@ -27,7 +27,7 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 const POINTERS_BYTES: u64 = 2 << 20;
 /// Files straight out of memory that compaction waits for.
 const NEWEST_FILES: i32 = 8;
-const INFO_LOG_BYTES_MAX: usize = 1 << 20;
+const INFO_LOG_BYTES_MAX: usize = 256 << 10;
 const INFO_LOGS_MAX: usize = 4;
 const BACKGROUND_JOBS_MAX: usize = 4;
 

@@ -172,3 +172,25 @@ fn a_full_repair_finds_a_record_that_vanished_from_the_disk() {
     let full = cluster.report(1).full_repair.unwrap();
     assert_eq!((full.finished, full.failed), (true, 4));
 }
+
+#[test]
+fn a_range_that_a_peer_never_indexes_fails_a_full_repair_and_shows_as_a_delay() {
+    let mut cluster = filled(10);
+    cluster.put(&REPLICAS, (LWW, "0"), None, None);
+    let (key, _) = cluster.nodes[&3].store.entries(Family::Records).remove(0);
+    cluster.node(3).fingerprints.note_corrupt(&key);
+    cluster.node(1).logic.start_full_repair(Some(LWW));
+    // Node 3 answers, but never scans.
+    for _ in 0..2 * STALL_MS / 1_000 {
+        cluster.now_ms += 1_000;
+        cluster.work(1);
+    }
+    let report = cluster.report(1);
+    let full = report.full_repair.unwrap();
+    assert_eq!((full.finished, full.failed), (true, 1));
+    let cause = annulet_protocol::repair::status::PurgeDelayCause::Unrepaired;
+    assert_eq!(
+        report.purge_delays,
+        [PurgeDelay::new(LWW, cause, Some(NodeId(3)))]
+    );
+}
