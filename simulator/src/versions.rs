@@ -24,6 +24,7 @@ const KINDS: &[&str] = &[
     "operations",
     "outcome",
     "question",
+    "repair",
     "results",
 ];
 

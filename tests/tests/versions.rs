@@ -9,8 +9,10 @@
 
 use annulet_protocol::codec::{self, DecodeError, encode};
 use annulet_protocol::metadata::EpochRecord;
+use annulet_protocol::repair::status::{FullRepair, RepairReport, RepairRequest};
 use annulet_protocol::session::Token;
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::status::CompactReply;
 use annulet_simulator::versions::{NEWS, Tree, Variant, is_kind, later};
 use annulet_tests::decoders::{DECODERS, Shape, seeds};
 use serde::Serialize;
@@ -56,6 +58,12 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     ("hints_report", |bytes| again(codec::decode_hints(bytes))),
     ("status_report", |bytes| again(codec::decode_status(bytes))),
     ("stop_reply", |bytes| again(codec::decode_stop_reply(bytes))),
+    ("compact_reply", |bytes| again(CompactReply::decode(bytes))),
+    ("repair_report", |bytes| again(RepairReport::decode(bytes))),
+    ("repair_request", |bytes| {
+        again(RepairRequest::decode(bytes))
+    }),
+    ("full_repair", |bytes| again(FullRepair::decode(bytes))),
     ("siblings", |bytes| Ok(Siblings::decode(bytes)?.encode())),
     ("session", |bytes| {
         let token = Token::decode(&[SESSION, bytes].concat())?;
@@ -219,7 +227,8 @@ fn kinds_that_a_later_version_adds_are_taken_as_unknown() {
         }
     }
     let all = "bucket_request.command chain_reply.answer chain_request.question \
-               member_request.command recover_reply.outcome reply.results request.operations";
+               member_request.command recover_reply.outcome reply.results \
+               reply.results.repair request.operations request.operations.repair";
     assert_eq!(Vec::from_iter(kinds).join(" "), all);
 }
 

@@ -337,10 +337,9 @@ impl Reason {
                 "the node has yet to drain {arcs} token ranges that it no longer replicates: this \
                  proceeds automatically while their replicas are up"
             ),
-            Self::Undecided => {
-                "the node does not yet know the outcome of a metadata change: try again in a moment"
-                    .into()
-            }
+            Self::Undecided => "the node does not yet know the outcome of a metadata change: try \
+                                again in a moment"
+                .into(),
         }
     }
 }

@@ -177,7 +177,10 @@ async fn with_every_owner_cut_off_a_write_is_taken_and_reaches_them_after() {
     for node in &others {
         cluster.restart(*node).await;
     }
-    assert_eq!(value(&bucket, "k", Level::Available).await.unwrap(), last);
+    until("the servers that hold it answer", async || {
+        value(&bucket, "k", Level::Available).await.unwrap() == last
+    })
+    .await;
     client.close().await;
     cut(&cluster, &owners, Passage::Open);
     let looker = cluster.client().await;

@@ -3,6 +3,7 @@
 use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
+use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -188,9 +189,10 @@ async fn a_write_is_not_applied_when_no_server_can_be_reached() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_was_away_is_repaired_by_reads() {
-    // Nobody keeps for it what it misses, so that reads alone can bring it.
+    // Without hints and anti-entropy, only reads can bring it what it misses.
     let mut cluster = Cluster::start_with(Options {
-        limits: "hint_bytes = 0".into(),
+        limits: "hint_bytes = 0\nrepair_ms = 600000".into(),
+        relays: true,
         ..Options::servers(3)
     })
     .await;
@@ -200,11 +202,7 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
         .put_with("k", "old", &write_at(Level::All))
         .await
         .unwrap();
-    assert!(
-        cluster.stop(2),
-        "a graceful stop ends well: {}",
-        cluster.log(2)
-    );
+    cluster.relay(2).set(Passage::Refused);
     // The write itself goes on looking for the third owner until its deadline; let that pass.
     let limit = Duration::from_millis(100);
     let write = WriteOptions {
@@ -213,13 +211,12 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
     };
     bucket.put_with("k", "new", &write).await.unwrap();
     tokio::time::sleep(limit).await;
-    cluster.restart(2).await;
-    let entry = bucket
-        .get_with("k", &read_at(Level::All))
-        .await
-        .unwrap()
-        .unwrap();
-    assert_eq!(entry.value, "new");
+    cluster.relay(2).set(Passage::Open);
+    until("all replicas answer", async || {
+        let entry = bucket.get_with("k", &read_at(Level::All)).await;
+        entry.is_ok_and(|entry| entry.unwrap().value == "new")
+    })
+    .await;
     until("a repair is sent", async || client.statistics().repairs > 0).await;
     cluster.kill(0);
     cluster.kill(1);

@@ -1,7 +1,7 @@
 //! Anti-entropy between real servers, with no hints and no read repair.
 
 use annulet::{BucketOptions, Level, Mode, ReadOptions, WriteOptions};
-use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
+use annulet_tests::cluster::calls::{read_at, until, until_within};
 use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
 use bytes::Bytes;
 use std::time::Duration;
@@ -11,10 +11,11 @@ fn keys(count: usize) -> impl Iterator<Item = Bytes> {
 }
 
 /// Options for thousands of writes at once.
-fn patient(level: Level) -> WriteOptions {
+fn patient(level: Option<Level>) -> WriteOptions {
     WriteOptions {
         timeout: Some(PATIENCE),
-        ..write_at(level)
+        level,
+        ..WriteOptions::default()
     }
 }
 
@@ -49,7 +50,7 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
     for (name, count) in counts {
         let bucket = admin.bucket(name);
         let rows = keys(count).zip(keys(count));
-        for written in bucket.multi_put_with(rows, &patient(Level::Quorum)).await {
+        for written in bucket.multi_put_with(rows, &patient(None)).await {
             written.unwrap();
         }
         bucket.delete("deleted").await.unwrap();
@@ -90,7 +91,7 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
 async fn equal_replicas_exchange_no_records_after_a_clean_restart() {
     let mut cluster = start_without_hints().await;
     let client = cluster.client().await;
-    let all = patient(Level::All);
+    let all = patient(Some(Level::All));
     let rows = keys(5_000).zip(keys(5_000));
     for written in client.bucket("default").multi_put_with(rows, &all).await {
         written.unwrap();

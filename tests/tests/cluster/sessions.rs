@@ -28,6 +28,8 @@ mode = "siblings"
 async fn start() -> Cluster {
     let options = Options {
         relays: true,
+        // Anti-entropy must not update the replicas that the tests keep stale.
+        limits: "repair_ms = 600000".into(),
         ..Options::servers(3)
     };
     let mut cluster = Cluster::prepared(options);

@@ -271,7 +271,7 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
     let owners = encode(&request(vec![Operation::Hint(one)]));
     let owners = crowded(&owners, b"\x91\x02", b"\x02");
     seeds.add("request", "owners", owners);
-    let news = changed(&encode(&hello()), b"\x8a", b"\x8b\xa4news\x91\x01");
+    let news = changed(&encode(&hello()), b"\x8b", b"\x8c\xa4news\x91\x01");
     seeds.add(
         "hello",
         "unknown_field",
