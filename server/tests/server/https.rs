@@ -122,6 +122,7 @@ async fn values_are_read_as_they_were_written_over_both_versions_of_http() {
 #[tokio::test]
 async fn every_endpoint_asks_for_its_role() {
     let cluster = Cluster::start().await;
+    eventually(async || cluster.caller("").await.get("/readyz").await.status == 200).await;
     let hello = hello(NODE);
     let operations = codec::encode(&request(vec![get("a")]));
     for (role, data, hellos, metrics) in [

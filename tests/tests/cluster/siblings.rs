@@ -253,7 +253,7 @@ async fn a_bucket_with_a_merge_gives_one_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_one_owner_alone_has_it_sends_on_by_itself() {
-    let mut cluster = start("spread_after_ms = 500\n").await;
+    let mut cluster = start("spread_after_ms = 500\nrepair_ms = 3600000\n").await;
     let client = cluster.client().await;
     let own = owners(&client.view(), &client.bucket("carts"), "k");
     // Two owners hang while one takes the value. Then the client is gone at once, and with it what
@@ -273,16 +273,18 @@ async fn what_one_owner_alone_has_it_sends_on_by_itself() {
         written.unwrap()
     });
     assert_eq!(put.join().unwrap().siblings, 1);
-    for node in &own[1..] {
-        cluster.kill(*node);
+    // It knows so after a restart of its own, too. It starts last, so that the others usually find
+    // nothing when they compare at their start.
+    own.iter().for_each(|node| cluster.kill(*node));
+    for node in own.iter().rev() {
         cluster.restart(*node).await;
     }
-    // It knows so after a restart of its own, too.
-    cluster.kill(own[0]);
-    cluster.restart(own[0]).await;
-    let (address, tls) = (cluster.address(own[0]), wire::tls(&cluster, Some("tester")));
     until("the value is sent on", async || {
-        wire::metric(&address, &tls, "annulet_spread_total").await >= 2.0
+        let mut copies = wire::metric_of(&cluster, own[0], "annulet_spread_total").await;
+        for node in &own[1..] {
+            copies += wire::metric_of(&cluster, *node, "annulet_repair_records_total").await;
+        }
+        copies >= 2.0
     })
     .await;
     cluster.kill(own[0]);
