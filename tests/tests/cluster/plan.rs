@@ -167,10 +167,10 @@ async fn a_server_is_safe_to_stop_only_while_its_quorums_do_without_it() {
         .map(|node| id_of(&admin, &cluster.address(node)))
         .collect();
     // A bucket of one replica can do without none of its owners.
-    assert_eq!(
-        reasons(&admin, ids[0]).await,
-        [StopReasonKind::Quorum].into()
-    );
+    until_within(MOVES, "only the quorum is in the way", async || {
+        reasons(&admin, ids[0]).await == [StopReasonKind::Quorum].into()
+    })
+    .await;
     admin.delete_bucket("single").await.unwrap();
     until_within(
         MOVES,

@@ -1,6 +1,6 @@
 //! Anti-entropy between real servers, with no hints and no read repair.
 
-use annulet::{BucketOptions, Level, Mode, ReadOptions, WriteOptions};
+use annulet::{BucketOptions, Client, Level, Mode, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, until_within};
 use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
 use bytes::Bytes;
@@ -46,20 +46,27 @@ async fn a_replica_that_missed_writes_gets_them_in_every_mode() {
     for (name, _) in counts {
         admin.bucket(name).put("deleted", "v").await.unwrap();
     }
+    admin.close().await;
     assert!(cluster.stop(2));
-    for (name, count) in counts {
-        let bucket = admin.bucket(name);
-        let rows = keys(count).zip(keys(count));
-        for written in bucket.multi_put_with(rows, &patient(None)).await {
-            written.unwrap();
+    // The writer's retries end with its runtime, or they would reach the restarted server.
+    let profile = cluster.profile();
+    let write = async move {
+        let client = Client::connect(profile).await.unwrap();
+        for (name, count) in counts {
+            let bucket = client.bucket(name);
+            let rows = keys(count).zip(keys(count));
+            for written in bucket.multi_put_with(rows, &patient(None)).await {
+                written.unwrap();
+            }
+            bucket.delete("deleted").await.unwrap();
         }
-        bucket.delete("deleted").await.unwrap();
-    }
+    };
+    let writer = move || tokio::runtime::Runtime::new().unwrap().block_on(write);
+    tokio::task::spawn_blocking(writer).await.unwrap();
     until("the lag shows", async || {
         wire::metric_of(&cluster, 0, "annulet_repair_lag_seconds").await >= 1.0
     })
     .await;
-    admin.close().await;
 
     cluster.restart(2).await;
     until_compared(&cluster, 2).await;

@@ -7,7 +7,7 @@ use annulet::{
 use annulet_protocol::session::SESSION_KEYS_MAX;
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
-use annulet_tests::cluster::{Cluster, Options};
+use annulet_tests::cluster::{Cluster, Options, wire};
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
@@ -35,6 +35,12 @@ async fn start() -> Cluster {
     let mut cluster = Cluster::prepared(options);
     cluster.write_cluster_file(1, CARTS);
     cluster.start_all().await;
+    for node in 0..3 {
+        until("the comparison at startup", async || {
+            wire::metric_of(&cluster, node, "annulet_repair_bytes_total").await > 0.0
+        })
+        .await;
+    }
     cluster
 }
 
