@@ -8,17 +8,15 @@
 //! it, and continue.
 
 use super::put::check_context;
-use super::read::{SiblingsDone, SiblingsRead};
+use super::read::{SiblingsDone, SiblingsRead, before_overwrite};
 use crate::Coordinator;
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::lww::write::{WriteDone, WriteOperation};
 use crate::sequence::{Joined, Link, ROUND, Sequence};
-use annulet_protocol::level::Level;
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::view::View;
-use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -66,18 +64,8 @@ impl Sequence<Deleting> {
     /// `InvalidInput` if the level asks for more owners than there are; nothing was sent.
     pub fn delete(start: OpContext, floor: Option<Known>) -> Result<Self> {
         let refuse = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let owners = start.owners();
-        start.quorum(Side::Write, &owners).map_err(refuse)?;
-        let level = match start.level {
-            Level::All | Level::EachQuorum => start.level,
-            Level::Explicit { read, .. } if usize::from(read) > owners.count() / 2 => start.level,
-            Level::Explicit { .. }
-            | Level::One
-            | Level::Quorum
-            | Level::LocalQuorum
-            | Level::Available => Level::Quorum,
-        };
-        let read = SiblingsRead::new(start.at(level), true).map_err(refuse)?;
+        let reading = before_overwrite(&start).map_err(refuse)?;
+        let read = SiblingsRead::new(reading, true).map_err(refuse)?;
         let deleting = Deleting {
             start,
             seen: match floor {

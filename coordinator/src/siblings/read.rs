@@ -8,11 +8,13 @@ use crate::read::Reading;
 use crate::read::replies::{Asked, Replies};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Source};
 use annulet_protocol::session::Known;
 use annulet_protocol::siblings::message::{Found, Merge};
 use annulet_protocol::siblings::{Sibling, Siblings};
 use annulet_ring::placement::replicas::Nodes;
+use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 /// One get or exists.
@@ -206,4 +208,23 @@ impl Replies for Records {
     fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> SiblingsDone {
         SiblingsDone::of(self.together(), start, core.judged_ms(now), with_value)
     }
+}
+
+/// The context for the read that precedes a delete or a touch: at `quorum`, or at the write's own
+/// level if that asks more replicas.
+///
+/// # Errors
+/// `InvalidInput` if the write's level needs more replicas than exist.
+pub(super) fn before_overwrite(start: &OpContext) -> crate::error::Result<OpContext> {
+    let owners = start.owners();
+    start.quorum(Side::Write, &owners)?;
+    Ok(start.at(match start.level {
+        Level::All | Level::EachQuorum => start.level,
+        Level::Explicit { read, .. } if usize::from(read) > owners.count() / 2 => start.level,
+        Level::Explicit { .. }
+        | Level::One
+        | Level::Quorum
+        | Level::LocalQuorum
+        | Level::Available => Level::Quorum,
+    }))
 }

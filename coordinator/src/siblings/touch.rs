@@ -5,15 +5,13 @@
 //! therefore loses no value, at any level. Equal values become one sibling, which removes the
 //! duplicates that concurrent or interrupted touches leave.
 
-use super::read::SiblingsDone;
+use super::read::{SiblingsDone, before_overwrite};
 use crate::client::OpContext;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lww::write::WriteOperation;
 use annulet_protocol::ids::OpId;
-use annulet_protocol::level::Level;
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::siblings::{Sibling, Siblings};
-use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 /// The context for the read of a touch. It asks at least a quorum, because a value from a stale
@@ -30,17 +28,7 @@ pub fn reading(start: &OpContext) -> Result<OpContext> {
         );
         return Err(Error::new(ErrorKind::InvalidInput, why));
     }
-    let owners = start.owners();
-    start.quorum(Side::Write, &owners)?;
-    Ok(start.at(match start.level {
-        Level::All | Level::EachQuorum => start.level,
-        Level::Explicit { read, .. } if usize::from(read) > owners.count() / 2 => start.level,
-        Level::Explicit { .. }
-        | Level::One
-        | Level::Quorum
-        | Level::LocalQuorum
-        | Level::Available => Level::Quorum,
-    }))
+    before_overwrite(start)
 }
 
 /// The writes of one touch.

@@ -3,12 +3,13 @@
 //! A recovering replica still answers, so that all replicas can recover from each other at once.
 
 use super::draft::{Draft, Held};
+use super::rebalance::merge_record;
 use super::strong::decode_register;
-use super::{Admitted, Moment, Place, ReadAnswers, Replica, decode_stored, merge, refusal};
+use super::{Admitted, Moment, Place, ReadAnswers, Replica, refusal};
 use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
-use crate::repair::digest::{Digest, record_dead_at, register_dead_at};
+use crate::repair::digest::{Digest, register_dead_at};
 use crate::repair::fingerprints::Fingerprints;
 use crate::repair::maintenance::standing_in;
 use crate::storage::layout::register;
@@ -19,7 +20,6 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::rebalance::CopiedEntry;
-use annulet_protocol::record::Record;
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States};
 use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
@@ -238,23 +238,7 @@ impl Replica {
         let changed = match StreamedEntry::read(place.bucket.mode, entry) {
             Err(why) => return Ok(Answer::Refused(Refusal::new(RefusalKind::BadChecksum, why))),
             Ok(StreamedEntry::Record(head, value)) => {
-                let current = match (draft.record(key), parse_storage_key(key)) {
-                    (Some(stored), _) => Ok(Some(stored.clone())),
-                    (None, Some((_, bucket, name))) => decode_stored(found, bucket, name),
-                    (None, None) => Ok(None),
-                };
-                current.map(|current| {
-                    let is_news = match &current {
-                        Some(current) => head.freshness(&current.head).is_gt(),
-                        None => record_dead_at(&head) > floor,
-                    };
-                    match value.filter(|_| is_news) {
-                        Some(value) => draft.put(key, &Record { head, value }, current.as_ref()),
-                        None if is_news => merge::put_gone(key, head, draft),
-                        None => {}
-                    }
-                    is_news
-                })
+                merge_record(key, (head, value), Some(floor), found, draft)
             }
             Ok(StreamedEntry::Siblings(record)) => {
                 merge_siblings(store, (key, place), &record, found, draft)

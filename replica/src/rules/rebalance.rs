@@ -10,12 +10,14 @@ use super::strong::decode_register;
 use super::{Admitted, Moment, Place, Replica, decode_stored, merge, refusal};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
+use crate::repair::digest::record_dead_at;
 use crate::repair::marks::Loss;
 use crate::storage::layout::Stored;
 use crate::storage::layout::register::StoredRegister;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::KEY_BYTES_MAX;
@@ -165,7 +167,9 @@ impl Replica {
         };
         let key = &admitted.storage_key;
         let changed = match brought {
-            StreamedEntry::Record(head, value) => copy_record(key, head, value, found, draft),
+            StreamedEntry::Record(head, value) => {
+                merge_record(key, (head, value), None, found, draft)
+            }
             StreamedEntry::Siblings(record) => {
                 copy_siblings(store, (key, place), &record, found, draft)
             }
@@ -249,11 +253,12 @@ pub(super) fn check_key(view: &View, key: &[u8]) -> Result<(KeyHash, u32), Refus
     parsed.map(|(hash, number, _)| (hash, number))
 }
 
-/// Merges a record. Says whether that changed anything.
-fn copy_record(
+/// Merges another replica's `lww` record, and returns whether the stored one changed. An absent key
+/// stays absent if `floor` would purge the record.
+pub(super) fn merge_record(
     key: &Bytes,
-    head: Head,
-    value: Option<Bytes>,
+    (head, value): (Head, Option<Bytes>),
+    floor: Option<Stamp>,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,
 ) -> Result<bool, StoreError> {
@@ -262,8 +267,11 @@ fn copy_record(
         (None, Some((_, bucket, name))) => decode_stored(found, bucket, name)?,
         (None, None) => None,
     };
-    let is_fresher = |stored: &Stored| head.freshness(&stored.head) == Ordering::Greater;
-    if !current.as_ref().is_none_or(is_fresher) {
+    let is_newer = match &current {
+        Some(Stored { head: own, .. }) => head.freshness(own) == Ordering::Greater,
+        None => floor.is_none_or(|floor| record_dead_at(&head) > floor),
+    };
+    if !is_newer {
         return Ok(false);
     }
     match value {
