@@ -15,9 +15,6 @@ use std::time::Duration;
 const START_MAX: Duration = Duration::from_secs(5);
 /// A node that has not answered for this long counts as unreachable.
 pub(super) const SILENT_MS_MAX: u64 = 15_000;
-/// A node reports a request once its current step of anti-entropy ends, which takes at most a
-/// minute. If it has not done so after this long, it restarted between two polls.
-pub(super) const PENDING_MS_MAX: u64 = 120_000;
 
 /// A full repair that was started with [`Client::start_repair`]. Dropping it does not stop the
 /// repair.
@@ -42,8 +39,6 @@ pub struct RepairProgress {
     pub figures: FullRepair,
     /// Why the latest request to the node failed, if it did.
     pub error: Option<String>,
-    /// Whether the node has shown the request in a report.
-    begun: bool,
     /// When the node last answered, in milliseconds since the start.
     answered_ms: u64,
 }
@@ -205,7 +200,6 @@ impl RepairProgress {
             },
             error: answer.as_ref().err().map(|why| why.message().to_owned()),
             figures: answer.unwrap_or_default(),
-            begun: false,
             answered_ms: 0,
         }
     }
@@ -223,22 +217,19 @@ impl RepairProgress {
                 return;
             }
         };
-        let was_away = self.error.take().is_some();
+        self.error = None;
         self.answered_ms = now_ms;
         // A later request includes this one. The numbers start again when the node does.
         match latest.filter(|latest| latest.number >= self.figures.number) {
             Some(latest) => {
-                (self.figures, self.begun) = (latest, true);
+                self.figures = latest;
                 self.state = match (latest.finished, latest.failed) {
                     (false, _) => RepairState::Running,
                     (true, 0) => RepairState::Finished,
                     (true, _) => RepairState::Failed,
                 };
             }
-            None if self.begun || was_away || now_ms >= PENDING_MS_MAX => {
-                self.state = RepairState::Restarted;
-            }
-            None => {}
+            None => self.state = RepairState::Restarted,
         }
     }
 

@@ -1,4 +1,4 @@
-use super::full::{PENDING_MS_MAX, SILENT_MS_MAX};
+use super::full::SILENT_MS_MAX;
 use super::*;
 use annulet_protocol::repair::status::{BucketShare, FullRepair, PurgeDelayCause, RepairLag};
 
@@ -100,8 +100,8 @@ fn the_reports_of_a_node_tell_how_its_repair_ended() {
     let shows = |number, finished, failed| Ok(Some(full(number, finished, failed)));
     let silent = || Err(Error::new(ErrorKind::Unavailable, "down"));
     // The end of an earlier repair is not the end of this one, but the end of a later one is.
-    check(&[(1, shows(1, true, 0))], Running);
-    check(&[(1, Ok(None)), (2, shows(2, true, 0))], Finished);
+    check(&[(1, shows(1, true, 0))], Restarted);
+    check(&[(1, shows(2, true, 0))], Finished);
     check(&[(1, shows(2, false, 9)), (2, shows(3, true, 0))], Finished);
     check(&[(1, shows(2, true, 9))], Failed);
 
@@ -115,5 +115,5 @@ fn the_reports_of_a_node_tell_how_its_repair_ended() {
         Restarted,
     );
     check(&[(1, silent()), (2, Ok(None))], Restarted);
-    check(&[(1, Ok(None)), (PENDING_MS_MAX, Ok(None))], Restarted);
+    check(&[(1, Ok(None))], Restarted);
 }
