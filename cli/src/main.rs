@@ -77,7 +77,7 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
     log_if_asked();
     let runtime = build(builder(threads))?;
     let result = runtime.block_on(dispatch(command, common));
-    // Whatever still runs has nobody to report to; a blocked read of standard input never ends.
+    // Do not wait for the remaining tasks: a read of standard input can block indefinitely.
     runtime.shutdown_background();
     result
 }

@@ -39,7 +39,7 @@ pub trait Engine: Store + Send + Sync {
         Health::default()
     }
 
-    /// Cancels background work for good, which also fails writes and flushes that wait for it.
+    /// Permanently cancels background work, which also fails writes and flushes that wait for it.
     fn cancel(&self) {}
 
     /// The total length of its files, the write-ahead log included.

@@ -9,7 +9,7 @@
 //! | begin | a call starts, once its client's previous call has ended |
 //! | ask | a replica gets the call's read, prepare or accept, and the client gets the answer |
 //! | deliver | a replica gets any earlier accept, and the answer is lost |
-//! | retry | a call stops waiting for acceptances, and goes on to its next ballot |
+//! | retry | a call stops waiting for acceptances, and uses its next ballot |
 //! | give up | a write that another call will resolve ends with an unknown outcome |
 //!
 //! The scenario fixes the ballots, because safety must not depend on how clients choose them.

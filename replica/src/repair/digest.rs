@@ -144,7 +144,7 @@ fn of_register(key: &[u8], acceptor: &Acceptor) -> Digest {
 }
 
 /// The fingerprint leaves out the base and the vector entries that only repeat a live dot. A record
-/// that nobody has overwritten therefore keeps its fingerprint, and need not be rewritten, when the
+/// that was never overwritten therefore keeps its fingerprint, and need not be rewritten, when the
 /// floor passes it.
 fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
     let StoredSiblings { record, marks, .. } = stored;

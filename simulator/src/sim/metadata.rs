@@ -283,7 +283,7 @@ impl World {
         self.take_chain_step(server, step, vote, then);
     }
 
-    /// Writes a step's batch, and goes on once that is durable.
+    /// Writes a step's batch, and continues once the batch is durable.
     pub(crate) fn take_chain_step(
         &mut self,
         server: usize,

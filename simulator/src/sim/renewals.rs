@@ -88,8 +88,8 @@ impl World {
         SiblingsPut::put(start, write, context).map(Machine::PutSiblings)
     }
 
-    /// A put has succeeded. If it belongs to a touch, that goes on.
-    pub(crate) fn renewal_goes_on(&mut self, client: usize, errand: &Errand, record: &Siblings) {
+    /// Continues the touch that a successful put belongs to, if there is one.
+    pub(crate) fn continue_renewal(&mut self, client: usize, errand: &Errand, record: &Siblings) {
         let Action::Renew { touch } = errand.action else {
             return;
         };

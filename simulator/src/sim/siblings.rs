@@ -184,7 +184,7 @@ impl World {
             seen: self.oracle.causal.seen_before(op),
         };
         self.session_saw_siblings(client, key, (&done.record, level), news);
-        self.renewal_goes_on(client, &errand, &done.record);
+        self.continue_renewal(client, &errand, &done.record);
         match done.context {
             Some(context) => {
                 let seen = self.oracle.causal.seen_after(op);

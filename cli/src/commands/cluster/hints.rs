@@ -90,7 +90,7 @@ fn aside_json(view: &View, aside: &HintAside) -> Value {
 }
 
 fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
-    let heading = ["SERVER", "KEEPS", "AT MOST", "SET ASIDE", "WAITING"];
+    let heading = ["SERVER", "KEEPS", "AT MOST", "QUARANTINED", "WAITING"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(|member| match &member.report {
         Ok(report) => {
@@ -131,7 +131,7 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
         aside += report.aside;
         for record in &report.aside_listed {
             remarks.push(format!(
-                "set aside on {address}: {}",
+                "quarantined on {address}: {}",
                 described(view, record)
             ));
         }
@@ -140,11 +140,11 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
             .saturating_sub(report.aside_listed.len() as u64)
         {
             0 => {}
-            more => remarks.push(format!("set aside on {address}: {more} more")),
+            more => remarks.push(format!("quarantined on {address}: {more} more")),
         }
     }
     if aside > 0 {
-        remarks.push(ASIDE_TO_DO.to_owned());
+        remarks.push(QUARANTINE_ADVICE.to_owned());
     }
     remarks
 }
@@ -187,7 +187,7 @@ pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST 
     ASIDE counts quarantined hints, which a replica rejected as corrupt or because it has closed \
     their time for purging. WAITING counts pending hints by target node.";
 
-const ASIDE_TO_DO: &str = "to do: these hints are quarantined (set aside) because a replica \
+const QUARANTINE_ADVICE: &str = "to do: these hints are quarantined because a replica \
     rejected them: they are corrupt, or could resurrect data that was deleted and purged. Restart \
     or replace the nodes that are down. A hint is dropped once all replicas of its key have that \
     write or a newer one. If a hint remains while they are all up, no replica has that write: put \

@@ -60,8 +60,7 @@ pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
     options.set_wal_bytes_per_sync(BYTES_PER_SYNC);
     options.set_bytes_per_sync(BYTES_PER_SYNC);
     options.set_db_write_buffer_size(sizes.write_buffer);
-    // Whoever reads an arc to copy it reads long values one after the other: the system is to read
-    // ahead of that, as it does unless it is told that all reads are at random.
+    // Streaming reads large values in sequence, so keep the kernel's readahead enabled.
     options.set_advise_random_on_open(false);
     options.set_max_open_files(i32::try_from(sizes.open_files).unwrap_or(i32::MAX));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

@@ -92,13 +92,13 @@ fn people_see_how_much_waits_for_whom_and_why_a_server_says_nothing() {
 fn what_was_set_aside_is_told_record_by_record_with_what_to_do() {
     let remarks = remarks(&view(), &members());
     let expected = [
-        "set aside on server-2:1: bucket carts, key user\\n1, since 1970-01-01T00:00:00Z, for \
+        "quarantined on server-2:1: bucket carts, key user\\n1, since 1970-01-01T00:00:00Z, for \
          server-2:1, server 0000000000000009",
-        "set aside on server-2:1: bucket number 8 (deleted), key <1 bytes that are not text>, \
+        "quarantined on server-2:1: bucket number 8 (deleted), key <1 bytes that are not text>, \
          since 18446744073709551615 ms, for server-2:1, server 0000000000000009",
-        "set aside on server-2:1: 1000 more",
+        "quarantined on server-2:1: 1000 more",
         "server-3:1: no answer within 2000 ms",
-        ASIDE_TO_DO,
+        QUARANTINE_ADVICE,
     ];
     assert_eq!(remarks, expected);
     let healthy = [Member {
