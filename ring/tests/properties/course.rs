@@ -717,27 +717,46 @@ proptest! {
         hindered in 0usize..40,
         is_away in any::<bool>(),
     ) {
-        let mut cluster = Cluster::bootstrapped();
-        for (wanted, rounds) in &steps {
-            cluster.ask(wanted);
-            cluster.settle(*rounds).unwrap();
-        }
-        let active = cluster.active().len();
-        let hindered = Some(cluster.active()[hindered % active].id);
-        match is_away {
-            true => cluster.away = hindered,
-            false => cluster.filling = hindered,
-        }
-        // Within three rounds every move is seen to be over that can be.
-        let mut looks = (0..1_000).map(|_| {
-            let before = cluster.view.epoch;
-            cluster.settle(3).unwrap();
-            cluster.view.epoch == before
-        });
-        prop_assert!(looks.any(|rests| rests), "they move for ever");
-        (cluster.away, cluster.filling) = (None, None);
-        let rounds = cluster.settle(10_000).unwrap();
-        prop_assert!(rounds < 10_000, "it is back, or has room, and all goes on");
-        cluster.check_settled();
+        check_moves_end(&steps, hindered, is_away);
     }
+}
+
+#[test]
+fn no_list_is_reordered_back_and_forth_while_moves_wait_for_disk_space() {
+    let steps = [
+        (Wanted::Capacity(0, 5), 2),
+        (Wanted::Join(3, 2, 0), 3),
+        (Wanted::Join(7, 2, 0), 2),
+        (Wanted::Join(2, 0, 0), 4),
+        (Wanted::Capacity(0, 5), 6),
+        (Wanted::Leave(19), 8),
+        (Wanted::Join(1, 1, 0), 0),
+    ];
+    check_moves_end(&steps, 27, false);
+}
+
+/// After `steps`, one member is down or short of disk space. Moves must stop, and resume with it.
+fn check_moves_end(steps: &[(Wanted, usize)], hindered: usize, is_away: bool) {
+    let mut cluster = Cluster::bootstrapped();
+    for (wanted, rounds) in steps {
+        cluster.ask(wanted);
+        cluster.settle(*rounds).unwrap();
+    }
+    let active = cluster.active().len();
+    let hindered = Some(cluster.active()[hindered % active].id);
+    match is_away {
+        true => cluster.away = hindered,
+        false => cluster.filling = hindered,
+    }
+    // Within three rounds every move is seen to be over that can be.
+    let mut looks = (0..1_000).map(|_| {
+        let before = cluster.view.epoch;
+        cluster.settle(3).unwrap();
+        cluster.view.epoch == before
+    });
+    assert!(looks.any(|rests| rests), "the moves never end");
+    (cluster.away, cluster.filling) = (None, None);
+    let rounds = cluster.settle(10_000).unwrap();
+    assert!(rounds < 10_000, "the moves do not resume");
+    cluster.check_settled();
 }

@@ -127,7 +127,7 @@ enum Prospect {
     Open,
     /// When a lost owner is back, or given up with what only it had.
     HeldUp,
-    /// When an owner is back that is away, or another region has replaced one that is lost.
+    /// When a node is back or has disk space again, or another region has replaced a lost one.
     Waits,
 }
 
@@ -187,13 +187,14 @@ pub fn moves<Z: PartialEq>(
                 next: step(have, want, &standing, &zone),
             };
             let answers = |node: &u32| standing(*node).answers();
-            if arrivals(have, &one.next).all(answers)
+            let is_allowed = arrivals(have, &one.next).all(answers)
                 && keeps_quorums(have, &one.next, &standing)
-                && !crowds(have, &one.next, &standing)
-            {
-                let urgency = urgency(have, want, &standing);
-                candidates.push((situation.prospect(&one), urgency, have, one));
-            }
+                && !crowds(have, &one.next, &standing);
+            let prospect = match is_allowed {
+                true => situation.prospect(&one),
+                false => Prospect::Waits,
+            };
+            candidates.push((prospect, urgency(have, want, &standing), have, one));
         }
     }
     let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
@@ -214,12 +215,7 @@ pub fn moves<Z: PartialEq>(
             candidates.push((situation.prospect(&one), Urgency::Leaves, have, one));
         }
     }
-    candidates.retain(|(prospect, ..)| match prospect {
-        Prospect::Open => true,
-        // It leaves room for what is not held up.
-        Prospect::HeldUp => under_way.len() < limits.total,
-        Prospect::Waits => false,
-    });
+    drop_blocked(&mut candidates, under_way.len() < limits.total);
     candidates.sort_by_key(|(prospect, urgency, ..)| (*prospect, *urgency));
     situation.note(&mut budget, under_way);
     let mut chosen = budget.choose(&candidates, true);
@@ -228,6 +224,24 @@ pub fn moves<Z: PartialEq>(
         chosen = budget.choose(&candidates, false);
     }
     chosen
+}
+
+/// Drops the moves that cannot start now. A move that is held up starts only if it leaves room for
+/// others.
+///
+/// The planned order within the lists assumes that all replicas move. While some cannot, each new
+/// plan may reverse the previous one's reordering, so no list is reordered until they can.
+fn drop_blocked(candidates: &mut Vec<Possible<'_>>, has_room: bool) {
+    let is_blocked = |(prospect, urgency, ..): &Possible<'_>| {
+        *prospect == Prospect::Waits && *urgency != Urgency::Order
+    };
+    let reorders = !candidates.iter().any(is_blocked);
+    candidates.retain(|(prospect, urgency, ..)| match prospect {
+        _ if *urgency == Urgency::Order && !reorders => false,
+        Prospect::Open => true,
+        Prospect::HeldUp => has_room,
+        Prospect::Waits => false,
+    });
 }
 
 /// The lists of a plan, without long runs of them that are as the present ones: nearly all are, and
