@@ -215,7 +215,9 @@ impl Replies for LwwReplies {
             core.clock
                 .observe(start.hash, head.version.stamp, now.wall_ms);
         }
-        let live = self.is_live(core, now);
+        // The read has judged it expired, and the clock may have stepped back since.
+        let is_dropped = self.is_gone() && self.record().is_none();
+        let live = self.is_live(core, now) && !is_dropped;
         let record = match core.trusts_digests() {
             true => self.record.as_ref(),
             false => self.record(),

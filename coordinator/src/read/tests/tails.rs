@@ -166,6 +166,19 @@ fn an_owner_that_is_farther_than_those_asked_is_not_tried() {
 }
 
 #[test]
+fn an_expired_record_without_its_value_stays_expired_when_the_clock_steps_back() {
+    let expired = record(5, Some(WALL_MS - 1)).head;
+    let mut rig = get(Level::Quorum);
+    let nodes = asked(&rig);
+    rig.answer(nodes[0].0, Answer::FoundHead(expired));
+    rig.answer(nodes[1].0, found(3));
+    rig.now.wall_ms -= 1_000;
+    rig.answer(nodes[1].0, WRITTEN);
+    let done = rig.done.unwrap().unwrap();
+    assert_eq!((done.live, done.value), (false, None));
+}
+
+#[test]
 fn an_expired_record_without_its_value_is_an_answer_and_is_brought_to_others() {
     let expired = record(5, Some(WALL_MS - 1)).head;
     let mut rig = get(Level::Quorum);
