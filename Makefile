@@ -103,7 +103,7 @@ test: setup test-unit test-simulator test-cluster test-python test-node test-com
 test: ## The quick tier: what every change must pass
 test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
-	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed \
+	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
 	        test test-doc test-swift test-semver lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 

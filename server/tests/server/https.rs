@@ -661,7 +661,10 @@ async fn a_stopping_server_finishes_what_it_has_begun() {
 
     let address = cluster.server.address;
     cluster.server.begin_stop();
-    eventually(async || crate::support::try_connect(address).await.is_err()).await;
+    // A connection attempt that races the closing of the listener can hang past the stop limit.
+    let limit = std::time::Duration::from_millis(200);
+    let attempt = || tokio::time::timeout(limit, crate::support::try_connect(address));
+    eventually(async || matches!(attempt().await, Ok(Err(_)))).await;
     frames.send(whole.slice(30..)).await.unwrap();
     drop(frames);
     let response = answer.await.unwrap().unwrap();
