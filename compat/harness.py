@@ -215,14 +215,17 @@ class Cluster:
 
     def start(self, *nodes: int, build: Build | None = None) -> list[Any]:
         """Starts nodes, waits until they are ready, and returns their output."""
-        build = build or self.build
         for node in nodes:
-            command = build.command("--json", "serve", "--config", self.config(node))
-            started = running(command, self.config(node), build.env())
-            self._processes[node] = self._resources.enter_context(started)
-        return [line for node in nodes for line in self._await_ready(node)]
+            self.launch(node, build or self.build)
+        return [line for node in nodes for line in self.await_ready(node)]
 
-    def _await_ready(self, node: int) -> list[Any]:
+    def launch(self, node: int, build: Build) -> None:
+        """Starts a node without waiting for it."""
+        command = build.command("--json", "serve", "--config", self.config(node))
+        started = running(command, self.config(node), build.env())
+        self._processes[node] = self._resources.enter_context(started)
+
+    def await_ready(self, node: int) -> list[Any]:
         printed = await_output(self._processes[node], self.config(node), '"address"')
         wait_for(f"node {node}", lambda: self.request(node, "GET", "/readyz")[0] == 200)
         return printed

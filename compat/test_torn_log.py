@@ -1,10 +1,14 @@
-"""A node with a torn write-ahead log recovers its metadata from voters of the release."""
+"""A node with a torn write-ahead log, among nodes of the release.
+
+It recovers its metadata from them. They cannot list their Paxos promises, so its ranges wait until
+they are upgraded.
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from harness import NODES, Cluster, lay_out
+from harness import NODES, Cluster, lay_out, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -12,17 +16,30 @@ pytestmark = pytest.mark.long
 TORN_RECORD = b"\xde\xad\xbe\xef\x64\x00\x01" + bytes(100)
 
 
-def test_a_torn_directory_of_the_release_is_migrated_and_votes_again(current, released, tmp_path):
+def test_a_torn_node_votes_at_once_and_serves_after_the_upgrade(current, released, tmp_path):
     root = tmp_path / "cluster"
     lay_out(released, root, partitions=8)
     with Cluster(released, root) as cluster:
         cluster.start(*NODES)
         cluster.cli("bucket", "create", "before", "--mode", "lww")
         cluster.kill(3)
+        cluster.cli("put", "missed", "value", "--bucket", "before")
         with max(root.glob("node-3/data/store/*.log")).open("ab") as log:
             log.write(TORN_RECORD)
-        cluster.start(3, build=current)
+        cluster.launch(3, current)
+        log = cluster.config(3).with_suffix(".err")
+        wait_for("the metadata log", lambda: "recovered the metadata log" in log.read_text())
         cluster.stop(1)
         cluster.cli("bucket", "create", "after", "--mode", "lww")
         names = {bucket["name"] for bucket in cluster.cli("bucket", "list")["buckets"]}
         assert names >= {"before", "after"}
+        status, _, body = cluster.request(3, "GET", "/readyz")
+        assert (status, body.strip()) == (503, b"recovering")
+
+        cluster.start(1, build=current)
+        cluster.stop(2)
+        cluster.start(2, build=current)
+        cluster.await_ready(3)
+        cluster.stop(1, 2)
+        get = ["get", "missed", "--bucket", "before", "--level", "one"]
+        assert current.run(*get, profile=cluster.profile).stdout == "value"
