@@ -4,7 +4,7 @@ use crate::args::{Common, InSession, Target};
 use crate::failure::Failure;
 use crate::files::{self, Access};
 use annulet::admin::View;
-use annulet::{Bucket, Client, Level, Profile, ReadOptions, Ttl, WriteOptions};
+use annulet::{Bucket, Client, ConnectOptions, Level, ReadOptions, Ttl, WriteOptions};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,17 +24,29 @@ pub(crate) struct Session {
 pub(crate) async fn client(common: &Common) -> Result<Client, Failure> {
     // Hundreds of servers may be asked at a time how they are.
     annulet_server::raise_open_files();
-    let profile = Profile::find(common.profile.as_deref())?;
-    Ok(Client::connect(profile).await?)
+    Ok(options(common)?.connect().await?)
+}
+
+/// The settings from `--profile` and the environment. A command needs the cluster at once, so it
+/// ignores `lazy` in a URL.
+fn options(common: &Common) -> Result<ConnectOptions, Failure> {
+    let given = ConnectOptions {
+        profile: common.profile.clone(),
+        ..ConnectOptions::default()
+    };
+    Ok(ConnectOptions {
+        lazy: false,
+        ..given.resolve()?
+    })
 }
 
 /// A client, and the bucket to work on.
 pub(crate) async fn session(common: &Common, target: &Target) -> Result<Session, Failure> {
-    let profile = Profile::find(common.profile.as_deref())?;
-    let named = target.bucket.clone().or_else(|| profile.bucket.clone());
-    let bucket_name = named.unwrap_or_else(|| DEFAULT_BUCKET.to_owned());
-    let profile_level = profile.level;
-    let client = Client::connect(profile).await?;
+    let options = options(common)?;
+    let profile_level = options.level;
+    let client = options.connect().await?;
+    let named = target.bucket.as_deref();
+    let bucket_name = named.unwrap_or(client.default_bucket()).to_owned();
     Ok(Session {
         bucket: client.bucket(&bucket_name),
         client,
@@ -143,5 +155,3 @@ fn keep(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
         Failure::usage(why)
     })
 }
-
-const DEFAULT_BUCKET: &str = "default";

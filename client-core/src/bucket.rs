@@ -23,7 +23,7 @@ use crate::net::host::Host;
 use crate::options::{Context, Entry, ReadOptions, Ttl, WriteOptions, Written, expires_at_ms};
 use crate::session::State;
 use crate::statistics::add;
-use annulet_coordinator::client::{Call, Core, Now, OpContext};
+use annulet_coordinator::client::{Call, Core, Now, OpContext, check_key};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
 use annulet_coordinator::read::{ReadDone, ReadOperation};
 use annulet_coordinator::session::{By, KEYS_MAX, Unsettled};
@@ -151,10 +151,14 @@ impl Bucket {
         let shared = self.client.shared();
         let called = shared.clock.now();
         let begun = begin(&mut shared.core(), called);
-        match begun {
-            Ok(start) => Ok(start),
-            Err(unknown) => Box::pin(self.begin_anew(timeout_ms, (called, unknown), begin)).await,
+        let start = match begun {
+            Ok(start) => start,
+            Err(unknown) => Box::pin(self.begin_anew(timeout_ms, (called, unknown), begin)).await?,
+        };
+        if let Some(session) = &self.session {
+            session.check_cluster(start.view.cluster)?;
         }
+        Ok(start)
     }
 
     /// Begins an operation once a newer view is there, if there is one.
@@ -166,6 +170,10 @@ impl Bucket {
     ) -> Result<OpContext> {
         let shared = self.client.shared();
         let limit_ms = timeout_ms.min(u64::from(BUDGET_MS_MAX));
+        if limit_ms == 0 || limit_ms < timeout_ms {
+            return Err(unknown);
+        }
+        shared.connect_by(called.mono_ms + limit_ms).await?;
         let deadline = shared.clock.instant(called.mono_ms + limit_ms);
         let look = shared.look_for_bucket(&self.name);
         match tokio::time::timeout_at(deadline, look).await {
@@ -196,6 +204,7 @@ impl Bucket {
     }
 
     async fn begin_key(&self, side: Side, call: Call<'_>) -> Result<OpContext> {
+        check_key(&call.key)?;
         let timeout_ms = call.timeout_ms;
         let start = self.begin(timeout_ms, |core, now| core.begin(now, side, call.clone()));
         start.await

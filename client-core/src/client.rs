@@ -2,18 +2,15 @@
 
 use crate::bucket::Bucket;
 use crate::config::Config;
-use crate::driver::shared::{Parts, Shared};
+use crate::connect::ConnectOptions;
+use crate::driver::shared::Shared;
 use crate::net::connection::{self, Connection, Frames};
 use crate::net::host::Host;
-use crate::net::views::Told;
-use crate::net::{tls, views};
 use crate::profile::Profile;
 use crate::session::Session;
 use crate::statistics::Statistics;
-use crate::system;
+use annulet_coordinator::Result;
 use annulet_coordinator::SendFailure;
-use annulet_coordinator::client::{Core, Home, IN_A_ROW};
-use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::codec;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
@@ -23,12 +20,9 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
-use rustls::ClientConfig;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest time that connecting waits for the profile's files, and for servers that say nothing.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Longest time that a server has to say how it is.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Longest time that closing waits for messages under way, and how often it looks.
@@ -55,31 +49,6 @@ const PROBES_AT_ONCE: usize = 512;
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
-}
-
-/// A profile, and what its files hold.
-#[derive(Debug)]
-pub(crate) struct Prepared {
-    profile: Profile,
-    tls: Arc<ClientConfig>,
-    /// The view that an earlier run left.
-    cached: Option<View>,
-}
-
-impl Prepared {
-    /// Reads the profile's files.
-    ///
-    /// # Errors
-    /// `InvalidInput` if they cannot be used.
-    pub(crate) fn new(profile: Profile) -> Result<Self> {
-        let tls = tls::config(&profile)?;
-        let cached = profile.view_cache.as_deref().and_then(views::load);
-        Ok(Self {
-            profile,
-            tls,
-            cached,
-        })
-    }
 }
 
 /// A server and how it is.
@@ -152,7 +121,7 @@ pub struct MemberHints {
 impl Client {
     /// Connects to the cluster of a profile: fetches the view from the first of its servers that
     /// answers. Call it inside a tokio runtime; the client works on that one, and is closed when it
-    /// ends.
+    /// ends. [`ConnectOptions`] connects without a profile, lazily, or with retries.
     ///
     /// ```
     /// #[tokio::main]
@@ -196,62 +165,27 @@ impl Client {
     /// # Errors
     /// As `connect`, and `InvalidInput` if a setting is out of its range.
     pub async fn connect_with(profile: Profile, config: Config) -> Result<Self> {
-        config.check()?;
-        Self::connect_prepared(Prepared::new(profile)?, config).await
+        let options = ConnectOptions::from(profile).with_config(config);
+        options.prepare()?.connect().await
     }
 
-    /// [`Client::connect_with`], once the files are read. Nothing of it goes on when its future is
-    /// dropped.
-    ///
-    /// # Errors
-    /// As `connect`.
-    pub(crate) async fn connect_prepared(prepared: Prepared, config: Config) -> Result<Self> {
-        let Prepared {
-            profile,
-            tls,
-            cached,
-        } = prepared;
-        let clock = system::Clock::start();
-        let mut addresses = profile.seeds.clone();
-        let (seeds, seed) = (addresses.len().max(1), system::seed()?);
-        addresses.rotate_left((seed % seeds as u64) as usize);
-        if let Some(view) = &cached {
-            addresses.extend(views::some_of(&view.members, seed));
-        }
-        let servers = addresses.into_iter().map(|address| (address, None));
-        // The whole view, not what follows the cached one: a cluster file may have moved servers
-        // within its epoch, and only the whole one comes with the server's time.
-        let told = views::fetch(servers.collect(), &tls, CONNECT_MAX, None, |_, _| true).await;
-        let Told { view, time } = told.map_err(advised)?;
-        let incarnation = system::incarnation()?;
-        let home = Home {
-            zone: profile.zone.clone().unwrap_or_default(),
-            region: profile.region.clone().unwrap_or_default(),
-        };
-        let mut core = Core::new(incarnation, Arc::new(view), home);
-        core.check_one_in = config.check_one_in;
-        core.in_a_row = IN_A_ROW;
-        if let Some((server_ms, now)) = time {
-            core.clock.begin(server_ms, now);
-        }
-        let (seeds, view_cache) = (profile.seeds, profile.view_cache);
-        let parts = Parts {
-            config,
-            clock,
-            tls,
-            core,
-            seeds,
-            view_cache,
-            incarnation,
-        };
-        Ok(Self {
-            shared: Shared::new(parts),
-        })
-    }
-
-    #[cfg(test)]
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
         Self { shared }
+    }
+
+    /// The name of the bucket that the URL or the profile gives, or else `default`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let bucket = client.bucket(client.default_bucket());
+    /// assert_eq!(bucket.name(), "default");
+    /// # Ok(()) }
+    /// ```
+    pub fn default_bucket(&self) -> &str {
+        &self.shared.default_bucket
     }
 
     /// A bucket of the cluster, whose name has 1 to 64 characters. Asks no server: a bucket that
@@ -325,7 +259,8 @@ impl Client {
         Session::from_bytes(self.clone(), bytes)
     }
 
-    /// The view of the cluster that this client works with.
+    /// The view of the cluster that this client works with. That of a lazy client has no members
+    /// and no buckets until a call has connected it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -378,7 +313,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn members(&self) -> Vec<MemberStatus> {
-        let view = self.view();
+        let view = self.connected_view().await;
         let shares = shares(&view);
         let each = view.members.iter().zip(shares).map(|(member, share)| {
             let member = member.clone();
@@ -472,6 +407,14 @@ impl Client {
         }
     }
 
+    /// The view for calls that cannot fail. It is empty if a lazy client cannot connect.
+    pub(crate) async fn connected_view(&self) -> Arc<View> {
+        if let Err(why) = self.shared.ready().await {
+            tracing::debug!(%why, "the client is not connected");
+        }
+        self.view()
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
@@ -490,7 +433,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn hints(&self) -> Vec<MemberHints> {
-        let view = self.view();
+        let view = self.connected_view().await;
         let each = view.members.iter().map(|member| {
             let member = member.clone();
             async move {
@@ -553,8 +496,8 @@ impl Client {
         &self,
         address: &str,
     ) -> std::result::Result<Connection, SendFailure> {
-        let tls = Arc::clone(&self.shared.tls);
-        let opened = Connection::open(address, tls, Frames::Short, PROBE_MAX).await;
+        let dialer = &self.shared.dialer;
+        let opened = dialer.open(address, Frames::Short, PROBE_MAX).await;
         opened.map_err(|failure| match failure {
             // What is refused before it is asked anything is not the answer of a server that is
             // stopping.
@@ -589,19 +532,6 @@ const STOPPING: &str = "the node is shutting down";
 const STUCK: &str = "its disk is not responding";
 const FULL: &str = "its disk is full: it accepts deletes but no new values";
 const FILLING: &str = "its disk is filling up: no data is rebalanced to it until space is freed";
-
-/// What to do where no server could be reached.
-fn advised(error: Error) -> Error {
-    match error.kind() {
-        ErrorKind::Unavailable => {
-            let why = error.message();
-            let advice = "check that its nodes are running, or correct the profile's `seeds`";
-            let why = format!("the cluster cannot be reached: {why}: {advice}");
-            Error::new(ErrorKind::Unavailable, why)
-        }
-        _ => error,
-    }
-}
 
 /// The part of its region's data that each member holds.
 fn shares(view: &View) -> Vec<f64> {

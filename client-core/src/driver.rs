@@ -2,10 +2,12 @@
 //! [`net`](crate::net), and passes responses, views and timer events back to them.
 //!
 //! # Layout
+//! - [`bootstrap`]: fetches the first view
 //! - [`run`]: drives one operation
 //! - [`shared`]: the state and background tasks shared by all operations of a client
 //! - [`key_lock`]: serialises one client's writes to a key of a strong bucket
 
+pub(crate) mod bootstrap;
 pub(crate) mod key_lock;
 pub(crate) mod run;
 pub(crate) mod shared;

@@ -20,6 +20,7 @@
 //! runtime in which it was connected. Dropping the future of a call cancels the call.
 //!
 //! # Common tasks
+//! - Connect from a URL or the environment, lazily, or through a tunnel: [`ConnectOptions`]
 //! - Read and write a key: [`Bucket::get`], [`Bucket::put`], [`Bucket::delete`], [`Bucket::exists`]
 //! - Renew a TTL without resending the value: [`Bucket::touch`]
 //! - Work on many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`],
@@ -73,9 +74,10 @@
 //! Types evolve by these rules:
 //! - `#[non_exhaustive]` types may gain fields or variants. To build an [`Entry`] in a test, start
 //!   from `Entry::default()` and set its fields.
-//! - The option structs that implement `Default` may gain fields: [`Config`], [`ReadOptions`],
-//!   [`WriteOptions`], [`ScanOptions`], [`BucketChanges`] and [`admin::MemberChanges`]. Build them
-//!   with `..Default::default()`, as below, so that a new field breaks nothing.
+//! - The option structs that implement `Default` may gain fields: [`Config`], [`ConnectOptions`],
+//!   [`ReadOptions`], [`WriteOptions`], [`ScanOptions`], [`BucketChanges`] and
+//!   [`admin::MemberChanges`]. Build them with `..Default::default()`, as below, so that a new
+//!   field breaks nothing.
 //! - All other exhaustive structs and enums, such as [`Written`], [`BucketOptions`] and
 //!   [`BucketPolicy`], are frozen. New types are added beside them.
 //!
@@ -119,12 +121,14 @@ mod bucket;
 
 pub mod admin;
 mod config;
+mod connect;
 mod driver;
 #[doc(hidden)]
 pub mod facade;
 mod files;
 mod net;
 mod options;
+mod pem;
 mod profile;
 mod scan;
 mod session;
@@ -149,7 +153,9 @@ pub use annulet_protocol::siblings::merges::{Counter, Merge, MergeError, Set, Wr
 pub use bucket::{Bucket, Committed, Merging, Update};
 pub use client::Client;
 pub use config::Config;
+pub use connect::ConnectOptions;
 pub use options::{Context, Entry, ReadOptions, Ttl, WriteOptions, Written};
+pub use pem::Pem;
 pub use profile::{PROFILE_VARIABLE, Profile};
 pub use scan::{Scan, ScanEntry, ScanOptions, ScanPage};
 pub use session::Session;

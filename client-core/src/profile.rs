@@ -1,6 +1,7 @@
 //! The profile: how a program finds its cluster and who it is there.
 
 use crate::files;
+use crate::pem::redacted;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -100,6 +101,12 @@ impl Profile {
         if let Some(path) = std::env::var_os(PROFILE_VARIABLE).filter(|path| !path.is_empty()) {
             return Self::load(Path::new(&path));
         }
+        let advice = || Self::not_found(&format!("set {PROFILE_VARIABLE}"));
+        Self::search()?.ok_or_else(advice)
+    }
+
+    /// The profile in this directory, a parent, or the user's configuration directory.
+    pub(crate) fn search() -> Result<Option<Self>> {
         let here = std::env::current_dir().unwrap_or_default();
         let local = here.ancestors().map(|folder| folder.join(LOCAL_PROFILE));
         let user = directories::ProjectDirs::from("", "", "annulet")
@@ -110,12 +117,17 @@ impl Profile {
                  you trust it, pass its path explicitly or set {PROFILE_VARIABLE} to it",
                 path.display()
             ))),
-            Some(path) => Self::load(&path),
-            None => Err(invalid(format!(
-                "no profile found: pass its path, set {PROFILE_VARIABLE}, or start a local cluster \
-                 with `annulet dev`, which creates {LOCAL_PROFILE}"
-            ))),
+            Some(path) => Self::load(&path).map(Some),
+            None => Ok(None),
         }
+    }
+
+    /// The error of a search that found nothing, with advice on the variables that would help.
+    pub(crate) fn not_found(variables: &str) -> Error {
+        invalid(format!(
+            "no profile found: pass its path, {variables}, or start a local cluster with `annulet \
+             dev`, which creates {LOCAL_PROFILE}"
+        ))
     }
 
     /// Reads a profile; its paths become absolute.
@@ -164,8 +176,12 @@ impl Profile {
     /// # Errors
     /// `InvalidInput` if it is not one.
     pub fn parse(text: &str) -> Result<Self> {
-        let profile: Self =
-            toml::from_str(text).map_err(|e| invalid(format!("invalid profile: {e}")))?;
+        let profile: Self = toml::from_str(text).map_err(|e| {
+            // The parser quotes the line, which may be part of a key.
+            let why = e.to_string();
+            let lines: Vec<_> = why.lines().map(redacted).collect();
+            invalid(format!("invalid profile: {}", lines.join("\n")))
+        })?;
         profile.validate()?;
         Ok(profile)
     }
@@ -259,7 +275,7 @@ fn unreadable(path: &Path, why: &io::Error) -> Error {
     invalid(format!(
         "cannot read the profile {}: {why}: check the path, or start a local cluster with `annulet \
          dev`, which creates {LOCAL_PROFILE}",
-        path.display()
+        redacted(&path.to_string_lossy())
     ))
 }
 

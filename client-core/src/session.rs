@@ -8,6 +8,7 @@ use annulet_coordinator::client::OpContext;
 use annulet_coordinator::session::{By, Session as Memory, Unsettled, is_settled, settling};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::ClusterId;
 use annulet_protocol::session::{Known, Token};
 use bytes::Bytes;
 use futures_util::future::{join_all, select_ok};
@@ -62,6 +63,8 @@ const OTHERS_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct State {
     memory: Mutex<Memory>,
+    /// The cluster of the token that it was imported from.
+    cluster: Option<ClusterId>,
 }
 
 impl Session {
@@ -79,15 +82,18 @@ impl Session {
                 "invalid session token: {error}; pass it exactly as it was exported"
             ))
         })?;
-        if token.cluster != client.view().cluster {
-            return Err(invalid("the session belongs to another cluster".into()));
-        }
-        let memory = Memory::from_token(token);
-        let wall_ms = client.shared().clock.now().wall_ms;
-        memory.tell(&mut client.shared().core().clock, wall_ms);
         let state = State {
-            memory: Mutex::new(memory),
+            cluster: Some(token.cluster),
+            memory: Mutex::new(Memory::from_token(token)),
         };
+        // A lazy client checks it in each call instead.
+        if client.shared().is_connected() {
+            state.check_cluster(client.view().cluster)?;
+        }
+        let wall_ms = client.shared().clock.now().wall_ms;
+        state
+            .lock()
+            .tell(&mut client.shared().core().clock, wall_ms);
         Ok(Self {
             client,
             state: Arc::new(state),
@@ -134,7 +140,11 @@ impl Session {
     /// As a read at `quorum`; `InvalidInput` if what does not fit came with a token and was not
     /// read since.
     pub async fn to_bytes(&self) -> Result<Bytes> {
+        if !self.client.shared().is_connected() {
+            self.client.shared().ready().await?;
+        }
         let cluster = self.client.view().cluster;
+        self.state.check_cluster(cluster)?;
         loop {
             let reached_ms = {
                 let shared = self.client.shared();
@@ -157,6 +167,16 @@ impl Session {
 }
 
 impl State {
+    /// # Errors
+    /// `InvalidInput` if the session was imported from another cluster.
+    pub(crate) fn check_cluster(&self, cluster: ClusterId) -> Result<()> {
+        if self.cluster.is_none_or(|own| own == cluster) {
+            return Ok(());
+        }
+        let why = "the session belongs to another cluster";
+        Err(Error::new(ErrorKind::InvalidInput, why))
+    }
+
     /// Nothing leaves it torn, so a poisoned lock is still good.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,7 +7,9 @@
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::config::Config;
+use crate::driver::bootstrap::Bootstrap;
 use crate::driver::shared::{Parts, Shared};
+use crate::net::dialer::Dialer;
 use crate::system;
 use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::testing::{BUCKET, KEY};
@@ -95,7 +97,9 @@ fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> 
     Client::of(Shared::new(Parts {
         config,
         clock: system::Clock::start(),
-        tls: tls(),
+        dialer: dialer(),
+        bootstrap: Bootstrap::default(),
+        default_bucket: "b".into(),
         core: Core::new(incarnation, Arc::new(view), Home::default()),
         seeds,
         view_cache: None,
@@ -121,7 +125,7 @@ pub(crate) fn write_profile(folder: &Path, seed: &str) -> PathBuf {
 
 /// The key of the first example of RFC 8032, which is nobody's, and a certificate that nobody has
 /// signed.
-const IDENTITY: &str = "\
+pub(crate) const IDENTITY: &str = "\
 -----BEGIN PRIVATE KEY-----
 MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g
 -----END PRIVATE KEY-----
@@ -133,12 +137,12 @@ AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA
 -----END CERTIFICATE-----
 ";
 
-pub(crate) fn tls() -> Arc<ClientConfig> {
+pub(crate) fn dialer() -> Arc<Dialer> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
         .with_root_certificates(RootCertStore::empty())
         .with_no_client_auth();
-    Arc::new(config)
+    Arc::new(Dialer::with_tls(Arc::new(config)))
 }

@@ -389,6 +389,11 @@ impl Core {
         newer
     }
 
+    /// Takes the first view of a client that was made before it had reached its cluster.
+    pub fn install_first(&mut self, view: Arc<View>) {
+        self.index(view);
+    }
+
     fn index(&mut self, view: Arc<View>) {
         let places = view.buckets.iter().enumerate();
         self.buckets = places.map(|(place, b)| (b.name.clone(), place)).collect();

@@ -44,6 +44,7 @@ pub(crate) fn connect(
         connections_max,
         idle_after_ms,
         check_one_in,
+        ..ConnectOptions::default()
     };
     port.begin(id, facade::Client::connect(options));
 }

@@ -48,6 +48,7 @@ pub(crate) fn connect(
         connections_max: connections_max.map(|most| most.0),
         idle_after_ms: idle_after.map(|ms| ms.0),
         check_one_in: check_one_in.map(|one_in| one_in.0),
+        ..ConnectOptions::default()
     }))
 }
 

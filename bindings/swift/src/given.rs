@@ -84,6 +84,7 @@ impl From<ConnectOptions> for facade::ConnectOptions {
             connections_max: given.connections_max,
             idle_after_ms: given.idle_after_ms,
             check_one_in: given.check_one_in,
+            ..Self::default()
         }
     }
 }

@@ -197,6 +197,8 @@ impl Client {
         options: &BucketOptions,
         grace: Option<Duration>,
     ) -> Result<BucketPolicy> {
+        let ready = self.shared().ready().await;
+        ready.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let longest = self.view().table.list_length;
         let usual = match longest {
             0 => USUAL_REPLICAS,
@@ -326,7 +328,7 @@ impl Client {
     /// `Closed` if the client was closed.
     pub async fn buckets(&self) -> Result<Vec<BucketPolicy>> {
         let shared = self.shared();
-        shared.check_open()?;
+        shared.ready().await?;
         let newer = self.view().ordinal() + 1;
         if let Err(why) = shared.refresh(newer).await {
             tracing::debug!(%why, "no newer view was found");
@@ -356,7 +358,7 @@ impl Client {
     /// respond to tell whether the bucket exists, and `Closed` if the client was closed.
     pub async fn find_bucket(&self, name: &str) -> Result<Option<BucketPolicy>> {
         let shared = self.shared();
-        shared.check_open()?;
+        shared.ready().await?;
         let known = || {
             let view = Arc::clone(shared.core().view());
             view.bucket_named(name).cloned()
@@ -392,9 +394,9 @@ impl Client {
     /// Has a change made by whichever server can, and sees to it that this client knows of it.
     async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
-        shared.check_open()?;
+        shared.ready().await?;
         let request = BucketRequest {
-            cluster: shared.cluster,
+            cluster: self.view().cluster,
             change: system::change()?,
             command,
         };

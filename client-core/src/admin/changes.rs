@@ -66,8 +66,8 @@ pub(crate) async fn make_within<R>(
     let turn = shared.jitter(NodeId(view.epoch)) % addresses.len().max(1) as u64;
     addresses.rotate_left(turn as usize);
     let open = |address: String| {
-        let tls = Arc::clone(&shared.tls);
-        async move { Connection::open(&address, tls, Frames::Short, CONNECT_MAX).await }
+        let dialer = Arc::clone(&shared.dialer);
+        async move { dialer.open(&address, Frames::Short, CONNECT_MAX).await }
     };
     let post = |connection| post(connection, path, body.clone(), (decode, patience.server));
     make_at(addresses, patience.whole, open, post).await

@@ -25,7 +25,7 @@ impl Client {
     /// respond, stops, or cannot finish the compaction. `InvalidInput` if it is not a member of the
     /// cluster, or if its version does not support this call.
     pub async fn compact(&self, id: NodeId) -> Result<CompactReply> {
-        self.shared().check_open()?;
+        self.shared().ready().await?;
         let view = self.view();
         let member = view.member(id).ok_or_else(|| {
             Error::new(

@@ -1,7 +1,7 @@
 //! The cluster's feature level, and the nodes that hold it up.
 
 use crate::client::Client;
-use crate::net::connection::{Connection, Frames};
+use crate::net::connection::Frames;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::codec;
 use annulet_protocol::features::Holdout;
@@ -64,7 +64,7 @@ impl Client {
         if self.view().feature_level() >= level {
             return Ok(());
         }
-        self.shared().check_open()?;
+        self.shared().ready().await?;
         let (view, answers) = self.ask_levels().await;
         let reports = reports(&view, &answers);
         let is_old = |holdout: Holdout| holdout.level.is_some();
@@ -77,7 +77,13 @@ impl Client {
 
     /// The members' answers, and the newest view that they reveal.
     async fn ask_levels(&self) -> (Arc<View>, Vec<Deltas>) {
-        let members = self.view().members.clone().into_vec().into_iter();
+        let members = self
+            .connected_view()
+            .await
+            .members
+            .clone()
+            .into_vec()
+            .into_iter();
         let members = members.filter(|member| member.state != MemberState::Lost);
         let asked = stream::iter(members).map(|member| self.ask_level(member));
         let answers = asked.buffer_unordered(ASKED_MAX);
@@ -91,8 +97,10 @@ impl Client {
 
     async fn ask_level(&self, member: Member) -> Option<Deltas> {
         let asking = async {
-            let tls = Arc::clone(&self.shared().tls);
-            let opened = Connection::open(&member.address, tls, Frames::Short, REPORT_MAX).await;
+            let dialer = &self.shared().dialer;
+            let opened = dialer
+                .open(&member.address, Frames::Short, REPORT_MAX)
+                .await;
             // No record follows this epoch, so the answer is short.
             let path = format!("/v1/chain?after={EPOCH_NUMBER_MAX}");
             let (body, _) = opened.ok()?.get_timed(&path, || ()).await.ok()?;

@@ -154,9 +154,9 @@ impl Client {
 
     async fn change_member(&self, command: MemberCommand) -> Result<Option<Member>> {
         let shared = self.shared();
-        shared.check_open()?;
+        shared.ready().await?;
         let request = MemberRequest {
-            cluster: shared.cluster,
+            cluster: self.view().cluster,
             change: system::change()?,
             command,
         };

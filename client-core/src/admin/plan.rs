@@ -152,7 +152,7 @@ impl Client {
     /// `Unavailable` if the node does not respond. `InvalidInput` if it is not a member of the
     /// cluster, or if its version does not support this check.
     pub async fn safe_to_stop(&self, id: NodeId) -> Result<StopReply> {
-        self.shared().check_open()?;
+        self.shared().ready().await?;
         let view = self.view();
         let member = view.member(id).ok_or_else(|| {
             let why = format!("the cluster has no node {id}");

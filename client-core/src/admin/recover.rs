@@ -68,9 +68,9 @@ impl Client {
 
     async fn ask_to_recover(&self, proceed: bool) -> Result<RecoverReply> {
         let shared = self.shared();
-        shared.check_open()?;
+        shared.ready().await?;
         let request = RecoverRequest {
-            cluster: shared.cluster,
+            cluster: self.view().cluster,
             recovery: system::change()?,
             proceed,
         };

@@ -72,7 +72,8 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn repair_status(&self) -> RepairStatus {
-        let asked = stream::iter(members(&self.view())).map(|member| async move {
+        let view = self.connected_view().await;
+        let asked = stream::iter(members(&view)).map(|member| async move {
             let report = self.ask_repair(member.id, &member.address).await;
             MemberRepair::new(&member, report.map_err(|error| error.message().to_owned()))
         });

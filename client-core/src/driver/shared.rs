@@ -2,12 +2,14 @@
 //! refresh, deferred wake-ups and closing idle connections.
 
 use crate::config::Config;
+use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
 use crate::net::channel::NodeChannel;
+use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
 use crate::net::pool::Pool;
 use crate::net::target::{Out, Sent, Sleeper, Target};
-use crate::net::views;
+use crate::net::views::{self, Told};
 use crate::statistics::{Counters, add};
 use crate::system::Clock;
 use annulet_coordinator::Response;
@@ -21,7 +23,6 @@ use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
 use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
-use rustls::ClientConfig;
 use smallvec::SmallVec;
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -32,6 +33,8 @@ use tokio::runtime::Handle;
 
 /// How often idle connections are closed.
 const SWEEP: Duration = Duration::from_secs(5);
+/// How often the files of the credentials are read again.
+const RELOAD_AGAIN: Duration = Duration::from_secs(5);
 /// Longest time that servers may say nothing while a newer view is looked for.
 const REFRESH_MAX: Duration = Duration::from_secs(2);
 
@@ -53,8 +56,12 @@ const SERVERS_BEFORE_SEEDS: usize = 2;
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    pub(crate) cluster: ClusterId,
-    pub(crate) tls: Arc<ClientConfig>,
+    /// Set with the first view.
+    cluster: OnceLock<ClusterId>,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(super) bootstrap: Bootstrap,
+    pub(crate) default_bucket: String,
+    view_cache: Option<PathBuf>,
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) pool: Pool,
@@ -114,7 +121,9 @@ const LATER: Duration = Duration::from_millis(20);
 pub(crate) struct Parts {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
-    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) default_bucket: String,
     pub(crate) core: Core,
     pub(crate) seeds: Vec<String>,
     pub(crate) view_cache: Option<PathBuf>,
@@ -124,11 +133,19 @@ pub(crate) struct Parts {
 impl Shared {
     pub(crate) fn new(parts: Parts) -> Arc<Self> {
         let view = Arc::clone(parts.core.view());
+        let cluster = if view.members.is_empty() {
+            OnceLock::new()
+        } else {
+            OnceLock::from(view.cluster)
+        };
         let shared = Arc::new(Self {
             config: parts.config,
             clock: parts.clock,
-            cluster: view.cluster,
-            tls: parts.tls,
+            cluster,
+            dialer: parts.dialer,
+            bootstrap: parts.bootstrap,
+            default_bucket: parts.default_bucket,
+            view_cache: parts.view_cache,
             runtime: Handle::current(),
             counters: Counters::default(),
             pool: Pool::default(),
@@ -149,15 +166,39 @@ impl Shared {
             later: Mutex::default(),
             closed: OnceLock::new(),
         });
-        if let Some(path) = parts.view_cache {
-            let held = Arc::downgrade(&shared);
-            let newest = move || held.upgrade().map(|shared| shared.view());
-            let saved = views::keep_saved(path, shared.view(), SAVE_AGAIN, newest);
-            shared.runtime.spawn(saved);
-        }
         let sweeper = Sweeper(Arc::downgrade(&shared));
         shared.runtime.spawn(sweeper.work());
         shared
+            .runtime
+            .spawn(reload_credentials(Arc::downgrade(&shared.dialer)));
+        shared
+    }
+
+    /// Whether it has a view of its cluster. Only a lazy client is used without one.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.cluster.get().is_some()
+    }
+
+    /// Replaces the empty view by the first one of the cluster.
+    pub(super) fn install_first(self: &Arc<Self>, Told { from, view, time }: Told) {
+        self.dialer.note_first_view(&from, &view);
+        let view = Arc::new(view);
+        {
+            // Under the lock, so that no operation begins before all of these are set.
+            let mut core = self.core();
+            core.install_first(Arc::clone(&view));
+            if let Some((server_ms, now)) = time {
+                core.clock.begin(server_ms, now);
+            }
+            self.view.store(Arc::clone(&view));
+            let _ = self.cluster.set(view.cluster);
+        }
+        if let Some(path) = self.view_cache.clone() {
+            let held = Arc::downgrade(self);
+            let newest = move || held.upgrade().map(|shared| shared.view());
+            self.runtime
+                .spawn(views::keep_saved(path, view, SAVE_AGAIN, newest));
+        }
     }
 
     /// Takes no more calls, which are told why. The first reason stays.
@@ -464,9 +505,10 @@ impl Shared {
         let mut servers: Vec<views::Source> = servers.collect();
         servers
             .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
+        let view_cluster = view.cluster;
         let wanted =
-            |from: &str, found: &View| found.cluster == self.cluster && wanted(from, found);
-        let told = views::fetch(servers, &self.tls, REFRESH_MAX, Some(view), wanted).await?;
+            |from: &str, found: &View| found.cluster == view_cluster && wanted(from, found);
+        let told = views::fetch(servers, &self.dialer, REFRESH_MAX, Some(view), wanted).await?;
         add(&self.counters.views, 1);
         let found = Arc::new(told.view);
         if self.core().install(Arc::clone(&found)) {
@@ -488,11 +530,11 @@ impl Host for Shared {
     }
 
     fn cluster(&self) -> ClusterId {
-        self.cluster
+        self.cluster.get().copied().unwrap_or_default()
     }
 
-    fn tls(&self) -> &Arc<ClientConfig> {
-        &self.tls
+    fn dialer(&self) -> &Dialer {
+        &self.dialer
     }
 
     fn runtime(&self) -> &Handle {
@@ -572,6 +614,17 @@ impl Host for Shared {
         }
         drop(core);
         self.carry_out(out);
+    }
+}
+
+/// Looks for renewed certificates for as long as the client exists.
+async fn reload_credentials(dialer: Weak<Dialer>) {
+    loop {
+        tokio::time::sleep(RELOAD_AGAIN).await;
+        match dialer.upgrade() {
+            Some(dialer) => dialer.reload().await,
+            None => return,
+        }
     }
 }
 

@@ -3,8 +3,9 @@
 use super::bucket::Bucket;
 use super::options::{BucketChanges, BucketOptions, BucketPolicy, ConnectOptions};
 use super::process::{not_ours, process};
-use crate::client::{self, CONNECT_MAX, Prepared};
-use crate::config::Config;
+use crate::client;
+use crate::connect::Prepared;
+use crate::driver::bootstrap::CONNECT_MAX;
 use crate::session;
 use crate::statistics::Statistics;
 use annulet_coordinator::{Error, ErrorKind, Result};
@@ -18,6 +19,8 @@ use tokio::sync::oneshot;
 #[derive(Clone, Debug)]
 pub struct Client {
     owned: Arc<Owned<client::Client>>,
+    /// A copy, which a forked process may read too.
+    default_bucket: Arc<str>,
 }
 
 /// A session, see [`crate::Session`].
@@ -27,18 +30,24 @@ pub struct Session {
 }
 
 impl Client {
-    /// Connects, see [`crate::Client::connect_with`].
+    /// Connects, see [`crate::ConnectOptions::connect`].
     ///
     /// # Errors
     /// `InvalidInput` if an option or the profile cannot be used, `Timeout` if its files cannot be
     /// read within 5 s; else as there.
     pub async fn connect(options: ConnectOptions) -> Result<Self> {
-        let (prepared, config) = read(options, CONNECT_MAX).await?;
+        let prepared = read(options, CONNECT_MAX).await?;
         // Servers are asked here, and no more once this is given up.
-        let client = client::Client::connect_prepared(prepared, config).await?;
+        let client = prepared.connect().await?;
         Ok(Self {
+            default_bucket: client.default_bucket().into(),
             owned: Arc::new(Owned::new(client)),
         })
+    }
+
+    /// The name of the URL's or profile's bucket, see [`crate::Client::default_bucket`].
+    pub fn default_bucket(&self) -> String {
+        self.default_bucket.to_string()
     }
 
     /// A bucket, see [`crate::Client::bucket`].
@@ -177,7 +186,7 @@ impl Session {
 /// What connecting needs of files. They may be on a disk that does not answer: they are read on a
 /// thread of their own, since all clients of the process share the others, and nobody waits for
 /// them longer than this.
-async fn read(options: ConnectOptions, limit: Duration) -> Result<(Prepared, Config)> {
+async fn read(options: ConnectOptions, limit: Duration) -> Result<Prepared> {
     let reader = Reader::new(&READERS)?;
     let (done, reading) = oneshot::channel();
     let thread = std::thread::Builder::new().name("annulet-profile".into());

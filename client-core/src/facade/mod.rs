@@ -24,6 +24,7 @@ mod auto_batch;
 mod bucket;
 mod client;
 mod completions;
+mod connect;
 mod merges;
 mod options;
 mod process;

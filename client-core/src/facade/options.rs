@@ -3,10 +3,7 @@
 //! defaults of its own for options that are unset.
 
 use crate::admin::buckets as policy;
-use crate::client::Prepared;
-use crate::config::Config;
 use crate::options::{self, Context, Ttl};
-use crate::profile::Profile;
 use crate::scan;
 use annulet_coordinator::OpId;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
@@ -17,11 +14,27 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Options for connecting a client: the profile, and overrides of its settings.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// Options for connecting a client, see [`crate::ConnectOptions`].
+#[derive(Clone, Default, PartialEq)]
 pub struct ConnectOptions {
-    /// The profile's file; without it, it is looked for as [`Profile::find`] says.
+    /// The profile's file.
     pub profile: Option<PathBuf>,
+    /// An `annulet://` URL.
+    pub url: Option<String>,
+    /// Some nodes of the cluster, each `host:port`.
+    pub seeds: Option<Vec<String>>,
+    /// The cluster's CA certificate: a path or PEM text.
+    pub ca: Option<String>,
+    /// This client's certificate: a path or PEM text.
+    pub cert: Option<String>,
+    /// Its private key: a path or PEM text.
+    pub key: Option<String>,
+    /// Pairs of an advertised address and the address to dial instead.
+    pub address_map: Option<Vec<(String, String)>>,
+    /// Contact no node until the first call.
+    pub lazy: bool,
+    /// How long to retry connecting, in milliseconds, 1 to 600,000.
+    pub connect_timeout_ms: Option<f64>,
     /// How long an operation may take that names no timeout, in milliseconds, 1 to 600,000.
     pub timeout_ms: Option<f64>,
     /// The level of operations that name none.
@@ -30,11 +43,11 @@ pub struct ConnectOptions {
     pub zone: Option<String>,
     /// The client's region, in place of the profile's.
     pub region: Option<String>,
-    /// See [`Config::connections_max`].
+    /// See [`crate::Config::connections_max`].
     pub connections_max: Option<i64>,
-    /// See [`Config::idle_after`], in milliseconds; infinite: for good.
+    /// See [`crate::Config::idle_after`], in milliseconds; infinite: for good.
     pub idle_after_ms: Option<f64>,
-    /// See [`Config::check_one_in`].
+    /// See [`crate::Config::check_one_in`].
     pub check_one_in: Option<i64>,
 }
 
@@ -134,52 +147,6 @@ pub struct BucketPolicy {
     pub merge: Option<String>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: u64,
-}
-
-impl ConnectOptions {
-    /// Reads the profile and its files, and the settings.
-    pub(super) fn read(&self) -> Result<(Prepared, Config)> {
-        let profile = self.profile()?;
-        let config = self.config(&profile)?;
-        Ok((Prepared::new(profile)?, config))
-    }
-
-    /// The profile, with what is given in its place.
-    fn profile(&self) -> Result<Profile> {
-        let mut profile = Profile::find(self.profile.as_deref())?;
-        let instead = |given: &Option<String>, found: &mut Option<String>| {
-            if given.is_some() {
-                found.clone_from(given);
-            }
-        };
-        instead(&self.zone, &mut profile.zone);
-        instead(&self.region, &mut profile.region);
-        Ok(profile)
-    }
-
-    /// The settings, those of the profile where nothing is given.
-    fn config(&self, profile: &Profile) -> Result<Config> {
-        let found = Config::of(profile);
-        // Every field by name: a new one is one for the other languages, too.
-        let config = Config {
-            timeout: timeout(self.timeout_ms)?.unwrap_or(found.timeout),
-            level: parsed(self.level.as_deref())?.or(found.level),
-            connections_max: match self.connections_max {
-                Some(most) => whole::<u32>("connection limit", most, 1)? as usize,
-                None => found.connections_max,
-            },
-            idle_after: match self.idle_after_ms {
-                Some(ms) => duration("idle time", ms)?,
-                None => found.idle_after,
-            },
-            check_one_in: match self.check_one_in {
-                Some(one_in) => whole("read repair chance", one_in, 0)?,
-                None => found.check_one_in,
-            },
-        };
-        config.check()?;
-        Ok(config)
-    }
 }
 
 impl ReadOptions<'_> {
@@ -295,12 +262,12 @@ pub fn op_id(text: &str) -> Result<OpId> {
     text.parse().map_err(invalid)
 }
 
-fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Option<T>> {
+pub(super) fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Option<T>> {
     given.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
 /// A whole number from `least` on; the core may say less of how large it may be.
-fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
+pub(super) fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     let number = T::try_from(given).ok().filter(|_| given >= least);
     number.ok_or_else(|| match given < least {
         true => invalid(format!(
@@ -310,7 +277,7 @@ fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     })
 }
 
-fn timeout(ms: Option<f64>) -> Result<Option<Duration>> {
+pub(super) fn timeout(ms: Option<f64>) -> Result<Option<Duration>> {
     ms.map(|ms| duration("timeout", ms)).transpose()
 }
 
@@ -326,7 +293,7 @@ fn ttl(ms: f64) -> Result<Ttl> {
 }
 
 /// The core says how long it may be; one without end is the longest there is.
-fn duration(what: &str, ms: f64) -> Result<Duration> {
+pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
     match Duration::try_from_secs_f64(ms / 1e3) {
         Ok(duration) => Ok(duration),
         Err(_) if ms > 0.0 => Ok(Duration::MAX),
@@ -463,26 +430,6 @@ mod tests {
         };
         assert!(page.read().is_err());
         assert!(op_id("nobody").is_err());
-    }
-
-    #[test]
-    fn a_time_without_end_is_the_longest_of_which_the_core_says_whether_it_takes_it() {
-        let text = "seeds=['a:1']\nca='a'\ncert='b'\nkey='c'";
-        let profile = Profile::parse(text).expect("a profile");
-        for endless in [f64::INFINITY, 1e300] {
-            let idle = ConnectOptions {
-                idle_after_ms: Some(endless),
-                ..ConnectOptions::default()
-            };
-            let idle_after = idle.config(&profile).map(|config| config.idle_after);
-            assert_eq!(idle_after, Ok(Duration::MAX));
-            let timeout = ConnectOptions {
-                timeout_ms: Some(endless),
-                ..ConnectOptions::default()
-            };
-            let error = timeout.config(&profile).expect_err("it is too long");
-            assert!(error.message().contains("1 to 600000 ms"), "{error}");
-        }
     }
 
     #[test]

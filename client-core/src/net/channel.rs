@@ -85,6 +85,8 @@ struct Link {
     connection: Option<Connection>,
     /// The connection's.
     slot: Option<ConnectionSlot>,
+    /// The dialer's count of renewed credentials at the last attempt to connect.
+    renewals: u64,
     failures: u32,
     away_until_ms: u64,
     why: Option<SendFailure>,
@@ -93,6 +95,9 @@ struct Link {
 impl Link {
     /// The open connection, or why there is none for now; `None`: one may be opened.
     fn known(&self, host: &Arc<impl Host>) -> Option<Result<Connection, SendFailure>> {
+        if self.renewals != host.dialer().renewals() {
+            return None;
+        }
         if let Some(connection) = self.connection.as_ref().filter(|open| !open.is_closed()) {
             return Some(Ok(connection.clone()));
         }
@@ -444,8 +449,9 @@ impl NodeChannel {
         link.slot = None;
         self.open.store(false, Ordering::Relaxed);
         let slot = host.connection_slot().await;
-        let tls = Arc::clone(host.tls());
-        match Connection::open(&self.address, tls, Frames::Long, CONNECT_MAX).await {
+        let dialer = host.dialer();
+        link.renewals = dialer.renewals();
+        match dialer.open(&self.address, Frames::Long, CONNECT_MAX).await {
             Ok(connection) => {
                 add(&host.counters().connections, 1);
                 add(
@@ -455,6 +461,7 @@ impl NodeChannel {
                 *link = Link {
                     connection: Some(connection.clone()),
                     slot: Some(slot),
+                    renewals: link.renewals,
                     ..Link::default()
                 };
                 self.note_used(host);
@@ -629,7 +636,7 @@ mod tests {
         channel.used_ms.store(u64::MAX, Ordering::Relaxed);
         let is_used_after = |node| {
             let reply = Reply {
-                cluster: shared.cluster,
+                cluster: shared.cluster(),
                 node,
                 epoch: 1,
                 time_ms: 0,

@@ -70,6 +70,25 @@ impl Frames {
     }
 }
 
+/// The way to a node.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Route<'a> {
+    /// The `host:port` by which the node is known, whose host its certificate must name.
+    pub(super) address: &'a str,
+    /// The `host:port` to connect to.
+    pub(super) dial: &'a str,
+}
+
+impl std::fmt::Display for Route<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.address)?;
+        if self.dial != self.address {
+            write!(f, " (mapped to {})", self.dial)?;
+        }
+        Ok(())
+    }
+}
+
 /// An open connection. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
@@ -89,17 +108,17 @@ struct Ended {
 }
 
 impl Connection {
-    /// Connects to `address`, `host:port`, within `limit`.
-    pub(crate) async fn open(
-        address: &str,
+    /// Connects within `limit`.
+    pub(super) async fn open(
+        route: Route<'_>,
         tls: Arc<ClientConfig>,
         frames: Frames,
         limit: Duration,
     ) -> Result<Self, SendFailure> {
-        let open = Self::open_unlimited(address, tls, frames);
+        let open = Self::open_unlimited(route, tls, frames);
         tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
             let why = format!(
-                "connecting to {address} timed out after {} ms",
+                "connecting to {route} timed out after {} ms",
                 limit.as_millis()
             );
             Err(SendFailure::NotSent(why))
@@ -107,21 +126,20 @@ impl Connection {
     }
 
     async fn open_unlimited(
-        address: &str,
+        route: Route<'_>,
         tls: Arc<ClientConfig>,
         frames: Frames,
     ) -> Result<Self, SendFailure> {
         let at = |what: &str, error: &(dyn std::error::Error + 'static)| {
-            let why = format!("{what} {address}: {}", describe(error));
+            let why = format!("{what} {route}: {}", describe(error));
             if is_certificate_trouble(error) {
                 return unauthorized(&why);
             }
             SendFailure::NotSent(why)
         };
+        let Route { address, dial } = route;
         let name = server_name(address).map_err(SendFailure::NotSent)?;
-        let tcp = connect(address)
-            .await
-            .map_err(|e| at("connecting to", &e))?;
+        let tcp = connect(dial).await.map_err(|e| at("connecting to", &e))?;
         tcp.set_nodelay(true).map_err(|e| at("connecting to", &e))?;
         let stream = TlsConnector::from(tls).connect(name, Socket(tcp)).await;
         let stream = stream.map_err(|e| at("TLS handshake with", &e))?;
@@ -465,7 +483,7 @@ fn unpack(body: &[u8]) -> Result<Bytes, String> {
 }
 
 /// The name that the server's certificate must have.
-fn server_name(address: &str) -> Result<ServerName<'static>, String> {
+pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>, String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     ServerName::try_from(host.to_owned()).map_err(|_| format!("`{address}` is not host:port"))

@@ -1,6 +1,7 @@
 //! What the network layer needs from the client that owns it. The driver implements [`Host`], so
 //! `net` does not depend on the driver.
 
+use super::dialer::Dialer;
 use super::target::Sent;
 use crate::config::Config;
 use crate::statistics::Counters;
@@ -9,7 +10,6 @@ use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::view::View;
-use rustls::ClientConfig;
 use std::sync::{Arc, MutexGuard};
 use tokio::runtime::Handle;
 
@@ -21,7 +21,7 @@ pub(crate) trait Host: Send + Sync + 'static {
     fn config(&self) -> &Config;
     fn clock(&self) -> &Clock;
     fn cluster(&self) -> ClusterId;
-    fn tls(&self) -> &Arc<ClientConfig>;
+    fn dialer(&self) -> &Dialer;
     fn runtime(&self) -> &Handle;
     fn counters(&self) -> &Counters;
     fn view(&self) -> Arc<View>;

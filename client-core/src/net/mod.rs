@@ -6,12 +6,13 @@
 //!   messages may share a request; `under_way`: requests in flight, for cancellation
 //! - [`connection`]: one HTTP/2 connection to a node; `socket`: a socket that does not raise
 //!   SIGPIPE; `silence`: detection of dead connections
-//! - [`tls`]: the client's TLS configuration
+//! - [`dialer`]: opens connections, with the address map; [`tls`]: the client's credentials
 //! - [`views`]: fetching and caching the cluster view
 //! - [`host`], [`target`]: the traits through which this layer calls the client and its operations
 
 pub(crate) mod channel;
 pub(crate) mod connection;
+pub(crate) mod dialer;
 pub(crate) mod host;
 pub(crate) mod pool;
 mod queue;

@@ -2,6 +2,7 @@
 //! already asks for what follows it, and takes the whole if that cannot be had.
 
 use super::connection::{Connection, Frames};
+use super::dialer::Dialer;
 use crate::files;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
@@ -11,7 +12,6 @@ use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
 use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata;
-use rustls::ClientConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub(crate) type Source = (String, Option<Connection>);
 /// A view that a server told.
 #[derive(Debug)]
 pub(crate) struct Told {
+    /// The server's address.
+    pub(crate) from: String,
     pub(crate) view: View,
     /// What its clock showed, in milliseconds since the Unix epoch, if it told that, too; and when
     /// that came, by clocks that began when it was asked.
@@ -54,7 +56,7 @@ pub(crate) struct Told {
 /// `limit`, or no whole view within [`LIMITS_MAX`] times that.
 pub(crate) async fn fetch(
     servers: Vec<Source>,
-    tls: &Arc<ClientConfig>,
+    dialer: &Arc<Dialer>,
     limit: Duration,
     known: Option<Arc<View>>,
     wanted: impl Fn(&str, &View) -> bool,
@@ -74,24 +76,21 @@ pub(crate) async fn fetch(
         let more = left.next();
         let waits = more.is_some();
         if let Some(server) = more {
-            let (tls, known, arrives) = (Arc::clone(tls), known.clone(), arrives.clone());
-            asked.spawn(async move {
-                let address = server.0.clone();
-                (address, ask(server, tls, limit, known, arrives).await)
-            });
+            let (dialer, known, arrives) = (Arc::clone(dialer), known.clone(), arrives.clone());
+            asked.spawn(ask(server, dialer, limit, known, arrives));
         } else if asked.is_empty() {
             return Err(last);
         }
         tokio::select! {
             answer = asked.join_next() => match answer {
-                Some(Ok((from, Ok(told)))) if wanted(&from, &told.view) => return Ok(told),
-                Some(Ok((_, Ok(told)))) => {
+                Some(Ok(Ok(told))) if wanted(&told.from, &told.view) => return Ok(told),
+                Some(Ok(Ok(told))) => {
                     let why = format!("a node is still at epoch {}", told.view.epoch);
                     last = Error::new(ErrorKind::Unavailable, why);
                 }
                 // It speaks for one server alone, but says more than silence.
-                Some(Ok((_, Err(_)))) if last.kind() == ErrorKind::Unauthorized => {}
-                Some(Ok((_, Err(error)))) => last = error,
+                Some(Ok(Err(_))) if last.kind() == ErrorKind::Unauthorized => {}
+                Some(Ok(Err(error))) => last = error,
                 Some(Err(panic)) => last = Error::new(ErrorKind::Internal, panic.to_string()),
                 None => {}
             },
@@ -121,7 +120,7 @@ async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duratio
 
 async fn ask(
     (address, open): Source,
-    tls: Arc<ClientConfig>,
+    dialer: Arc<Dialer>,
     limit: Duration,
     known: Option<Arc<View>>,
     arrives: watch::Sender<()>,
@@ -135,7 +134,8 @@ async fn ask(
     };
     let mut connection = match open {
         Some(connection) => connection,
-        None => Connection::open(&address, tls, Frames::Short, limit)
+        None => dialer
+            .open(&address, Frames::Short, limit)
             .await
             .map_err(fail)?,
     };
@@ -143,7 +143,11 @@ async fn ask(
     if let Some(known) = known
         && let Some(view) = follow(&mut connection, &known, &arrives).await
     {
-        return Ok(Told { view, time: None });
+        return Ok(Told {
+            from: address,
+            view,
+            time: None,
+        });
     }
     let clock = Clock::start();
     let got = connection.get_timed("/v1/view", || arrives.send_replace(()));
@@ -155,7 +159,11 @@ async fn ask(
             format!("invalid view from {address}: {e}"),
         )
     })?;
-    Ok(Told { view, time })
+    Ok(Told {
+        from: address,
+        view,
+        time,
+    })
 }
 
 /// Goes on from a view by what follows it. `None`: that cannot be had from this server, or is too
@@ -253,7 +261,7 @@ fn save(path: &Path, view: &View) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{listen, tls};
+    use crate::testing::{dialer, listen};
     use bytes::Bytes;
     use http::Response;
     use tokio::io::AsyncWriteExt;
@@ -323,9 +331,9 @@ mod tests {
     #[tokio::test]
     async fn a_server_whose_certificate_does_not_fit_speaks_for_itself_alone() {
         let ((stranger, first), (other, second)) = (listen().await, listen().await);
-        let (tls, limit) = (tls(), Duration::from_millis(200));
+        let (dialer, limit) = (dialer(), Duration::from_millis(200));
         let servers = vec![(first, None), (second, None)];
-        let fetched = fetch(servers, &tls, limit, None, |_, _| true);
+        let fetched = fetch(servers, &dialer, limit, None, |_, _| true);
         let asked = async {
             let (mut socket, _) = stranger.accept().await.expect("it is asked");
             // The alert `unknown_ca`.
@@ -349,7 +357,7 @@ mod tests {
             h2::server::handshake(there)
         );
         let mut server = server.expect("a connection");
-        let (tls, limit) = (tls(), Duration::from_secs(1));
+        let (dialer, limit) = (dialer(), Duration::from_secs(1));
         let served = async move {
             let asked = server.accept().await.expect("it is asked");
             let (_, mut answer) = asked.expect("a request");
@@ -368,7 +376,9 @@ mod tests {
         };
         let (other, address) = listen().await;
         let slow = ("slow:1".into(), Some(connection.expect("a connection")));
-        let fetched = fetch(vec![slow, (address, None)], &tls, limit, None, |_, _| true);
+        let fetched = fetch(vec![slow, (address, None)], &dialer, limit, None, |_, _| {
+            true
+        });
         let (fetched, ()) = tokio::join!(fetched, served);
         assert_eq!(fetched.expect("it keeps coming").view.epoch, 1);
         let asked = tokio::time::timeout(Duration::from_millis(20), other.accept()).await;
@@ -379,7 +389,7 @@ mod tests {
     async fn servers_that_are_silent_are_not_said_to_be_unknown() {
         let (_silent, address) = listen().await;
         let limit = Duration::from_millis(20);
-        let fetched = fetch(vec![(address, None)], &tls(), limit, None, |_, _| true).await;
+        let fetched = fetch(vec![(address, None)], &dialer(), limit, None, |_, _| true).await;
         let error = fetched.expect_err("nobody answers");
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(!error.message().contains("is known"), "{error}");

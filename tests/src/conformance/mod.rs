@@ -15,6 +15,7 @@ pub use runner::{Failed, run};
 use crate::cluster::{Cluster, Options, binary};
 use annulet::Profile;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Names the file that says where clusters, profiles and cases are.
@@ -117,6 +118,25 @@ impl Scene {
         self.main.folder().join(format!("{name}.toml"))
     }
 
+    /// What `{NAME}` stands for in the strings of a `connect` step: how to reach the three servers
+    /// without a profile.
+    pub fn settings(&self) -> BTreeMap<String, String> {
+        let Profile {
+            seeds,
+            ca,
+            cert,
+            key,
+            ..
+        } = self.main.profile();
+        let mut settings = BTreeMap::from([("seed".to_owned(), seeds[0].clone())]);
+        for (name, path) in [("ca", ca), ("cert", cert), ("key", key)] {
+            let text = std::fs::read_to_string(&path).expect("a readable file");
+            settings.insert(format!("{name}_pem"), text);
+            settings.insert(name.into(), path.display().to_string());
+        }
+        settings
+    }
+
     fn write_profiles(&self) {
         let main = self.main.admin_profile();
         let unreachable = Profile {
@@ -153,6 +173,7 @@ impl Scene {
         let scene = json!({
             "cases": cases_file(),
             "profiles": files,
+            "settings": self.settings(),
             "servers": {
                 "lonely": self.lonely.process(0),
                 "doomed": self.doomed.process(0),

@@ -111,6 +111,10 @@ impl Runner<'_> {
     fn act(&mut self, step: &Value) -> Done {
         match text(step, "do").unwrap_or_default() {
             "connect" => self.connect(step),
+            "default_bucket" => {
+                let name = Item::Text(self.client(step)?.default_bucket());
+                Ok(Shown::Items(Items::from([("name", name)])))
+            }
             "close" => shown(self.client(step)?.close()),
             "session" => {
                 let session = self.client(step)?.session()?;
@@ -151,9 +155,26 @@ impl Runner<'_> {
     }
 
     fn connect(&mut self, step: &Value) -> Done {
-        let owned = |name| text(step, name).map(str::to_owned);
+        let settings = self.scene.settings();
+        let expand = |written: &Value| {
+            let text = written.as_str().unwrap_or_default().to_owned();
+            settings.iter().fold(text, |text, (name, value)| {
+                text.replace(&format!("{{{name}}}"), value)
+            })
+        };
+        let owned = |name| step.get(name).map(expand);
+        let list = |name| step.get(name).and_then(Value::as_array);
+        let pair = |pair: &Value| (expand(&pair[0]), expand(&pair[1]));
         let whole = |name| step.get(name).and_then(Value::as_i64);
         let options = ConnectOptions {
+            url: owned("url"),
+            seeds: list("seeds").map(|seeds| seeds.iter().map(expand).collect()),
+            ca: owned("ca"),
+            cert: owned("cert"),
+            key: owned("key"),
+            address_map: list("address_map").map(|map| map.iter().map(pair).collect()),
+            lazy: flag(step, "lazy"),
+            connect_timeout_ms: float(step, "connect_timeout_ms"),
             profile: text(step, "profile").map(|name| self.scene.profile(name)),
             timeout_ms: float(step, "timeout_ms"),
             level: owned("level"),

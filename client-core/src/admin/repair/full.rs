@@ -84,7 +84,7 @@ impl Client {
     /// `Unauthorized` if the client lacks the `admin` role. `InvalidInput` if the bucket does not
     /// exist, and `Unavailable` if too few nodes respond to tell.
     pub async fn start_repair(&self, bucket: Option<&str>) -> Result<Repair> {
-        self.shared().check_open()?;
+        self.shared().ready().await?;
         let mut request = RepairRequest {
             cluster: self.view().cluster,
             bucket: None,
@@ -95,7 +95,8 @@ impl Client {
             let found = found.ok_or_else(|| Error::new(ErrorKind::InvalidInput, missing))?;
             request.bucket = Some(found.number);
         }
-        let asked = stream::iter(members(&self.view())).map(|member| async move {
+        let view = self.connected_view().await;
+        let asked = stream::iter(members(&view)).map(|member| async move {
             let answer = within(START_MAX, self.ask_to_repair(&member, request)).await;
             (member, answer)
         });

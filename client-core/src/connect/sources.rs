@@ -1,0 +1,198 @@
+//! Combines the sources of settings, in the order that [`ConnectOptions`] documents.
+
+use super::{ConnectOptions, invalid, url};
+use crate::pem::Pem;
+use crate::profile::{PROFILE_VARIABLE, Profile};
+use annulet_coordinator::{Error, Result};
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Where a program's settings are besides its arguments.
+pub(super) trait Environment {
+    /// The value of a variable, unless it is unset or empty.
+    fn variable(&self, name: &str) -> Option<OsString>;
+
+    /// The profile in one of the usual directories.
+    fn search(&self) -> Result<Option<Profile>>;
+}
+
+/// The environment of this process.
+pub(super) struct Process;
+
+impl Environment for Process {
+    fn variable(&self, name: &str) -> Option<OsString> {
+        std::env::var_os(name).filter(|value| !value.is_empty())
+    }
+
+    fn search(&self) -> Result<Option<Profile>> {
+        Profile::search()
+    }
+}
+
+/// See [`ConnectOptions::resolve`].
+pub(super) fn resolve(
+    mut given: ConnectOptions,
+    environment: &impl Environment,
+) -> Result<ConnectOptions> {
+    let is_url = |path: &mut PathBuf| url::is_url(&path.to_string_lossy());
+    let as_profile = given.profile.take_if(is_url);
+    let as_profile = as_profile.map(|url| url.to_string_lossy().into_owned());
+    given.seeds.as_deref().map_or(Ok(()), url::check_seeds)?;
+    given
+        .address_map
+        .as_deref()
+        .map_or(Ok(()), url::check_map)?;
+    let mut named = given.profile.take();
+    for text in [given.url.take(), as_profile].into_iter().flatten() {
+        given = given.or(url::parse(&text)?);
+    }
+    if given.address_map.is_none() {
+        given.address_map = parsed(environment, ADDRESS_MAP, url::parse_map)?;
+    }
+    if named.is_none() && !given.is_complete() {
+        named = environment.variable(PROFILE_VARIABLE).map(PathBuf::from);
+    }
+    if let Some(path) = named {
+        return Ok(given.or_profile(Profile::load(&path)?));
+    }
+    if given.seeds.is_none() {
+        given.seeds = parsed(environment, SEEDS, url::parse_seeds)?;
+        given = given.or_variables(environment, true)?;
+    } else if !given.is_complete() {
+        given = given.or_variables(environment, false)?;
+    }
+    if given.is_complete() {
+        return Ok(given);
+    }
+    match environment.search()? {
+        Some(profile) => Ok(given.or_profile(profile)),
+        None if given.seeds.is_none() => Err(Profile::not_found(&format!(
+            "set {PROFILE_VARIABLE} to it, set {URL} to an annulet:// URL"
+        ))),
+        None => Err(given.incomplete()),
+    }
+}
+
+impl ConnectOptions {
+    /// The error for options that lack seeds or credentials.
+    pub(super) fn incomplete(&self) -> Error {
+        let missing: Vec<_> = self.missing().collect();
+        let variable = |name: &&str| format!("ANNULET_{}", name.to_uppercase());
+        let variables: Vec<_> = missing.iter().map(variable).collect();
+        invalid(format!(
+            "missing connection settings `{}`: pass them as options or in the URL, or set {}",
+            missing.join("`, `"),
+            variables.join(", ")
+        ))
+    }
+
+    fn missing(&self) -> impl Iterator<Item = &'static str> {
+        let required = [
+            ("seeds", self.seeds.is_none()),
+            ("ca", self.ca.is_none()),
+            ("cert", self.cert.is_none()),
+            ("key", self.key.is_none()),
+        ];
+        let required = required.into_iter();
+        required.filter_map(|(name, is_missing)| is_missing.then_some(name))
+    }
+
+    fn is_complete(&self) -> bool {
+        self.missing().next().is_none()
+    }
+
+    /// Adds the credentials of the environment, and its URL if `with_url`. Without seeds they are
+    /// left out, so that a stray variable does not change a program that finds a profile.
+    fn or_variables(self, environment: &impl Environment, with_url: bool) -> Result<Self> {
+        let is_url = |value: OsString| url::is_url(&value.to_string_lossy());
+        let mut of_url = None;
+        if with_url && environment.variable(URL).is_some_and(is_url) {
+            of_url = parsed(environment, URL, url::parse)?;
+        }
+        let of_url = of_url.unwrap_or_default();
+        if self.seeds.is_none() && of_url.seeds.is_none() {
+            return Ok(self);
+        }
+        let pem = |name| {
+            let value = environment.variable(name)?.into_string();
+            Some(value.map_or_else(|path| Pem::File(path.into()), Pem::from))
+        };
+        let variables = Self {
+            ca: pem(CA),
+            cert: pem(CERT),
+            key: pem(KEY),
+            ..Self::default()
+        };
+        Ok(self.or(variables).or(of_url))
+    }
+
+    fn or_profile(self, mut profile: Profile) -> Self {
+        // Other seeds may belong to another cluster than the cached view does.
+        if self.seeds.is_some() {
+            profile.view_cache = None;
+        }
+        self.or(profile.into())
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self {
+            profile: self.profile.or(other.profile),
+            url: self.url.or(other.url),
+            seeds: self.seeds.or(other.seeds),
+            ca: self.ca.or(other.ca),
+            cert: self.cert.or(other.cert),
+            key: self.key.or(other.key),
+            address_map: self.address_map.or(other.address_map),
+            lazy: self.lazy || other.lazy,
+            connect_timeout: self.connect_timeout.or(other.connect_timeout),
+            bucket: self.bucket.or(other.bucket),
+            zone: self.zone.or(other.zone),
+            region: self.region.or(other.region),
+            view_cache: self.view_cache.or(other.view_cache),
+            timeout: self.timeout.or(other.timeout),
+            level: self.level.or(other.level),
+            connections_max: self.connections_max.or(other.connections_max),
+            idle_after: self.idle_after.or(other.idle_after),
+            check_one_in: self.check_one_in.or(other.check_one_in),
+        }
+    }
+}
+
+impl From<Profile> for ConnectOptions {
+    fn from(profile: Profile) -> Self {
+        Self {
+            seeds: Some(profile.seeds),
+            ca: Some(profile.ca.into()),
+            cert: Some(profile.cert.into()),
+            key: Some(profile.key.into()),
+            bucket: profile.bucket,
+            zone: profile.zone,
+            region: profile.region,
+            view_cache: profile.view_cache,
+            timeout: profile.timeout_ms.map(Duration::from_millis),
+            level: profile.level,
+            ..Self::default()
+        }
+    }
+}
+
+/// Parses a variable if it is set. An error names the variable.
+fn parsed<T>(
+    environment: &impl Environment,
+    name: &str,
+    parse: impl Fn(&str) -> Result<T>,
+) -> Result<Option<T>> {
+    let parse = |value: OsString| match value.to_str() {
+        Some(text) => parse(text).map_err(|e| invalid(format!("{name}: {}", e.message()))),
+        None => Err(invalid(format!("{name} is not valid UTF-8"))),
+    };
+    environment.variable(name).map(parse).transpose()
+}
+
+const URL: &str = "ANNULET_URL";
+const SEEDS: &str = "ANNULET_SEEDS";
+const CA: &str = "ANNULET_CA";
+const CERT: &str = "ANNULET_CERT";
+const KEY: &str = "ANNULET_KEY";
+const ADDRESS_MAP: &str = "ANNULET_ADDRESS_MAP";

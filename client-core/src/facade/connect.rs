@@ -1,0 +1,78 @@
+//! Converts the options for connecting from the plain types of the bindings.
+
+use super::options::{ConnectOptions, duration, parsed, timeout, whole};
+use crate::connect;
+use crate::pem::Pem;
+use annulet_coordinator::Result;
+use std::fmt;
+
+impl ConnectOptions {
+    /// Reads the environment, the profile and the credentials.
+    pub(super) fn read(&self) -> Result<connect::Prepared> {
+        self.typed()?.resolve()?.prepare()
+    }
+
+    fn typed(&self) -> Result<connect::ConnectOptions> {
+        let pem = |given: &Option<String>| given.as_deref().map(Pem::from);
+        let limit = |most| whole::<u32>("connection limit", most, 1).map(|most| most as usize);
+        let chance = |one_in| whole("read repair chance", one_in, 0);
+        let time = |what, ms: Option<f64>| ms.map(|ms| duration(what, ms)).transpose();
+        // Every field by name: a new one is one for the other languages, too.
+        Ok(connect::ConnectOptions {
+            profile: self.profile.clone(),
+            url: self.url.clone(),
+            seeds: self.seeds.clone(),
+            ca: pem(&self.ca),
+            cert: pem(&self.cert),
+            key: pem(&self.key),
+            address_map: self.address_map.clone(),
+            lazy: self.lazy,
+            connect_timeout: time("connect timeout", self.connect_timeout_ms)?,
+            zone: self.zone.clone(),
+            region: self.region.clone(),
+            timeout: timeout(self.timeout_ms)?,
+            level: parsed(self.level.as_deref())?,
+            connections_max: self.connections_max.map(limit).transpose()?,
+            idle_after: time("idle time", self.idle_after_ms)?,
+            check_one_in: self.check_one_in.map(chance).transpose()?,
+            // The packages set these two in the URL or the profile.
+            bucket: None,
+            view_cache: None,
+        })
+    }
+}
+
+impl fmt::Debug for ConnectOptions {
+    /// Leaves out everything that may contain a key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConnectOptions")
+            .field("seeds", &self.seeds)
+            .field("lazy", &self.lazy)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn a_time_without_end_is_the_longest_of_which_the_core_says_whether_it_takes_it() {
+        for endless in [f64::INFINITY, 1e300] {
+            let idle = ConnectOptions {
+                idle_after_ms: Some(endless),
+                ..ConnectOptions::default()
+            };
+            let config = idle.typed().and_then(|typed| typed.config());
+            assert_eq!(config.map(|config| config.idle_after), Ok(Duration::MAX));
+            let timeout = ConnectOptions {
+                timeout_ms: Some(endless),
+                ..ConnectOptions::default()
+            };
+            let config = timeout.typed().and_then(|typed| typed.config());
+            let error = config.expect_err("it is too long");
+            assert!(error.message().contains("1 to 600000 ms"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Opens every connection of a client: it applies the address map, and presents the newest
+//! credentials.
+
+use super::connection::{Connection, Frames, Route};
+use super::tls::Credentials;
+use annulet_coordinator::{Result, SendFailure};
+use annulet_protocol::view::View;
+use arc_swap::ArcSwap;
+use rustls::ClientConfig;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// See the module.
+pub(crate) struct Dialer {
+    /// From an advertised address to the address to dial.
+    address_map: HashMap<String, String>,
+    tls: ArcSwap<ClientConfig>,
+    /// How often `tls` was replaced.
+    renewals: AtomicU64,
+    /// What the files held last. Locked while they are read.
+    credentials: Arc<tokio::sync::Mutex<Option<Credentials>>>,
+    /// Present while a seed has answered and no advertised address has.
+    only_seed: Mutex<Option<OnlySeed>>,
+}
+
+struct OnlySeed {
+    advertised: Vec<String>,
+    advice: String,
+}
+
+impl Dialer {
+    /// # Errors
+    /// `InvalidInput` if the credentials cannot be used.
+    pub(crate) fn new(
+        credentials: Credentials,
+        address_map: Vec<(String, String)>,
+    ) -> Result<Self> {
+        let tls = credentials.config()?;
+        Ok(Self {
+            address_map: address_map.into_iter().collect(),
+            credentials: Arc::new(Some(credentials).into()),
+            ..Self::with_tls(tls)
+        })
+    }
+
+    /// A dialer without an address map, whose credentials never change.
+    pub(crate) fn with_tls(tls: Arc<ClientConfig>) -> Self {
+        Self {
+            address_map: HashMap::new(),
+            tls: ArcSwap::new(tls),
+            renewals: AtomicU64::new(0),
+            credentials: Arc::default(),
+            only_seed: Mutex::default(),
+        }
+    }
+
+    /// Connects to the node that advertises `address`, within `limit`.
+    pub(crate) async fn open(
+        &self,
+        address: &str,
+        frames: Frames,
+        limit: Duration,
+    ) -> std::result::Result<Connection, SendFailure> {
+        let dial = self.address_map.get(address);
+        let route = Route {
+            address,
+            dial: dial.map_or(address, String::as_str),
+        };
+        let opened = Connection::open(route, self.tls.load_full(), frames, limit).await;
+        let mut only_seed = self.only_seed();
+        let advertises = |only: &&OnlySeed| only.advertised.iter().any(|known| known == address);
+        match (opened, only_seed.as_ref().filter(advertises)) {
+            (Err(SendFailure::NotSent(why)), Some(only)) => {
+                Err(SendFailure::NotSent(format!("{why}: {}", only.advice)))
+            }
+            (Ok(connection), Some(_)) => {
+                *only_seed = None;
+                Ok(connection)
+            }
+            (opened, _) => opened,
+        }
+    }
+
+    /// The address by which a seed's certificate is checked. A seed that the map dials is the node
+    /// that advertises the mapped address.
+    pub(crate) fn advertised(&self, seed: String) -> String {
+        if self.address_map.contains_key(&seed) {
+            return seed;
+        }
+        let entries = self.address_map.iter().filter(|(_, dial)| **dial == seed);
+        let advertised = entries.map(|(advertised, _)| advertised).min();
+        advertised.cloned().unwrap_or(seed)
+    }
+
+    /// Records which address gave the client its first view.
+    pub(crate) fn note_first_view(&self, seed: &str, view: &View) {
+        let advertised: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
+        let Some(first) = advertised.first() else {
+            return;
+        };
+        if advertised.iter().any(|address| address == seed) {
+            return;
+        }
+        let advice = format!(
+            "the seed {seed} answered, but no address that the nodes advertise did, such as \
+             {first}: behind NAT, a tunnel or published container ports, set an address map \
+             (`address_map` or ANNULET_ADDRESS_MAP), or correct the nodes' `advertise`"
+        );
+        *self.only_seed() = Some(OnlySeed { advertised, advice });
+    }
+
+    /// The likely cause of a failed call, if only a seed has ever answered.
+    pub(crate) fn advice(&self) -> Option<String> {
+        self.only_seed().as_ref().map(|only| only.advice.clone())
+    }
+
+    /// How often the credentials have changed. A connection from before a change is replaced,
+    /// because nodes refuse its requests once its certificate expires.
+    pub(crate) fn renewals(&self) -> u64 {
+        self.renewals.load(Ordering::Acquire)
+    }
+
+    /// Reads the files again, and uses them if they have changed. Files that cannot be used, as in
+    /// the middle of a renewal, leave the present credentials in place.
+    pub(crate) async fn reload(self: &Arc<Self>) {
+        // The thread holds the lock, so a disk that does not respond blocks only one thread.
+        let mut last = Arc::clone(&self.credentials).lock_owned().await;
+        let dialer = Arc::clone(self);
+        let read = tokio::task::spawn_blocking(move || {
+            if let Some(Err(why)) = last.as_mut().map(|last| dialer.renew(last)) {
+                tracing::warn!(%why, "cannot use the new certificates; keeping the old ones");
+            }
+        });
+        // It fails only if the runtime shuts down.
+        let _ = read.await;
+    }
+
+    fn renew(&self, last: &mut Credentials) -> Result<()> {
+        let read = last.read_again()?;
+        if read != *last {
+            *last = read;
+            self.tls.store(last.config()?);
+            self.renewals.fetch_add(1, Ordering::Release);
+            tracing::info!("loaded renewed certificates");
+        }
+        Ok(())
+    }
+
+    /// The value is replaced whole, so a poisoned lock is still good.
+    fn only_seed(&self) -> MutexGuard<'_, Option<OnlySeed>> {
+        self.only_seed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl std::fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut fields = f.debug_struct("Dialer");
+        fields.field("address_map", &self.address_map);
+        fields.finish_non_exhaustive()
+    }
+}
