@@ -4,12 +4,17 @@
 //! Documentation lists methods in the order of these modules.
 //! - `basic`: one key; `multi`: many keys; `scanning`: all keys
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
-//! - `siblings`, `strong`, `update`: calls of one bucket mode; `touch`: TTL renewal
+//! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
+//! - `touch`: TTL renewal; `remove`: deletes that report what they removed; `json`: text and JSON
 //! - this file: the steps that these share
 
 mod basic;
+pub(crate) mod increment;
+mod json;
+mod lock;
 mod multi;
 mod raw_entry;
+mod remove;
 pub(crate) mod route;
 mod scanning;
 mod siblings;
@@ -37,6 +42,8 @@ use annulet_protocol::register::Condition;
 use annulet_protocol::session::Known;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
+pub use increment::IncrementOptions;
+pub use lock::{Lock, LockOptions};
 pub use raw_entry::RawEntry;
 pub use siblings::Merging;
 use std::sync::Arc;

@@ -25,9 +25,11 @@
 //! - Renew a TTL without resending the value: [`Bucket::touch`]
 //! - Work on many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`],
 //!   [`Bucket::multi_delete`]
-//! - Iterate over a bucket: [`Bucket::scan`]
-//! - Compare-and-set, or count exactly, in a [`Mode::Strong`] bucket: [`Bucket::put_if_version`],
-//!   [`Bucket::put_if_absent`], [`Bucket::update`]
+//! - Store text and JSON: [`Bucket::put_json`], [`Entry::text`], [`Entry::json`]
+//! - Iterate over keys, or delete them by prefix: [`Bucket::scan`], [`Bucket::delete_prefix`],
+//!   [`Bucket::clear`]
+//! - Count, lock or compare-and-set in a [`Mode::Strong`] bucket: [`Bucket::increment`],
+//!   [`Bucket::lock`], [`Bucket::put_if_version`], [`Bucket::put_if_absent`], [`Bucket::update`]
 //! - Keep and merge concurrent writes in a [`Mode::Siblings`] bucket: [`Entry::context`],
 //!   [`Bucket::get_merged`]
 //! - Read your own writes at any consistency level: [`Client::session`]
@@ -75,9 +77,9 @@
 //! - `#[non_exhaustive]` types may gain fields or variants. To build an [`Entry`] in a test, start
 //!   from `Entry::default()` and set its fields.
 //! - The option structs that implement `Default` may gain fields: [`Config`], [`ConnectOptions`],
-//!   [`ReadOptions`], [`WriteOptions`], [`ScanOptions`], [`BucketChanges`] and
-//!   [`admin::MemberChanges`]. Build them with `..Default::default()`, as below, so that a new
-//!   field breaks nothing.
+//!   [`ReadOptions`], [`WriteOptions`], [`ScanOptions`], [`IncrementOptions`], [`LockOptions`],
+//!   [`BucketChanges`] and [`admin::MemberChanges`]. Build them with `..Default::default()`, as
+//!   below, so that a new field breaks nothing.
 //! - All other exhaustive structs and enums, such as [`Written`], [`BucketOptions`] and
 //!   [`BucketPolicy`], are frozen. New types are added beside them.
 //!
@@ -143,6 +145,8 @@ pub use annulet_coordinator as core;
 #[doc(inline)]
 pub use annulet_coordinator::strong::Resolved;
 #[doc(inline)]
+pub use annulet_coordinator::strong::increment::Count;
+#[doc(inline)]
 pub use annulet_coordinator::{Error, ErrorKind, OpId, Outcome, Result};
 #[doc(inline)]
 pub use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
@@ -150,7 +154,7 @@ pub use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 pub use annulet_protocol::level::Level;
 #[doc(inline)]
 pub use annulet_protocol::siblings::merges::{Counter, Merge, MergeError, Set, Writers};
-pub use bucket::{Bucket, Committed, Merging, Update};
+pub use bucket::{Bucket, Committed, IncrementOptions, Lock, LockOptions, Merging, Update};
 pub use client::Client;
 pub use config::Config;
 pub use connect::ConnectOptions;

@@ -60,6 +60,9 @@ pub struct ScanOptions {
     /// How long each request for a part of a page may take, 1 ms to 10 minutes; `None`: the
     /// client's timeout.
     pub timeout: Option<Duration>,
+    /// Only keys that start with this, at most 4,096 bytes. The servers filter the keys, but still
+    /// read all of the bucket's. Pass the same prefix with a cursor.
+    pub prefix: Bytes,
 }
 
 impl Default for ScanOptions {
@@ -70,6 +73,7 @@ impl Default for ScanOptions {
             cursor: None,
             level: None,
             timeout: None,
+            prefix: Bytes::new(),
         }
     }
 }
@@ -247,6 +251,13 @@ impl Scan {
             );
             return Err(Error::new(ErrorKind::InvalidInput, why));
         }
+        if options.prefix.len() > KEY_BYTES_MAX {
+            let why = format!(
+                "the prefix is {} bytes long: the limit is {KEY_BYTES_MAX} bytes",
+                options.prefix.len()
+            );
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
         let position = match &options.cursor {
             Some(cursor) => parse_cursor(cursor)?,
             None => Bytes::new(),
@@ -376,7 +387,7 @@ impl Scan {
             .inspect_err(|_| self.ahead.clear())?;
         let after = std::mem::replace(&mut self.position, done.cursor.clone());
         let after = after.unwrap_or_default();
-        self.part = self.bucket.part(after, done, self.options.keys_only);
+        self.part = self.bucket.part(after, done, &self.options);
         Ok(())
     }
 
@@ -413,7 +424,8 @@ impl Scan {
             },
         };
         let (bucket, reading) = (self.bucket.clone(), self.reading());
-        let (part, uses) = (after.clone(), bucket.uses());
+        let part = (after.clone(), self.options.prefix.clone());
+        let uses = bucket.uses();
         let task = self
             .bucket
             .spawn(async move { bucket.scan_part(part, limits, &reading).await });

@@ -232,6 +232,12 @@ impl Error {
         self
     }
 
+    /// The same error with another message.
+    #[must_use]
+    pub(crate) fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     /// Returns the error's category, which tells the caller how to react.
     ///
     /// ```

@@ -89,6 +89,8 @@ pub struct ScanOperation {
     limits: PageLimits,
     /// Only what comes after this.
     after: Bytes,
+    /// The replicas may leave out keys that do not start with this.
+    prefix: Bytes,
     /// First and last position of the arc.
     arc: (KeyHash, KeyHash),
     order: Nodes,
@@ -130,9 +132,17 @@ impl ScanOperation {
             start,
             limits,
             after,
+            prefix: Bytes::new(),
         };
         scan.place()?;
         Ok(scan)
+    }
+
+    /// Asks the replicas to leave out keys without this prefix. The page may still contain some:
+    /// see [`part::Part::with_prefix`].
+    #[must_use]
+    pub fn with_prefix(self, prefix: Bytes) -> Self {
+        Self { prefix, ..self }
     }
 
     /// The same for a session. It asks a majority at least, so that the session may forget what it
@@ -198,6 +208,11 @@ impl ScanOperation {
                 entries_max: self.limits.entries,
                 bytes_max: self.limits.bytes,
                 value_bytes_max: if whole { self.limits.value_bytes } else { 0 },
+                // A key that is known only by its hash must be shown, whatever its prefix.
+                prefix: match self.must_show.is_empty() {
+                    true => self.prefix.clone(),
+                    false => Bytes::new(),
+                },
             });
             let send = self.start.send(node, attempt, now, page);
             effects.push(Effect::Send(send));

@@ -23,8 +23,11 @@
 //! | accept | accepts at all replicas; continues after the result |
 //! | pause | none: the round was preempted, and backs off so that the other round can finish |
 
+mod accept;
 mod backoff;
 mod fetch;
+pub mod increment;
+pub mod lease;
 mod outcome;
 mod prepare;
 pub mod proposer;
@@ -54,6 +57,7 @@ use annulet_protocol::register::{Change, Turn};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
+use increment::{COUNTER_BYTES_MAX, Combined, Increment};
 use prepare::PROMPT_MS;
 use proposer::Slot;
 use round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
@@ -112,6 +116,12 @@ pub struct StrongOperation {
     /// What its session has seen of the key.
     floor: Option<Ballot>,
     change: Change,
+    /// Set for an increment, whose `change` is computed again in each round.
+    combined: Option<Combined>,
+    /// See [`StrongOperation::fenced`].
+    is_fenced: bool,
+    /// When another client's round last got in the way, by the monotonic clock.
+    contended_ms: Option<u64>,
     phase: Phase,
     quorum: Quorum,
     /// In the order to ask them.
@@ -191,6 +201,9 @@ impl StrongOperation {
             task,
             floor: None,
             change,
+            combined: None,
+            is_fenced: false,
+            contended_ms: None,
             phase: Phase::Pause { until_ms: 0 },
             quorum,
             votes: Votes::default(),
@@ -208,6 +221,27 @@ impl StrongOperation {
             begun: None,
             completed: false,
         })
+    }
+
+    /// One operation that applies these increments in order.
+    ///
+    /// # Errors
+    /// As [`StrongOperation::new`].
+    pub fn increment(start: OpContext, members: Vec<Increment>) -> Result<Self> {
+        Ok(Self {
+            combined: Some(Combined::new(members)),
+            ..Self::new(start, Task::Write(Change::Decline))?
+        })
+    }
+
+    /// Makes the ballot number of the new version higher than those of all earlier ones, so that
+    /// it can serve as a fencing token. Otherwise two versions may differ only in their proposers.
+    #[must_use]
+    pub fn fenced(self) -> Self {
+        Self {
+            is_fenced: true,
+            ..self
+        }
     }
 
     fn slot(&self) -> Slot {
@@ -267,7 +301,11 @@ impl StrongOperation {
         };
         let now_ms = core.clock.corrected_ms(now.wall_ms);
         let grace_ms = self.start.view.grace_ms(self.start.bucket().number);
-        if let Some(reserved) = reserved.filter(|one| one.is_recent(now_ms, grace_ms)) {
+        let reserved = reserved.filter(|one| {
+            let has_value = one.counter.is_some() || one.register.head.length == 0;
+            one.is_recent(now_ms, grace_ms) && (has_value || self.combined.is_none())
+        });
+        if let Some(reserved) = reserved {
             self.ballot = reserved.next;
             return self.propose(core, now, &Basis::reserved(&reserved), effects);
         }
@@ -294,102 +332,9 @@ impl StrongOperation {
         }
     }
 
-    fn propose(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        basis: &Basis,
-        effects: &mut Effects<StrongDone>,
-    ) {
-        let turn = self.turn(core, now, self.ballot);
-        let at = (self.start.bucket().number, &self.start.key[..]);
-        let proposal = Proposal::new(core, at, basis, (&turn, &self.change));
-        let short = !proposal.can_be_accepted(&self.quorum);
-        let live = proposal.register.head.is_live(turn.now_ms);
-        let shown = self.wants_value() && live && proposal.value.is_none();
-        self.proposal = Some(proposal);
-        match short || shown {
-            true => self.begin_fetch(now, effects),
-            false => self.begin_accept(core, now, effects),
-        }
-    }
-
-    fn begin_accept(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
-        self.phase = Phase::Accept;
-        self.outbid = false;
-        self.owners.restart(self.order.iter().copied());
-        let Some(proposal) = &self.proposal else {
-            return;
-        };
-        if proposal.carries && matches!(self.task, Task::Write(_)) {
-            let first = self.tried.map_or(self.ballot, |tried| tried.first);
-            let last = self.ballot;
-            self.tried = Some(Tried { first, last });
-        }
-        if core.reserves_early() {
-            let reservation = proposal.reservation(self.start.lists_epoch());
-            core.proposer.reserve(&self.slot(), reservation);
-        }
-        for node in self.order.clone() {
-            self.send(node, now, effects);
-        }
-        let skipped = self.is_read() && !core.settles_reads();
-        if skipped || core.counts_one_acceptance() && !self.accepted.is_empty() {
-            self.settle(core, now, effects);
-        }
-    }
-
-    /// Takes an acceptance; with a quorum of them the round is over, and what it found is true.
-    fn take_acceptance(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        node: NodeId,
-        effects: &mut Effects<StrongDone>,
-    ) {
-        self.owners.set(node, OwnerState::Done);
-        self.accepted.push(node);
-        self.exposed |= self.carries();
-        let met = self.quorum.is_met(|node| self.accepted.contains(&node));
-        if met || core.counts_one_acceptance() {
-            self.settle(core, now, effects);
-        }
-    }
-
-    fn settle(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
-        let (Some(proposal), false) = (&self.proposal, self.completed) else {
-            return;
-        };
-        if self.is_read() && self.must_settle(core, now, Some(&proposal.register.head)) {
-            return self.begin_round(core, now, effects);
-        }
-        let reservation = proposal.reservation(self.start.lists_epoch());
-        core.proposer.reserve(&self.slot(), reservation);
-        let now_ms = core.clock.reached_ms(now.wall_ms);
-        let result = self.outcome(proposal, now_ms);
-        self.exposed = false;
-        if !self.is_read() {
-            core.proposer.note_round(&self.slot(), false);
-        }
-        self.complete(result, effects);
-    }
-
-    /// Whether the round that is under way may make the change.
-    fn carries(&self) -> bool {
-        let carries = self.proposal.as_ref().is_some_and(|p| p.carries);
-        self.phase == Phase::Accept && carries
-    }
-
-    /// Whether what is proposed leaves a value as it is that is not known here: then only those
-    /// owners can accept it that hold the value.
-    fn needs_holders(&self) -> bool {
-        let is_unknown = self.proposal.as_ref().is_some_and(|p| p.value.is_none());
-        self.phase == Phase::Accept && is_unknown
-    }
-
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<StrongDone>) {
         let Some(operation) = self.operation(node) else {
-            let why = format!("node {node} lacks the value, and no replica sent it");
+            let why = format!("contention on the key: node {node} holds another version");
             return self
                 .owners
                 .lose(node, Error::new(ErrorKind::Unavailable, why));
@@ -415,6 +360,7 @@ impl StrongOperation {
                 ballot: self.ballot,
                 value_bytes_max: match self.wants_value() {
                     true => SHIPPED_BYTES_MAX as u32,
+                    false if self.combined.is_some() => COUNTER_BYTES_MAX,
                     false => 0,
                 },
             })),
@@ -596,7 +542,10 @@ impl Coordinator for StrongOperation {
         let mut effects = Effects::new();
         let class = match &self.change {
             Change::Set { value, .. } => Class::of_value(value.len()),
-            Change::Delete { .. } | Change::Touch { .. } | Change::Resolve => Class::Write,
+            Change::Decline => Class::of_value(COUNTER_BYTES_MAX as usize),
+            Change::Delete { .. } | Change::Remove | Change::Touch { .. } | Change::Resolve => {
+                Class::Write
+            }
             Change::Identity => Class::Read,
         };
         let needs = (&self.quorum, self.order.iter().copied());
@@ -680,7 +629,7 @@ impl Coordinator for StrongOperation {
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
         let mut effects = Effects::new();
         if now.mono_ms >= self.start.deadline_ms {
-            let error = self.owners.timeout(TOO_FEW);
+            let error = self.timeout(now.mono_ms);
             self.fail(error, &mut effects);
             return effects;
         }

@@ -25,6 +25,9 @@ pub struct Scan {
     /// Longest value to answer; of a longer one only the head comes. 0: heads only.
     #[serde(default)]
     pub value_bytes_max: u32,
+    /// Only keys that start with this. Nodes of 0.1.0 ignore it, so clients filter again.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub prefix: Bytes,
 }
 
 /// A part of an arc: all there is from where it was asked up to where it ends.

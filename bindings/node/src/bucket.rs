@@ -357,6 +357,7 @@ impl Bucket {
             cursor,
             level: level.as_deref(),
             timeout_ms,
+            prefix: None,
         };
         shown(env, self.bucket.scan(options))
     }

@@ -256,6 +256,7 @@ impl Bucket {
             cursor,
             level,
             timeout_ms: timeout.map(|ms| ms.0),
+            prefix: None,
         };
         let scan = self
             .bucket

@@ -119,6 +119,7 @@ impl ScanOptions {
             page_entries: self.page_entries,
             level: self.level.as_deref(),
             timeout_ms: self.timeout_ms,
+            prefix: None,
         }
     }
 }

@@ -45,19 +45,19 @@ impl Bucket {
     /// What comes after a cursor in one arc of the ring.
     pub(crate) async fn scan_part(
         &self,
-        after: Bytes,
+        part: (Bytes, Bytes),
         limits: PageLimits,
         options: &ReadOptions,
     ) -> Result<ScanDone> {
         let counters = &self.client.shared().counters;
         add(&counters.scans, 1);
-        let done = self.try_scan_part(after, limits, options).await;
+        let done = self.try_scan_part(part, limits, options).await;
         done.inspect_err(|_| add(&counters.errors, 1))
     }
 
     async fn try_scan_part(
         &self,
-        after: Bytes,
+        (after, prefix): (Bytes, Bytes),
         limits: PageLimits,
         options: &ReadOptions,
     ) -> Result<ScanDone> {
@@ -75,7 +75,7 @@ impl Bucket {
         }
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.scan", bucket = %self.name, level = %start.level);
-        let operation = ScanOperation::new(start, after, limits)?;
+        let operation = ScanOperation::new(start, after, limits)?.with_prefix(prefix);
         let operation = match &self.session {
             Some(session) => operation.in_session(&session.lock())?,
             None => operation,
@@ -121,8 +121,15 @@ impl Bucket {
     }
 
     /// What a page has found after a cursor, and its session has seen besides.
-    pub(crate) fn part(&self, after: Bytes, done: ScanDone, keys_only: bool) -> Part {
-        let mut part = Part::new(&self.view(), after, done, self.judged_ms(), keys_only);
+    pub(crate) fn part(&self, after: Bytes, done: ScanDone, options: &ScanOptions) -> Part {
+        let part = Part::new(
+            &self.view(),
+            after,
+            done,
+            self.judged_ms(),
+            options.keys_only,
+        );
+        let mut part = part.with_prefix(options.prefix.clone());
         match self.session {
             Some(_) => self.heed(&mut part),
             None => part.forget_gone(),

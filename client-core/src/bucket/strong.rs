@@ -339,20 +339,24 @@ impl Bucket {
     }
 
     /// A turn to write the key.
-    async fn turn(&self, start: &OpContext) -> Result<KeyLock> {
+    pub(super) async fn turn(&self, start: &OpContext) -> Result<KeyLock> {
         let shared = self.client.shared();
         let left_ms = start.budget_ms(shared.clock.mono_ms());
         let left = Duration::from_millis(left_ms.into());
         shared.writes.wait(start.hash, left).await
     }
 
-    async fn run_strong(&self, start: OpContext, task: Task) -> Result<StrongDone> {
+    pub(super) async fn run_strong(&self, start: OpContext, task: Task) -> Result<StrongDone> {
         let deadline_ms = start.deadline_ms;
         let operation = StrongOperation::new(start, task)?;
         self.drive(operation, deadline_ms).await
     }
 
-    async fn drive(&self, operation: StrongOperation, deadline_ms: u64) -> Result<StrongDone> {
+    pub(super) async fn drive(
+        &self,
+        operation: StrongOperation,
+        deadline_ms: u64,
+    ) -> Result<StrongDone> {
         let span = tracing::debug_span!("annulet.strong", bucket = %self.name);
         run(span, self.client.shared(), operation, deadline_ms).await
     }

@@ -228,6 +228,7 @@ impl Update {
             ..ReadOptions::default()
         };
         let read = self.bucket.get_with(&self.key, &options).await;
+        let read = read.map_err(|error| self.state.explain(error));
         let entry = read.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let version = entry.as_ref().map(|entry| parse(&entry.version));
         self.state.saw(version.transpose()?);

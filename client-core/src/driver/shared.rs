@@ -1,6 +1,7 @@
 //! The state shared by all handles and operations of one client, and its background tasks: view
 //! refresh, deferred wake-ups and closing idle connections.
 
+use crate::bucket::increment::IncrementQueues;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
@@ -81,6 +82,7 @@ pub(crate) struct Shared {
     /// Updates, and writes, of the keys of strong buckets.
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
+    pub(crate) increments: IncrementQueues,
     /// Operations that go on in the background, to be woken.
     later: Mutex<Later>,
     /// Why it takes no more calls, once it does not.
@@ -163,6 +165,7 @@ impl Shared {
             heard_ms: AtomicU64::new(0),
             updates: Arc::default(),
             writes: Arc::default(),
+            increments: IncrementQueues::default(),
             later: Mutex::default(),
             closed: OnceLock::new(),
         });

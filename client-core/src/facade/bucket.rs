@@ -2,13 +2,15 @@
 
 use super::auto_batch::{Get, Put};
 use super::client::Owned;
-use super::options::{ReadOptions, ScanOptions, WriteOptions};
+use super::lock::Lock;
+use super::options::{IncrementOptions, LockOptions, ReadOptions, ScanOptions, WriteOptions};
 use super::steps::{Merging, Scan, Update};
 use crate::bucket::route::Kind;
 use crate::bucket::{self, RawEntry};
 use crate::options::{self, Entry, Written};
 use annulet_coordinator::OpId;
 use annulet_coordinator::strong::Resolved;
+use annulet_coordinator::strong::increment::Count;
 use annulet_coordinator::{Outcome, Result};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -133,6 +135,106 @@ impl Bucket {
         async move {
             let (bucket, options) = (used(&owned)?, options?);
             Box::pin(bucket.delete_with(key, &options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::remove_with`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn remove(
+        &self,
+        key: Bytes,
+        options: WriteOptions<'_>,
+    ) -> impl Future<Output = Result<bool>> + Send + use<> {
+        let (owned, options) = self.writing(options);
+        async move {
+            let (bucket, options) = (used(&owned)?, options?);
+            Box::pin(bucket.remove_with(key, &options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::delete_prefix_with`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn delete_prefix(
+        &self,
+        prefix: Bytes,
+        options: WriteOptions<'_>,
+    ) -> impl Future<Output = Result<u64>> + Send + use<> {
+        let (owned, options) = self.writing(options);
+        async move {
+            let (bucket, options) = (used(&owned)?, options?);
+            Box::pin(bucket.delete_prefix_with(prefix, &options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::clear_with`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn clear(
+        &self,
+        options: WriteOptions<'_>,
+    ) -> impl Future<Output = Result<u64>> + Send + use<> {
+        let (owned, options) = self.writing(options);
+        async move {
+            let (bucket, options) = (used(&owned)?, options?);
+            Box::pin(bucket.clear_with(&options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::increment_with`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn increment(
+        &self,
+        key: Bytes,
+        by: i64,
+        options: IncrementOptions,
+    ) -> impl Future<Output = Result<i64>> + Send + use<> {
+        let (owned, options) = (Arc::clone(&self.owned), options.read());
+        async move {
+            let (bucket, options) = (used(&owned)?, options?);
+            Box::pin(bucket.increment_with(key, by, &options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::increment_detailed`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn increment_detailed(
+        &self,
+        key: Bytes,
+        by: i64,
+        options: IncrementOptions,
+    ) -> impl Future<Output = Result<Count>> + Send + use<> {
+        let (owned, options) = (Arc::clone(&self.owned), options.read());
+        async move {
+            let (bucket, options) = (used(&owned)?, options?);
+            Box::pin(bucket.increment_detailed(key, by, &options)).await
+        }
+    }
+
+    /// See [`crate::Bucket::lock_with`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn lock(
+        &self,
+        name: Bytes,
+        ttl_ms: f64,
+        options: LockOptions,
+    ) -> impl Future<Output = Result<Lock>> + Send + use<> {
+        let (owned, options) = (Arc::clone(&self.owned), options.read(ttl_ms));
+        async move {
+            let (bucket, (ttl, options)) = (used(&owned)?, options?);
+            Box::pin(bucket.lock_with(name, ttl, &options))
+                .await
+                .map(Lock::new)
         }
     }
 

@@ -7,7 +7,8 @@
 //! not given is left to the core: a binding knows no default.
 //!
 //! # Layout
-//! - [`Client`], [`Session`], [`Bucket`]: handles; an operation is a future that owns all it needs
+//! - [`Client`], [`Session`], [`Bucket`], [`Lock`]: handles;
+//!   an operation is a future that owns all it needs
 //! - [`Scan`], [`Update`], [`Merging`]: operations in steps, for languages that cannot pass a
 //!   function or a loop
 //! - [`counter_add`], [`set_of`] and their like: values of buckets that merge by themselves
@@ -25,12 +26,14 @@ mod bucket;
 mod client;
 mod completions;
 mod connect;
+mod lock;
 mod merges;
 mod options;
 mod process;
 mod runtime;
 mod steps;
 
+pub use crate::Count;
 pub use crate::bucket::RawEntry;
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
@@ -38,10 +41,11 @@ pub use auto_batch::{Get, Put};
 pub use bucket::Bucket;
 pub use client::{Client, Session};
 pub use completions::Completions;
+pub use lock::Lock;
 pub use merges::{counter_add, counter_total, set_elements, set_of};
 pub use options::{
-    BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, ReadOptions, ScanOptions,
-    WriteOptions, op_id,
+    BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, IncrementOptions, LockOptions,
+    ReadOptions, ScanOptions, WriteOptions, op_id,
 };
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};

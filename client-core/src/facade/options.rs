@@ -90,6 +90,28 @@ pub struct ScanOptions<'a> {
     pub level: Option<&'a str>,
     /// How long each request for a part of a page may take, in milliseconds.
     pub timeout_ms: Option<f64>,
+    /// See [`crate::ScanOptions::prefix`].
+    pub prefix: Option<Bytes>,
+}
+
+/// Options of an increment, see [`crate::IncrementOptions`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct IncrementOptions {
+    /// How long a new counter lives, in milliseconds; infinite: it never expires.
+    pub ttl_ms: Option<f64>,
+    /// When a new counter expires, in milliseconds since the Unix epoch. Not with `ttl_ms`.
+    pub expires_at_ms: Option<f64>,
+    /// How long the call may take, in milliseconds.
+    pub timeout_ms: Option<f64>,
+    /// See [`crate::IncrementOptions::must_exist`].
+    pub must_exist: bool,
+}
+
+/// Options of a lock, see [`crate::LockOptions`].
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct LockOptions {
+    /// How long to keep trying, in milliseconds; 0: one attempt; infinite: without limit.
+    pub timeout_ms: Option<f64>,
 }
 
 /// The policy of a new bucket, see [`crate::BucketOptions`].
@@ -197,7 +219,34 @@ impl ScanOptions<'_> {
             cursor: self.cursor,
             level: parsed(self.level)?,
             timeout: timeout(self.timeout_ms)?,
+            prefix: self.prefix.unwrap_or_default(),
         })
+    }
+}
+
+impl IncrementOptions {
+    pub(super) fn read(self) -> Result<crate::IncrementOptions> {
+        let write = WriteOptions {
+            timeout_ms: self.timeout_ms,
+            ttl_ms: self.ttl_ms,
+            expires_at_ms: self.expires_at_ms,
+            ..WriteOptions::default()
+        };
+        let write = write.read()?;
+        Ok(crate::IncrementOptions {
+            ttl: write.ttl,
+            timeout: write.timeout,
+            must_exist: self.must_exist,
+        })
+    }
+}
+
+impl LockOptions {
+    pub(super) fn read(self, ttl_ms: f64) -> Result<(Duration, crate::LockOptions)> {
+        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
+        let timeout = timeout(self.timeout_ms).map_err(refused)?;
+        let ttl = duration("lock TTL", ttl_ms).map_err(refused)?;
+        Ok((ttl, crate::LockOptions { timeout }))
     }
 }
 

@@ -237,7 +237,7 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::WriteMany(many) => many.records.size(),
         Operation::Hint(hint) => hint.key.len() + hint.record.value.len(),
         Operation::Touch(touch) => touch.key.len(),
-        Operation::Scan(scan) => scan.after.len(),
+        Operation::Scan(scan) => scan.after.len() + scan.prefix.len(),
         // No client asks it.
         Operation::CopyArc(asked) => asked.after.len() + asked.last.len(),
         Operation::Mint(mint) => mint.key.len() + mint.context.len() + mint.write.value.len(),

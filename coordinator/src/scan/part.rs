@@ -36,6 +36,7 @@ pub struct Part {
     given: Bytes,
     /// The cursor of the next part; `None`: this is the last one.
     end: Option<Bytes>,
+    prefix: Bytes,
 }
 
 impl Found {
@@ -94,7 +95,15 @@ impl Part {
             found: found.map(place).collect(),
             given: after,
             end: done.cursor,
+            prefix: Bytes::new(),
         }
+    }
+
+    /// Keeps only the keys that start with `prefix`. Older nodes return all keys.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: Bytes) -> Self {
+        self.found.retain(|_, one| one.key().starts_with(&prefix));
+        Self { prefix, ..self }
     }
 
     /// Whether all of it was given out.
@@ -131,7 +140,8 @@ impl Part {
                 // What must be shown without its name being known is found, or the page failed.
                 (None, None) => continue,
             };
-            if at > self.given && self.end.as_ref().is_none_or(|end| at <= *end) {
+            let is_within = at > self.given && self.end.as_ref().is_none_or(|end| at <= *end);
+            if is_within && key.starts_with(&self.prefix) {
                 self.found.insert(at, Found::Unread(key));
             }
         }

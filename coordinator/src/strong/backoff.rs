@@ -30,6 +30,9 @@ impl StrongOperation {
 
     /// The round was outbid: whoever outbid it gets time to end.
     pub(super) fn give_way(&mut self, core: &mut Core, now: Now) {
+        if self.outbid {
+            self.note_contention(now.mono_ms);
+        }
         self.leave();
         self.lost_rounds = self.lost_rounds.saturating_add(1);
         self.round_ms = now.mono_ms.saturating_sub(self.began_ms).min(STOPPED_MS);

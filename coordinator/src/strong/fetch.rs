@@ -55,7 +55,8 @@ impl StrongOperation {
             None => {
                 // It has gone on to another round.
                 self.outbid = true;
-                let why = format!("node {node} no longer has the value that it reported");
+                let why =
+                    format!("contention on the key: another write replaced it on node {node}");
                 self.owners
                     .lose(node, Error::new(ErrorKind::Unavailable, why));
             }

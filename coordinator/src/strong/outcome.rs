@@ -1,7 +1,8 @@
 //! Builds the result or the error of a finished strong operation.
 
+use super::increment::Count;
 use super::round::Proposal;
-use super::{StrongOperation, Task};
+use super::{Phase, STOPPED_MS, StrongOperation, TOO_FEW, Task};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::op_id::OpId;
 use annulet_protocol::ballot::Ballot;
@@ -26,6 +27,8 @@ pub struct StrongDone {
     pub superseded: bool,
     /// What became of the write that was asked about.
     pub resolved: Option<Resolved<Ballot>>,
+    /// The result of each member of a combined increment.
+    pub counts: Vec<Result<Count>>,
 }
 
 /// The final outcome of a write whose outcome was unknown, as returned by `Bucket::resolve`.
@@ -69,6 +72,7 @@ impl StrongDone {
             written: None,
             superseded: false,
             resolved: None,
+            counts: Vec::new(),
         }
     }
 }
@@ -82,6 +86,28 @@ impl StrongOperation {
         let value = value.filter(|_| live && self.wants_value());
         let known = head.version != Ballot::default();
         let done = StrongDone::read(Some(head).filter(|_| known), live, value);
+        if let (Some(combined), Verdict::Applied(_) | Verdict::Failed) =
+            (&self.combined, proposal.verdict)
+        {
+            let written = match proposal.verdict {
+                Verdict::Applied(version) => Some(version),
+                _ => None,
+            };
+            let Some(counts) = combined.results(written.unwrap_or(proposal.ballot)) else {
+                let why = "the increment was applied by a round that this client did not run";
+                return Err(self.unknown(Error::new(ErrorKind::Internal, why)));
+            };
+            return Ok(StrongDone {
+                written,
+                counts,
+                ..done
+            });
+        }
+        self.outcome_of_task(proposal, done)
+    }
+
+    fn outcome_of_task(&self, proposal: &Proposal, done: StrongDone) -> Result<StrongDone> {
+        let (head, live) = (proposal.register.head, done.live);
         match (&self.task, proposal.verdict) {
             (Task::Read { .. }, _) => Ok(done),
             (Task::Resolve(_), verdict) => {
@@ -109,7 +135,10 @@ impl StrongOperation {
                 written: Some(version),
                 ..done
             }),
-            (Task::Write(Change::Touch { .. }), Verdict::Failed | Verdict::Settled) => Ok(done),
+            (
+                Task::Write(Change::Touch { .. } | Change::Remove),
+                Verdict::Failed | Verdict::Settled,
+            ) => Ok(done),
             (Task::Write(_), Verdict::Failed | Verdict::Settled) => {
                 let why = match head.kind {
                     Kind::Value if live => format!("the key has version {}", head.version),
@@ -126,13 +155,31 @@ impl StrongOperation {
                 Err(error.with_outcome(Outcome::NotApplied))
             }
             (Task::Write(_), Verdict::Forgotten) => {
-                let why = "cannot tell whether the write was applied, because too many later \
-                           writes of the key followed or it outlasted the bucket's grace period; \
-                           it was not retried";
+                let why = "cannot tell whether the write was applied, because of contention \
+                           on the key (too many later writes followed) or because it outlasted \
+                           the bucket's grace period; it was not retried";
                 let error = Error::new(ErrorKind::Unavailable, why);
                 Err(self.unknown(error))
             }
         }
+    }
+
+    /// Notes that another client's round got in the way.
+    pub(super) fn note_contention(&mut self, now_ms: u64) {
+        self.contended_ms = Some(now_ms);
+    }
+
+    /// The error at the deadline. A single preemption does not explain a round that then stalls.
+    pub(super) fn timeout(&mut self, now_ms: u64) -> Error {
+        let is_recent = |at_ms| now_ms <= at_ms + 2 * STOPPED_MS;
+        let is_repeated =
+            matches!(self.phase, Phase::Pause { .. }) || self.lost_rounds + self.open_looks > 1;
+        if !(self.contended_ms.is_some_and(is_recent) && is_repeated) {
+            return self.owners.timeout(TOO_FEW);
+        }
+        let why = "timed out because of contention: other clients' writes of the key kept \
+                   preempting this operation; use fewer writers per key, or a longer timeout";
+        Error::new(ErrorKind::Timeout, why)
     }
 
     /// An error with the outcome that is certain: `not_applied` only if no message that carried the

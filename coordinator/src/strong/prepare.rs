@@ -50,6 +50,9 @@ impl StrongOperation {
         if self.quorum.is_met(|node| self.votes.has(node)) {
             let at = (self.start.bucket().number, &self.start.key[..]);
             let basis = Basis::of(&self.votes, at);
+            if self.is_fenced && basis.ballot.number >= self.ballot.number {
+                return self.begin_round(core, now, effects);
+            }
             return self.propose(core, now, &basis, effects);
         }
         self.ask_promises(core, now, effects);

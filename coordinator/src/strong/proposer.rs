@@ -30,6 +30,8 @@ pub struct Reservation {
     pub next: Ballot,
     /// What was accepted. What is proposed under the reserved ballot must follow it.
     pub register: Register,
+    /// Its value, if that is known and is a counter.
+    pub counter: Option<i64>,
 }
 
 impl Reservation {
@@ -203,6 +205,7 @@ mod tests {
             ballot: ballot(number),
             next: ballot(number + 1),
             register: Register::unwritten(1, b"k"),
+            counter: None,
         }
     }
 

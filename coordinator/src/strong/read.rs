@@ -92,6 +92,7 @@ impl StrongOperation {
     /// takes the place of theirs, so one that has just begun is waited for. Its client may be far
     /// from the owners, and could not write a key that others near them read all the time.
     fn look_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        self.note_contention(now.mono_ms);
         let begun = self.votes.begun();
         let is_same = std::mem::replace(&mut self.begun, begun) == begun;
         let now_ms = core.clock.corrected_ms(now.wall_ms);

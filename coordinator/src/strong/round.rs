@@ -4,6 +4,7 @@
 //! Source: Rystsov, "CASPaxos", arXiv 1802.07000, with its one-round-trip optimisation. This module
 //! makes the decisions. The coordinator handles messages, timers and retries.
 
+use super::increment::parse_counter;
 use super::proposer::Reservation;
 use super::votes::Votes;
 use crate::client::Core;
@@ -30,6 +31,8 @@ pub struct Basis {
     pub holders: Option<Nodes>,
     /// Its value, where that is known.
     pub value: Option<Bytes>,
+    /// The counter that a reservation remembers in place of the value.
+    reserved_counter: Option<i64>,
 }
 
 impl Basis {
@@ -41,6 +44,7 @@ impl Basis {
             register: register.unwrap_or_else(|| Register::unwritten(bucket, key)),
             holders: Some(votes.holders()),
             value: votes.value().cloned(),
+            reserved_counter: None,
         }
     }
 
@@ -51,7 +55,14 @@ impl Basis {
             register: reservation.register.clone(),
             holders: None,
             value: None,
+            reserved_counter: reservation.counter,
         }
+    }
+
+    /// The value as a counter. `None`: it is unknown or is not a number.
+    pub(super) fn counter(&self) -> Option<i64> {
+        let value = self.value.as_deref();
+        value.and_then(parse_counter).or(self.reserved_counter)
     }
 
     /// The value: there is none to know of a tombstone.
@@ -191,6 +202,7 @@ impl Proposal {
             ballot: self.ballot,
             next: self.next,
             register: self.register.clone(),
+            counter: self.value.as_deref().and_then(parse_counter),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod backoff;
 mod hints;
+mod increment;
 mod outcome;
 mod prepare;
 mod sessions;

@@ -43,7 +43,7 @@ impl Update {
                 let why = match self.tries {
                     // Whoever makes the new value may take long.
                     0 => String::from("the update timed out before it had a new value"),
-                    tries => format!("the update timed out after {tries} conflicting writes"),
+                    tries => contention(tries),
                 };
                 let error = Error::new(ErrorKind::Timeout, why);
                 Err(error.with_outcome(Outcome::NotApplied))
@@ -76,9 +76,24 @@ impl Update {
                 self.tries = self.tries.saturating_add(1);
                 Ok(Step::Again)
             }
-            Err(error) => Err(error),
+            Err(error) => Err(self.explain(error)),
         }
     }
+
+    /// Blames a timeout on the conflicts that used up the update's time, if there were several.
+    pub fn explain(&self, error: Error) -> Error {
+        match error.kind() == ErrorKind::Timeout && self.tries > 1 {
+            true => error.with_message(contention(self.tries)),
+            false => error,
+        }
+    }
+}
+
+fn contention(tries: u32) -> String {
+    format!(
+        "the update timed out because of contention on the key, after {tries} conflicting writes; \
+         use `increment` for a counter, or a longer timeout"
+    )
 }
 
 #[cfg(test)]

@@ -35,6 +35,10 @@ pub enum Change {
         /// When.
         condition: Condition,
     },
+    /// Put a tombstone in place of the value. Fails if there is no value.
+    Remove,
+    /// A write that fails, unless an earlier round has applied it.
+    Decline,
     /// Set when the value stops being readable, if there is one. Its version stays.
     Touch {
         /// Milliseconds since the Unix epoch; `None`: never.
@@ -142,6 +146,7 @@ impl Register {
                 condition,
             } if holds(condition) => self.made(at, turn, Some((value, *expires_at_ms)), true),
             Change::Delete { condition } if holds(condition) => self.made(at, turn, None, true),
+            Change::Remove if live => self.made(at, turn, None, true),
             Change::Touch { expires_at_ms } if live => {
                 let mut register = self.clone();
                 register.head.expires_at_ms = *expires_at_ms;
@@ -162,9 +167,11 @@ impl Register {
                 }
             }
             Change::Identity => self.unchanged(at, turn, Verdict::Settled),
-            Change::Set { .. } | Change::Delete { .. } | Change::Touch { .. } => {
-                self.unchanged(at, turn, Verdict::Failed)
-            }
+            Change::Set { .. }
+            | Change::Delete { .. }
+            | Change::Remove
+            | Change::Decline
+            | Change::Touch { .. } => self.unchanged(at, turn, Verdict::Failed),
         }
     }
 

@@ -98,6 +98,7 @@ fn scan(after: &'static str) -> Operation {
         entries_max: 100,
         bytes_max: 65_536,
         value_bytes_max: 4_096,
+        prefix: "".into(),
     })
 }
 

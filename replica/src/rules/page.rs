@@ -126,6 +126,9 @@ impl<'a> Reading<'a> {
         let Some((_, _, name)) = parse_storage_key(&key) else {
             return Err(StoreError::Damaged("invalid storage key".into()));
         };
+        if !name.starts_with(&self.scan.prefix) {
+            return Ok(());
+        }
         let name = key.slice(key.len() - name.len()..);
         let listed = match self.mode {
             Mode::Lww => return self.take_record(store, (key, name), entry),

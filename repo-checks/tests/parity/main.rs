@@ -111,7 +111,10 @@ const STEPS: [(&str, &str); 2] = [("begin_update", "update"), ("begin_merge", "g
 const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
 /// Options that mean nothing for a method: strong buckets take no level, other modes no `stale`,
 /// a delete no expiry, and only puts and deletes of concurrent values a context.
-const MEANINGLESS: [(&str, &[&str]); 9] = [
+const MEANINGLESS: [(&str, &[&str]); 12] = [
+    ("clear", &["ttl_ms", "expires_at_ms", "context"]),
+    ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
+    ("remove", &["ttl_ms", "expires_at_ms", "context"]),
     ("begin_merge", &["stale"]),
     ("begin_update", &["level", "context"]),
     ("delete", &["ttl_ms", "expires_at_ms"]),
@@ -132,9 +135,9 @@ const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 /// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
 /// why.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
-    ("Bucket", &["name"]),
-    ("Entry", &["siblings_with_expiry"]),
-    ("ScanEntry", &["siblings_with_expiry"]),
+    ("Bucket", &["name", "put_json"]),
+    ("Entry", &["siblings_with_expiry", "text", "json"]),
+    ("ScanEntry", &["siblings_with_expiry", "text", "json"]),
     (
         "Client",
         &[

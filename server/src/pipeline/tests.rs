@@ -646,6 +646,7 @@ fn first_page(bench: &Bench) -> Operation {
         entries_max: 10,
         bytes_max: 1_000,
         value_bytes_max: 0,
+        prefix: Bytes::new(),
     })
 }
 

@@ -1,5 +1,7 @@
 //! Runs the cases by the façade that all bindings wrap.
 
+mod primitives;
+
 use super::shown::{Item, Items, Shown, bytes, expect, short};
 use super::{Scene, cases};
 use annulet::facade::{
@@ -28,6 +30,7 @@ pub fn run(scene: &Scene) -> Vec<Failed> {
         main: None,
         clients: BTreeMap::new(),
         sessions: BTreeMap::new(),
+        locks: BTreeMap::new(),
         saved: BTreeMap::new(),
         case: 0,
     };
@@ -36,6 +39,7 @@ pub fn run(scene: &Scene) -> Vec<Failed> {
         runner.case = number;
         runner.clients.clear();
         runner.sessions.clear();
+        runner.locks.clear();
         runner.saved.clear();
         let steps = case["steps"].as_array().expect("a list of steps");
         for step in steps {
@@ -56,6 +60,7 @@ struct Runner<'a> {
     main: Option<Client>,
     clients: BTreeMap<String, Client>,
     sessions: BTreeMap<String, Session>,
+    locks: BTreeMap<String, facade::Lock>,
     saved: BTreeMap<String, Item>,
     case: usize,
 }
@@ -150,6 +155,10 @@ impl Runner<'_> {
             "scan" => self.scan(step),
             "multi_get" | "multi_put" | "multi_delete" => self.multi(step),
             "get" | "exists" | "get_merged" => self.read(step),
+            "increment" | "increment_detailed" => self.increment(step),
+            "lock" | "is_held" | "release" => self.lock(step),
+            "delete_prefix" | "clear" => self.delete_many(step),
+            "put_json" | "get_text" | "get_json" => self.encoded(step),
             _ => self.write(step),
         }
     }
@@ -345,6 +354,7 @@ impl Runner<'_> {
         match text(step, "do").unwrap_or_default() {
             "put" => shown(bucket.put(key, value, options)),
             "delete" => shown(bucket.delete(key, options)),
+            "remove" => shown(bucket.remove(key, options)),
             "touch" => shown(bucket.touch(key, options)),
             "put_if_version" => shown(bucket.put_if_version(key, value, version, options)),
             "put_if_absent" => shown(bucket.put_if_absent(key, value, options)),
@@ -377,6 +387,7 @@ impl Runner<'_> {
             cursor: self.given_text(step, "cursor"),
             level: text(step, "level"),
             timeout_ms: float(step, "timeout_ms"),
+            prefix: step.get("prefix").map(|prefix| self.key(step, prefix)),
         })?;
         let pages = step["pages"].as_u64().unwrap_or(u64::MAX);
         let (mut found, mut cursor) = (Vec::new(), Item::None);

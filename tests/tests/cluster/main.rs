@@ -16,6 +16,7 @@ mod members;
 #[cfg(target_os = "linux")]
 mod migration;
 mod plan;
+mod primitives;
 mod promises;
 mod purge;
 mod recover;

@@ -15,6 +15,7 @@ fn whole(partition: u32) -> Scan {
         entries_max: PAGE_ENTRIES_MAX,
         bytes_max: u32::MAX,
         value_bytes_max: u32::MAX,
+        prefix: Bytes::new(),
     }
 }
 

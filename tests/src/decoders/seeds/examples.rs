@@ -112,6 +112,7 @@ pub(super) fn scan() -> Scan {
         entries_max: 100,
         bytes_max: 65_536,
         value_bytes_max: 4_096,
+        prefix: "prefix".into(),
     }
 }
 

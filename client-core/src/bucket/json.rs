@@ -1,0 +1,173 @@
+//! Values as UTF-8 text and as JSON.
+
+use super::Bucket;
+use crate::options::{Entry, WriteOptions, Written};
+use crate::scan::ScanEntry;
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use serde::{Deserialize, Serialize};
+
+impl Bucket {
+    /// Stores a value as JSON. [`Entry::json`] reads it back.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let carts = client.bucket("default");
+    /// carts.put_json("cart:json", &["apples", "pears"]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if the value cannot be serialized. Otherwise as [`Bucket::put`].
+    pub async fn put_json(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &(impl Serialize + ?Sized),
+    ) -> Result<Written> {
+        let options = WriteOptions::default();
+        self.put_json_with(key, value, &options).await
+    }
+
+    /// [`Bucket::put_json`] with options.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let carts = client.bucket("default");
+    /// use annulet::{Ttl, WriteOptions};
+    ///
+    /// let ttl = Ttl::After(std::time::Duration::from_secs(3_600));
+    /// let options = WriteOptions { ttl, ..WriteOptions::default() };
+    /// carts.put_json_with("cart:json_with", &["apples"], &options).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `put_json`.
+    pub async fn put_json_with(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &(impl Serialize + ?Sized),
+        options: &WriteOptions,
+    ) -> Result<Written> {
+        let json = serde_json::to_vec(value).map_err(|error| {
+            let why = format!("cannot serialize the value as JSON: {error}");
+            Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied)
+        })?;
+        self.put_with(key, json, options).await
+    }
+}
+
+impl Entry {
+    /// The value as text.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let names = client.bucket("default");
+    /// names.put("name:text", "Ada").await?;
+    /// if let Some(entry) = names.get("name:text").await? {
+    ///     assert_eq!(entry.text()?, "Ada");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if it is not UTF-8.
+    pub fn text(&self) -> Result<&str> {
+        text(&self.value)
+    }
+
+    /// The value, parsed as JSON.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let carts = client.bucket("default");
+    /// carts.put_json("cart:entry", &["apples"]).await?;
+    /// if let Some(entry) = carts.get("cart:entry").await? {
+    ///     assert_eq!(entry.json::<Vec<String>>()?, ["apples"]);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if it is not JSON of this type.
+    pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
+        json(&self.value)
+    }
+}
+
+impl ScanEntry {
+    /// The value as text.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let names = client.bucket("plain");
+    /// names.put("text:1", "Ada").await?;
+    /// let options = annulet::ScanOptions { prefix: "text:".into(), ..Default::default() };
+    /// if let Some(page) = names.scan(options)?.next_page().await? {
+    ///     assert_eq!(page.entries[0].text()?, "Ada");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if it is not UTF-8, or the scan was for keys only.
+    pub fn text(&self) -> Result<&str> {
+        text(self.scanned_value()?)
+    }
+
+    /// The value, parsed as JSON.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let ages = client.bucket("plain");
+    /// ages.put_json("json:1", &36).await?;
+    /// let options = annulet::ScanOptions { prefix: "json:".into(), ..Default::default() };
+    /// if let Some(page) = ages.scan(options)?.next_page().await? {
+    ///     assert_eq!(page.entries[0].json::<u8>()?, 36);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if it is not JSON of this type, or the scan was for keys only.
+    pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
+        json(self.scanned_value()?)
+    }
+
+    fn scanned_value(&self) -> Result<&[u8]> {
+        let why = "the entry has no value, because the scan was for keys only";
+        let value = self.value.as_deref();
+        value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, why))
+    }
+}
+
+fn text(value: &[u8]) -> Result<&str> {
+    std::str::from_utf8(value).map_err(|error| {
+        let why = format!("the value is not UTF-8 text: {error}");
+        Error::new(ErrorKind::InvalidInput, why)
+    })
+}
+
+fn json<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T> {
+    serde_json::from_slice(value).map_err(|error| {
+        let why = format!("the value is not JSON of the expected type: {error}");
+        Error::new(ErrorKind::InvalidInput, why)
+    })
+}

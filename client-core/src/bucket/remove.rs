@@ -1,0 +1,212 @@
+//! Deletes that report what they removed: one key, all keys with a prefix, or a whole bucket.
+
+use super::Bucket;
+use super::strong::refuse_level;
+use crate::options::{ReadOptions, WriteOptions};
+use crate::scan::ScanOptions;
+use annulet_coordinator::session::By;
+use annulet_coordinator::strong::Task;
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_protocol::bucket::Mode;
+use annulet_protocol::register::Change;
+use annulet_protocol::session::Known;
+use bytes::Bytes;
+
+impl Bucket {
+    /// Deletes a key, and returns whether it had a value.
+    ///
+    /// In a strong bucket the answer is exact: of concurrent callers, one gets `true`. In other
+    /// buckets it is approximate, because it comes from a read before the delete.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let tokens = client.bucket("strong");
+    /// tokens.put("reset:4711", "user:1").await?;
+    /// assert!(tokens.remove("reset:4711").await?);
+    /// assert!(!tokens.remove("reset:4711").await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Bucket::put`].
+    pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool> {
+        self.remove_with(key, &WriteOptions::default()).await
+    }
+
+    /// [`Bucket::remove`] with a level or a timeout. They apply to the read and to the delete.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let cache = client.bucket("default");
+    /// use annulet::{Level, WriteOptions};
+    ///
+    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
+    /// assert!(!cache.remove_with("page:missing", &everywhere).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `remove`.
+    pub async fn remove_with(&self, key: impl AsRef<[u8]>, options: &WriteOptions) -> Result<bool> {
+        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let start = self.begin_write(key.clone(), options).await?;
+        if start.bucket().mode != Mode::Strong {
+            let reading = ReadOptions {
+                level: options.level,
+                timeout: options.timeout,
+                ..ReadOptions::default()
+            };
+            let existed = self.exists_with(&key, &reading).await.map_err(refused)?;
+            self.write(key, None, options).await?;
+            return Ok(existed);
+        }
+        let remove = async {
+            refuse_level(options)?;
+            let _turn = self.turn(&start).await.map_err(refused)?;
+            let task = Task::Write(Change::Remove);
+            let done = self.run_strong(start.clone(), task).await?;
+            if let Some(head) = done.head {
+                self.note(&start, By::Write, || Known::Register(head.version));
+            }
+            Ok(done.written.is_some())
+        };
+        self.counted_write(remove.await)
+    }
+
+    /// Deletes every key that starts with `prefix`, and returns how many it found.
+    ///
+    /// **This is not atomic.** It scans the bucket and deletes page by page, so keys written
+    /// meanwhile may survive. The servers read all keys of the bucket.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let cache = client.bucket("plain");
+    /// cache.put("user:7:name", "Ada").await?;
+    /// cache.put("user:7:mail", "ada@example.org").await?;
+    /// assert_eq!(cache.delete_prefix("user:7:").await?, 2);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if the prefix is empty or longer than a key. Otherwise as [`Bucket::put`].
+    /// If some keys may be deleted already, the outcome is unknown; repeating the call is safe.
+    pub async fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64> {
+        let options = WriteOptions::default();
+        self.delete_prefix_with(prefix, &options).await
+    }
+
+    /// [`Bucket::delete_prefix`] with a level, or a timeout for each page.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let cache = client.bucket("plain");
+    /// use annulet::{Level, WriteOptions};
+    ///
+    /// let everywhere = WriteOptions { level: Some(Level::All), ..WriteOptions::default() };
+    /// assert_eq!(cache.delete_prefix_with("user:8:", &everywhere).await?, 0);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `delete_prefix`.
+    pub async fn delete_prefix_with(
+        &self,
+        prefix: impl AsRef<[u8]>,
+        options: &WriteOptions,
+    ) -> Result<u64> {
+        if prefix.as_ref().is_empty() {
+            let why = "the prefix is empty: use `clear` to delete every key of the bucket";
+            let error = Error::new(ErrorKind::InvalidInput, why);
+            return Err(error.with_outcome(Outcome::NotApplied));
+        }
+        let prefix = Bytes::copy_from_slice(prefix.as_ref());
+        self.delete_all(prefix, options).await
+    }
+
+    /// Deletes every key of the bucket, and returns how many it found. The bucket stays, and the
+    /// role `client` is enough. Like [`Bucket::delete_prefix`], **this is not atomic.**
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let cache = client.bucket("latest");
+    /// cache.put("page:home", "<h1>Home</h1>").await?;
+    /// assert!(cache.clear().await? > 0);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `delete_prefix`.
+    pub async fn clear(&self) -> Result<u64> {
+        self.clear_with(&WriteOptions::default()).await
+    }
+
+    /// [`Bucket::clear`] with a level, or a timeout for each page.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let cache = client.bucket("register");
+    /// use annulet::WriteOptions;
+    /// use std::time::Duration;
+    ///
+    /// let timeout = Some(Duration::from_secs(10));
+    /// cache.clear_with(&WriteOptions { timeout, ..WriteOptions::default() }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As `clear`.
+    pub async fn clear_with(&self, options: &WriteOptions) -> Result<u64> {
+        self.delete_all(Bytes::new(), options).await
+    }
+
+    async fn delete_all(&self, prefix: Bytes, options: &WriteOptions) -> Result<u64> {
+        let (level, timeout) = (options.level, options.timeout);
+        let scanning = ScanOptions {
+            keys_only: true,
+            prefix,
+            level,
+            timeout,
+            ..ScanOptions::default()
+        };
+        let deleting = WriteOptions {
+            level,
+            timeout,
+            ..WriteOptions::default()
+        };
+        let mut outcome = Outcome::NotApplied;
+        let deleted = async {
+            let (mut scan, mut deleted) = (self.scan(scanning)?, 0);
+            while let Some(page) = scan.next_page().await? {
+                outcome = Outcome::Unknown;
+                let keys = page.entries.into_iter().map(|entry| entry.key);
+                for result in self.multi_delete_with(keys, &deleting).await {
+                    result?;
+                    deleted += 1;
+                }
+            }
+            Ok::<_, Error>(deleted)
+        };
+        // The id of one key's delete would say that the whole call must not be repeated.
+        let deleted = deleted.await;
+        deleted.map_err(|error| Error::new(error.kind(), error.message()).with_outcome(outcome))
+    }
+}

@@ -1,0 +1,41 @@
+//! A held lock, as a handle of other languages.
+
+use super::client::Owned;
+use annulet_coordinator::Result;
+use std::sync::Arc;
+
+/// A held lock, see [`crate::Lock`]. Dropping the last handle releases it. A forked process does
+/// not hold its parent's locks, and never releases them.
+#[derive(Clone, Debug)]
+pub struct Lock {
+    owned: Arc<Owned<crate::Lock>>,
+    token: u64,
+}
+
+impl Lock {
+    pub(super) fn new(lock: crate::Lock) -> Self {
+        Self {
+            token: lock.token(),
+            owned: Arc::new(Owned::new(lock)),
+        }
+    }
+
+    /// See [`crate::Lock::token`].
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// See [`crate::Lock::is_held`].
+    pub fn is_held(&self) -> bool {
+        self.owned.get().is_ok_and(crate::Lock::is_held)
+    }
+
+    /// See [`crate::Lock::release`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
+        let owned = Arc::clone(&self.owned);
+        async move { Box::pin(owned.get()?.release()).await }
+    }
+}

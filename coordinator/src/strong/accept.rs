@@ -1,0 +1,111 @@
+//! The accept phase: builds a round's proposal, and counts the replicas that accept it.
+
+use super::round::{Basis, Proposal, Tried};
+use super::{Phase, StrongDone, StrongOperation, Task};
+use crate::Effects;
+use crate::attempts::OwnerState;
+use crate::client::{Core, Now};
+use annulet_protocol::ids::NodeId;
+
+impl StrongOperation {
+    pub(super) fn propose(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        basis: &Basis,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        let turn = self.turn(core, now, self.ballot);
+        let at = (self.start.bucket().number, &self.start.key[..]);
+        if let Some(combined) = &mut self.combined {
+            self.change = combined.plan(turn.ballot, basis, turn.now_ms);
+        }
+        let proposal = Proposal::new(core, at, basis, (&turn, &self.change));
+        let short = !proposal.can_be_accepted(&self.quorum);
+        let live = proposal.register.head.is_live(turn.now_ms);
+        let shown = self.wants_value() && live && proposal.value.is_none();
+        self.proposal = Some(proposal);
+        match short || shown {
+            true => self.begin_fetch(now, effects),
+            false => self.begin_accept(core, now, effects),
+        }
+    }
+
+    pub(super) fn begin_accept(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        self.phase = Phase::Accept;
+        self.outbid = false;
+        self.owners.restart(self.order.iter().copied());
+        let Some(proposal) = &self.proposal else {
+            return;
+        };
+        if proposal.carries && matches!(self.task, Task::Write(_)) {
+            let first = self.tried.map_or(self.ballot, |tried| tried.first);
+            let last = self.ballot;
+            self.tried = Some(Tried { first, last });
+        }
+        if core.reserves_early() {
+            let reservation = proposal.reservation(self.start.lists_epoch());
+            core.proposer.reserve(&self.slot(), reservation);
+        }
+        for node in self.order.clone() {
+            self.send(node, now, effects);
+        }
+        let skipped = self.is_read() && !core.settles_reads();
+        if skipped || core.counts_one_acceptance() && !self.accepted.is_empty() {
+            self.settle(core, now, effects);
+        }
+    }
+
+    /// Takes an acceptance; with a quorum of them the round is over, and what it found is true.
+    pub(super) fn take_acceptance(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        node: NodeId,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        self.owners.set(node, OwnerState::Done);
+        self.accepted.push(node);
+        self.exposed |= self.carries();
+        let met = self.quorum.is_met(|node| self.accepted.contains(&node));
+        if met || core.counts_one_acceptance() {
+            self.settle(core, now, effects);
+        }
+    }
+
+    fn settle(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        let (Some(proposal), false) = (&self.proposal, self.completed) else {
+            return;
+        };
+        if self.is_read() && self.must_settle(core, now, Some(&proposal.register.head)) {
+            return self.begin_round(core, now, effects);
+        }
+        let reservation = proposal.reservation(self.start.lists_epoch());
+        core.proposer.reserve(&self.slot(), reservation);
+        let now_ms = core.clock.reached_ms(now.wall_ms);
+        let result = self.outcome(proposal, now_ms);
+        self.exposed = false;
+        if !self.is_read() {
+            core.proposer.note_round(&self.slot(), false);
+        }
+        self.complete(result, effects);
+    }
+
+    /// Whether the round that is under way may make the change.
+    pub(super) fn carries(&self) -> bool {
+        let carries = self.proposal.as_ref().is_some_and(|p| p.carries);
+        self.phase == Phase::Accept && carries
+    }
+
+    /// Whether what is proposed leaves a value as it is that is not known here: then only those
+    /// owners can accept it that hold the value.
+    pub(super) fn needs_holders(&self) -> bool {
+        let is_unknown = self.proposal.as_ref().is_some_and(|p| p.value.is_none());
+        self.phase == Phase::Accept && is_unknown
+    }
+}
