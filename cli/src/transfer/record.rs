@@ -1,7 +1,8 @@
 //! A record as `export` writes it and `import` reads it, in JSON and in CSV.
 //!
 //! Keys and values are bytes. Those that are text stand as they are, the others as base64 in a
-//! field of another name, so that every record comes back as it was.
+//! field of another name, so that every record comes back as it was. In CSV, text that a spreadsheet
+//! would run as a formula is in base64 too.
 
 use annulet::ScanEntry;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
@@ -57,7 +58,7 @@ impl<'a> Written<'a> {
         (value, expires_at_ms): (&'a Bytes, Option<u64>),
         is_text: impl Fn(&str) -> bool,
     ) -> Self {
-        let (key, key_base64) = text_or_base64(key, |_| true);
+        let (key, key_base64) = text_or_base64(key, &is_text);
         let (value, value_base64) = text_or_base64(value, is_text);
         Self {
             key,
@@ -102,8 +103,19 @@ pub(crate) fn read_json(line: &[u8]) -> Result<Record, String> {
     if !line.starts_with(b"{") {
         return Err(none(&"not a JSON object"));
     }
-    let written: Written<'_> = serde_json::from_slice(line).map_err(|error| none(&error))?;
+    let written: Written<'_> =
+        serde_json::from_slice(line).map_err(|error| none(&json_error(&error)))?;
     written.read()
+}
+
+/// Describes an error in one row of JSON. Its own line number would be mistaken for the file's.
+pub(crate) fn json_error(error: &serde_json::Error) -> String {
+    let (text, line, column) = (error.to_string(), error.line(), error.column());
+    match text.strip_suffix(&format!(" at line {line} column {column}")) {
+        Some(why) if line == 1 => format!("{why} at byte {column} of the row"),
+        Some(why) => format!("{why}, {} lines further down", line - 1),
+        None => text,
+    }
 }
 
 /// Appends a record as a row, one for each concurrent value.
@@ -112,7 +124,7 @@ pub(crate) fn write_csv(
     into: &mut csv::Writer<Vec<u8>>,
 ) -> Result<(), csv::Error> {
     for sibling in entry.siblings_with_expiry() {
-        let written = Written::of(&entry.key, sibling, |_| true);
+        let written = Written::of(&entry.key, sibling, |text| !is_formula(text));
         let expires_at_ms = written.expires_at_ms.map(|at_ms| at_ms.to_string());
         let field = |field: Option<&'_ str>| field.unwrap_or_default().to_owned();
         into.write_record([
@@ -160,6 +172,13 @@ fn text_or_base64(
         Ok(text) if is_text(text) => (Some(text.into()), None),
         Ok(_) | Err(_) => (None, Some(BASE64.encode(bytes).into())),
     }
+}
+
+/// Whether a spreadsheet may take a cell for a formula. Some trim the cell first, and some accept
+/// the full-width signs.
+fn is_formula(text: &str) -> bool {
+    let signs = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+    text.starts_with(['\t', '\r']) || text.trim_start().starts_with(signs)
 }
 
 /// Whether a value as JSON fits into a line that can be read again. A control character takes six

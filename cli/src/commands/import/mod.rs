@@ -9,7 +9,7 @@ mod store;
 mod summary;
 
 use self::reach::Reach;
-use self::rows::{Broken, Fields, Row, Rows, Shape};
+use self::rows::{Broken, Fields, Layout, Row, Rows, Shape};
 use self::silent::Silent;
 use self::store::Destination;
 use self::summary::{Done, Fate, Judged, Summary};
@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 pub(crate) struct ImportArgs {
     /// File or directory to import
     path: PathBuf,
-    /// Input format. Defaults to the format that the path implies
+    /// Input format. Defaults to the format that the path implies. `jsonl` also reads a JSON array
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// Column or field that holds the key. By default, the file must be in the format of `annulet
@@ -60,12 +60,16 @@ pub(crate) struct ImportArgs {
     #[arg(long, value_name = "STATE")]
     resume: Option<PathBuf>,
     #[command(flatten)]
+    layout: Layout,
+    #[command(flatten)]
     target: Target,
 }
 
 const HELP: &str = "\
 A file written by `annulet export` needs no --key. Its records keep their expiry: records without \
 one never expire, and expired records are skipped and counted.
+Names given to --key and --value match regardless of case and surrounding spaces. Blank rows are \
+skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
 links are not followed.
 With --resume, the next run restarts at the first row that failed because nodes were unreachable, \
@@ -76,6 +80,9 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
         state::refuse_overlap(state, &args.path)?;
     }
     let mut source = Source::open(&args)?;
+    if let Some(note) = source.rows.note().filter(|_| !common.json) {
+        output::note(&format!("note: {note}"));
+    }
     let session = connect::session(common, &args.target).await?;
     session.check_bucket().await?;
     // Not before: where no server answers, Ctrl-C ends it at once.
@@ -83,11 +90,13 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let (state, done) = open_state(&args, &source, &session)?;
     let goes_on = done.is_some();
     let done = done.unwrap_or_default();
-    let (rows, last) = (done.rows(), done.last_path());
+    let (rows, last_path, last_line) = (done.rows(), done.last_path(), done.last_line());
+    let mut summary = Summary::new(done, args.strict);
+    summary.note = source.rows.note().map(str::to_owned);
     let mut import = Import {
         session,
         state,
-        summary: Summary::new(done, args.strict),
+        summary,
         progress: Progress::start("rows", source.bytes, common.json),
         bytes_read: source.rows.bytes_read(),
         goes_on,
@@ -101,7 +110,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let (sender, chunks) = mpsc::channel(CHUNKS_READ_AHEAD);
     // It ends by itself, at the end or since nobody takes its chunks any more.
     let reader = tokio::task::spawn_blocking(move || {
-        source.rows.skip(rows, last);
+        source.rows.skip(rows, last_path, last_line);
         read_chunks(source.rows, &sender);
     });
     let mut ended = import.all(chunks, &mut signals).await;
@@ -130,6 +139,11 @@ impl Source {
     fn open(args: &ImportArgs) -> Result<Self, Failure> {
         let path = args.path.as_path();
         let format = format_of(args)?;
+        if format != Format::Csv && args.layout != Layout::default() {
+            return Err(Failure::usage(
+                "--delimiter, --header-line and --keep-spaces apply only to CSV files",
+            ));
+        }
         if format == Format::Folder {
             if args.key.is_some() {
                 return Err(Failure::usage("--key applies only to the rows of a file").advise(
@@ -154,10 +168,10 @@ impl Source {
                 .advise("specify a file, or use --format folder"));
         }
         let rows = match format {
-            Format::Csv => Rows::csv(file, args.shape())
-                .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?,
+            Format::Csv => Rows::csv(file, args.shape()),
             Format::Jsonl | Format::Folder => Rows::jsonl(file, args.shape()),
         };
+        let rows = rows.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
         Ok(Self {
             format,
             rows,
@@ -176,18 +190,32 @@ impl ImportArgs {
                 None => Fields::Exported,
             },
             prefix: self.prefix.clone(),
+            layout: self.layout,
         }
     }
 }
 
 fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
     let path = args.path.as_path();
+    let ends_in = |name: &str| {
+        path.extension()
+            .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    };
     match args.format {
         Some(format) => Ok(format),
         None if path.is_dir() => Ok(Format::Folder),
+        None if ends_in("tsv") || ends_in("tab") => Ok(Format::Csv),
+        None if ends_in("json") => Ok(Format::Jsonl),
+        None if ["xlsx", "xls", "ods"].into_iter().any(ends_in) => {
+            let why = format!("{} is a spreadsheet workbook", path.display());
+            Err(Failure::usage(why).advise("save the sheet as CSV, and import that file"))
+        }
         None => Format::of_name(path).ok_or_else(|| {
-            Failure::usage(format!("{} does not end in .csv or .jsonl", path.display()))
-                .advise("specify --format csv or --format jsonl")
+            Failure::usage(format!(
+                "{} does not end in .csv, .tsv, .json or .jsonl",
+                path.display()
+            ))
+            .advise("specify --format csv or --format jsonl")
         }),
     }
 }
@@ -214,6 +242,12 @@ fn open_state(
     add("key", args.key.as_deref().into());
     add("value", args.value.as_deref().into());
     add("prefix", args.prefix.as_str().into());
+    // Only if given, so that state files of releases without these flags still match.
+    if args.layout != Layout::default() {
+        add("delimiter", args.layout.delimiter.into());
+        add("header_line", args.layout.header_line.into());
+        add("keep_spaces", args.layout.keep_spaces.into());
+    }
     let (state, done) = StateFile::open_alone(path, of)?;
     Ok((Some(state), done))
 }

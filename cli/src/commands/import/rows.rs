@@ -3,16 +3,17 @@
 
 mod folder;
 mod lines;
-mod quotes;
 mod source;
 mod table;
 
 use self::folder::FolderRows;
 use self::lines::JsonRows;
+use self::source::Source;
 use self::table::CsvRows;
 use crate::output;
 use crate::transfer::record::Record;
 use bytes::Bytes;
+use clap::Args;
 use serde_json::{Value, json};
 use std::fmt;
 use std::io::Read;
@@ -26,6 +27,36 @@ pub(super) struct Shape {
     pub(super) fields: Fields,
     /// What is put in front of every key.
     pub(super) prefix: String,
+    pub(super) layout: Layout,
+}
+
+/// Flags that override what is detected in a CSV file.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Layout {
+    /// CSV delimiter: one character, or `tab`. By default, a comma, semicolon, tab or `|` is
+    /// detected
+    #[arg(long, value_name = "CHAR", value_parser = Layout::parse_delimiter)]
+    pub(super) delimiter: Option<u8>,
+    /// Line of the CSV header row, counted from 1. By default, title rows are detected and skipped
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) header_line: Option<u64>,
+    /// Keep the spaces around CSV column names and values
+    #[arg(long)]
+    pub(super) keep_spaces: bool,
+}
+
+impl Layout {
+    fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+        match text.as_bytes() {
+            b"tab" | b"\\t" => Ok(b'\t'),
+            [byte] if Self::can_delimit(*byte) => Ok(*byte),
+            _ => Err("expected `tab`, a space, or one ASCII punctuation mark other than a quote"),
+        }
+    }
+
+    fn can_delimit(byte: u8) -> bool {
+        matches!(byte, b' ' | b'\t') || byte.is_ascii_punctuation() && byte != b'"'
+    }
 }
 
 /// Which parts of a row are its key and its value.
@@ -128,19 +159,27 @@ pub(super) enum Rows {
 }
 
 impl Rows {
-    /// Rows of comma-separated values, after a line of column names.
+    /// Rows of delimited text, after a row of column names.
     pub(super) fn csv(file: impl Read + Send + 'static, shape: Shape) -> Result<Self, String> {
-        CsvRows::new(Box::new(file), shape).map(Self::Csv)
+        CsvRows::new(Source::open(file)?, shape).map(Self::Csv)
     }
 
-    /// Rows of one JSON object a line.
-    pub(super) fn jsonl(file: impl Read + Send + 'static, shape: Shape) -> Self {
-        Self::Jsonl(JsonRows::new(Box::new(file), shape))
+    /// Rows of JSON objects, one per line or in an array.
+    pub(super) fn jsonl(file: impl Read + Send + 'static, shape: Shape) -> Result<Self, String> {
+        JsonRows::new(Source::open(file)?, shape).map(Self::Jsonl)
     }
 
     /// The files below a folder, in order of their paths.
     pub(super) fn folder(path: &Path, prefix: &str) -> Result<Self, String> {
         FolderRows::new(path, prefix).map(Self::Folder)
+    }
+
+    /// What the user should know about how the file is read.
+    pub(super) fn note(&self) -> Option<&str> {
+        match self {
+            Self::Csv(rows) => rows.note.as_deref(),
+            Self::Jsonl(_) | Self::Folder(_) => None,
+        }
     }
 
     /// How many bytes were read so far.
@@ -161,11 +200,12 @@ impl Rows {
         }
     }
 
-    /// Leaves out what an earlier run has done: so many rows, of which this was the last.
-    pub(super) fn skip(&mut self, rows: u64, last: Option<Bytes>) {
+    /// Skips the rows that an earlier run handled, given their number and the last one's place.
+    pub(super) fn skip(&mut self, rows: u64, last_path: Option<Bytes>, last_line: Option<u64>) {
         match self {
-            Self::Folder(folder) => folder.skip_to(last),
-            Self::Csv(_) | Self::Jsonl(_) => {
+            Self::Folder(folder) => folder.skip_to(last_path),
+            Self::Csv(table) => table.skip(rows, last_line),
+            Self::Jsonl(_) => {
                 for _ in 0..rows {
                     match self.next() {
                         None => return,
@@ -193,6 +233,40 @@ fn prefixed(prefix: &str, key: &[u8]) -> Bytes {
     [prefix.as_bytes(), key].concat().into()
 }
 
+/// Finds a column or field by its exact name, or else ignoring case and padding.
+///
+/// # Errors
+/// The end of a sentence that names two equally good matches.
+fn find_name<'a>(
+    names: impl Iterator<Item = &'a str> + Clone,
+    wanted: &str,
+) -> Result<Option<usize>, String> {
+    let only = |is_match: &dyn Fn(&str) -> bool| {
+        let mut found = names.clone().enumerate().filter(|(_, name)| is_match(name));
+        match (found.next(), found.next()) {
+            (Some((_, one)), Some((_, other))) if one == other => Err(format!("named {one}")),
+            (Some((_, one)), Some((_, other))) => Err(format!("named {one} and {other}")),
+            (first, _) => Ok(first.map(|(at, _)| at)),
+        }
+    };
+    match only(&|name| name == wanted)? {
+        Some(at) => Ok(Some(at)),
+        None => {
+            let folded = wanted.trim().to_lowercase();
+            only(&|name| name.trim().to_lowercase() == folded)
+        }
+    }
+}
+
+/// The first names, for an error message.
+fn list_names<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
+    let shown = names.by_ref().take(NAMES_SHOWN);
+    let mut shown: Vec<String> = shown.map(|name| output::brief(name.as_bytes())).collect();
+    shown.extend(names.next().map(|_| "...".to_owned()));
+    shown.join(", ")
+}
+
+const NAMES_SHOWN: usize = 30;
 const TOO_LONG: &str = "the row is longer than 128 MiB";
 /// What is said where a file is not as `export` writes it.
 const NAME_THE_KEY: &str = "specify the key's column or field with --key";

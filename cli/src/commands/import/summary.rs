@@ -32,6 +32,9 @@ pub(super) struct Done {
     counts: Counts,
     /// The path of the last of them, in base64, where they are the files of a folder.
     last_path_base64: Option<String>,
+    /// The line of the last of them, if they are the rows of a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_line: Option<u64>,
 }
 
 /// A row and what became of it.
@@ -56,6 +59,8 @@ pub(super) struct Summary {
     strict: bool,
     /// Whether rows were left unread.
     pub(super) stopped: bool,
+    /// How the file was read, such as which lines were skipped.
+    pub(super) note: Option<String>,
     problems: Vec<Value>,
     started: Instant,
     seconds: f64,
@@ -73,6 +78,10 @@ impl Judged {
 impl Done {
     pub(super) fn rows(&self) -> u64 {
         self.counts.rows
+    }
+
+    pub(super) fn last_line(&self) -> Option<u64> {
+        self.last_line
     }
 
     pub(super) fn last_path(&self) -> Option<Bytes> {
@@ -110,6 +119,7 @@ impl Summary {
             behind: false,
             strict,
             stopped: false,
+            note: None,
             problems: Vec::new(),
             started: clock::now(),
             seconds: 0.0,
@@ -130,10 +140,10 @@ impl Summary {
         self.behind |= !passes || (self.strict && problem.is_some());
         if !self.behind {
             self.done.counts.add(&fate);
-            self.done.last_path_base64 = match &place {
-                Place::Line(_) => None,
-                Place::File(path) => Some(BASE64.encode(path)),
-            };
+            match &place {
+                Place::Line(line) => self.done.last_line = Some(*line),
+                Place::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
+            }
         }
         let Some(why) = problem else {
             return;
@@ -202,6 +212,7 @@ impl Summary {
             "seconds": self.seconds,
             "rows_per_second": self.rate(),
             "problems": self.problems,
+            "note": self.note,
         })
     }
 

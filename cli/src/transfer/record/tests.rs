@@ -41,6 +41,22 @@ fn text_stands_as_it_is_and_other_bytes_as_base64() {
 }
 
 #[test]
+fn csv_has_formulas_in_base64_and_reads_them_back() {
+    for text in ["=1+1", "+1", "-1", "@SUM(A1)", "\tx", "\rx", " \n=1", "＝1"] {
+        let entry = entry(text.as_bytes(), text.as_bytes(), None);
+        let encoded = BASE64.encode(text);
+        assert_eq!(csv(&entry), format!(",,{encoded},{encoded},\n"));
+        let read = read_csv([b"", b"", encoded.as_bytes(), encoded.as_bytes(), b""]).unwrap();
+        assert_eq!(
+            (read.key, read.value),
+            (entry.key.clone(), entry.key.clone())
+        );
+        assert!(!json(&entry).contains("base64"));
+    }
+    assert_eq!(csv(&entry(b"a=b", b" 1-2", None)), "a=b, 1-2,,,\n");
+}
+
+#[test]
 fn every_record_is_read_back_from_json_as_it_was() {
     for key in [
         &b"k"[..],

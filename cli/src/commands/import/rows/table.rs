@@ -1,142 +1,127 @@
-//! Rows of comma-separated values.
+//! Rows of delimited text: CSV and its dialects.
 
-use super::quotes::Closed;
-use super::source::Source;
-use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Place, Row, Shape, prefixed};
-use crate::transfer::record::{self, FIELDS};
+mod columns;
+mod dialect;
+mod records;
+
+use self::columns::{Columns, Roles};
+use self::records::{Padding, Record, Records};
+use super::source::{self, Source, Text};
+use super::{Broken, Fields, Lifetime, Place, Row, Shape, prefixed};
+use crate::output;
+use crate::transfer::record;
 use bytes::Bytes;
-use csv::ByteRecord;
 use serde_json::{Map, Value};
-use std::io::Read;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 pub(in crate::commands::import) struct CsvRows {
-    reader: csv::Reader<Closed<Source>>,
-    names: Vec<String>,
+    records: Records<Text>,
     columns: Columns,
     prefix: String,
-    record: ByteRecord,
+    record: Record,
     pub(super) bytes_read: Arc<AtomicU64>,
-    /// Bytes read since the last row began.
-    of_row: Arc<AtomicU64>,
-}
-
-/// Which columns the parts of a row are in.
-enum Columns {
-    /// Those that `export` writes, in its order; some may not be there.
-    Exported([Option<usize>; FIELDS.len()]),
-    Named {
-        key: usize,
-        /// The whole row as JSON, if it is not given.
-        value: Option<usize>,
-    },
-}
-
-impl Columns {
-    fn find(names: &[String], fields: &Fields) -> Result<Self, String> {
-        let find = |name: &str| {
-            let mut places = (0..names.len()).filter(|at| names[*at] == name);
-            match (places.next(), places.next()) {
-                (Some(at), None) => Ok(at),
-                (Some(_), Some(_)) => Err(format!("two columns are named {name}")),
-                (None, _) => Err(format!(
-                    "no column is named {name}; the columns are: {}",
-                    names.join(", ")
-                )),
-            }
-        };
-        let (key, value) = match fields {
-            Fields::Exported => return Self::exported(names),
-            Fields::Named { key, value } => (find(key)?, value.as_deref().map(find).transpose()?),
-        };
-        if value.is_none() {
-            // As JSON, one of two fields of a name would be lost.
-            names.iter().try_for_each(|name| find(name).map(drop))?;
-        }
-        Ok(Self::Named { key, value })
-    }
-
-    fn exported(names: &[String]) -> Result<Self, String> {
-        let mut places = [None; FIELDS.len()];
-        for (at, name) in names.iter().enumerate() {
-            let field = FIELDS.iter().position(|field| field == name);
-            match field.map(|field| places[field].replace(at)) {
-                Some(None) => {}
-                Some(Some(_)) => return Err(format!("two columns are named {name}")),
-                None => {
-                    return Err(format!(
-                        "column {name} is not part of the export format; for other files, \
-                         {NAME_THE_KEY}"
-                    ));
-                }
-            }
-        }
-        let [key, value, key_base64, value_base64, _] = places;
-        if key.or(key_base64).is_none() || value.or(value_base64).is_none() {
-            return Err(format!(
-                "a key or value column of the export format ({}) is missing; for other files, \
-                 {NAME_THE_KEY}",
-                FIELDS.join(", ")
-            ));
-        }
-        Ok(Self::Exported(places))
-    }
+    /// Tells the user which lines above the header were skipped.
+    pub(super) note: Option<String>,
 }
 
 impl CsvRows {
-    pub(super) fn new(file: Box<dyn Read + Send>, shape: Shape) -> Result<Self, String> {
-        let source = Source::new(file);
-        let (bytes_read, of_row) = (Arc::clone(&source.total), Arc::clone(&source.of_row));
-        let mut reader = csv::ReaderBuilder::new().from_reader(Closed::new(source));
-        let header = reader
-            .headers()
-            .map_err(|error| format!("cannot read the header row: {error}"))?;
-        let names: Vec<String> = header.iter().map(str::to_owned).collect();
-        if names.is_empty() {
-            return Err("the file is empty; its first line must name the columns".to_owned());
+    pub(super) fn new(source: Source, shape: Shape) -> Result<Self, String> {
+        let Source { sample, .. } = &source;
+        let not_text = source::why_not_text(sample);
+        let explain = |why: String| not_text.map_or(why, str::to_owned);
+        let dialect = dialect::detect(sample, &shape.fields, shape.layout).map_err(explain)?;
+        let trim = !shape.layout.keep_spaces && !names_padding(&shape.fields);
+        let padding = if trim {
+            dialect.padding
+        } else {
+            Padding::default()
+        };
+        let mut records = Records::new(source.text, dialect.delimiter, padding);
+        let mut header = Record::default();
+        let found = records.skip_to(dialect.header_line);
+        let found = found.and_then(|()| records.read(&mut header));
+        let unreadable = |broken: Broken| format!("cannot read the header row: {}", broken.why);
+        if !found.map_err(unreadable).map_err(explain)? {
+            return Err(match shape.layout.header_line {
+                Some(line) => format!("the file ends before line {line}, its --header-line"),
+                None => "the file is empty; its first line must name the columns".to_owned(),
+            });
         }
+        let mut columns = Columns::find(&header, &shape.fields, trim).map_err(explain)?;
+        columns.has_longer_rows = dialect.has_longer_rows;
+        let skipped = header.line.saturating_sub(dialect.first_line);
+        let note = (skipped > 0 && shape.layout.header_line.is_none()).then(|| {
+            let lines = if skipped == 1 { "line" } else { "lines" };
+            format!(
+                "skipped {skipped} {lines} above the header on line {}",
+                header.line
+            )
+        });
         Ok(Self {
-            reader,
-            columns: Columns::find(&names, &shape.fields)?,
-            names,
+            records,
+            columns,
             prefix: shape.prefix,
-            record: ByteRecord::new(),
-            bytes_read,
-            of_row,
+            record: header,
+            bytes_read: source.bytes_read,
+            note,
         })
     }
 
     pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
-        self.of_row.store(0, Ordering::Relaxed);
-        let started = self.reader.position().line();
-        match self.reader.read_byte_record(&mut self.record) {
-            Ok(true) => {
-                let line = self.record.position().map_or(started, csv::Position::line);
-                Some(self.row(line))
+        loop {
+            match self.records.read(&mut self.record) {
+                Ok(true) if self.is_blank() => {}
+                Ok(true) => {
+                    return Some(self.row().map_err(|why| Broken::row(self.record.line, why)));
+                }
+                Ok(false) => return None,
+                Err(broken) => return Some(Err(broken)),
             }
-            Ok(false) => None,
-            Err(error) => Some(Err(broken_csv(&error, started))),
         }
     }
 
-    fn row(&self, line: u64) -> Result<Row, Broken> {
-        let field = |at: usize| self.record.get(at).unwrap_or_default();
-        let (key, value) = match self.columns {
-            Columns::Exported(places) => {
-                let fields = places.map(|place| place.map(field).unwrap_or_default());
-                let record = record::read_csv(fields).map_err(|why| Broken::row(line, why))?;
-                return Ok(record.into_row(line, &self.prefix));
+    /// Skips the rows up to the one that starts on `last_line`. State files of release 0.1.0 have
+    /// no line, and their count of `rows` includes blank rows.
+    pub(super) fn skip(&mut self, rows: u64, last_line: Option<u64>) {
+        let mut skipped = 0;
+        while last_line.map_or(skipped < rows, |last| self.record.line < last)
+            && self.records.read(&mut self.record).unwrap_or(false)
+        {
+            skipped += 1;
+        }
+    }
+
+    fn is_blank(&self) -> bool {
+        let row = &self.record;
+        if (0..row.len()).any(|at| row.is_filled(at)) {
+            return false;
+        }
+        // An export does not quote a key that consists of spaces.
+        match self.columns.roles {
+            Roles::Exported([Some(key), ..]) => {
+                row.field(key).is_empty() || self.columns.check(row).is_err()
             }
-            Columns::Named { key, value } => (key, value),
+            Roles::Exported(_) | Roles::Named { .. } => true,
+        }
+    }
+
+    fn row(&self) -> Result<Row, String> {
+        self.columns.check(&self.record)?;
+        let (line, field) = (self.record.line, |at: usize| self.record.field(at));
+        let (key, value) = match self.columns.roles {
+            Roles::Exported(places) => {
+                let fields = places.map(|place| place.map(field).unwrap_or_default());
+                return Ok(record::read_csv(fields)?.into_row(line, &self.prefix));
+            }
+            Roles::Named { key, value } => (key, value),
         };
         if field(key).is_empty() {
-            let why = format!("column {} is empty", self.names[key]);
-            return Err(Broken::row(line, why));
+            return Err(format!("column {} is empty", self.name(key)));
         }
         let value = match value {
             Some(at) => Bytes::copy_from_slice(field(at)),
-            None => self.whole_row(line)?,
+            None => self.whole_row()?,
         };
         Ok(Row {
             place: Place::Line(line),
@@ -146,28 +131,33 @@ impl CsvRows {
         })
     }
 
-    fn whole_row(&self, line: u64) -> Result<Bytes, Broken> {
+    fn whole_row(&self) -> Result<Bytes, String> {
         let mut object = Map::new();
-        for (column, field) in self.names.iter().zip(&self.record) {
-            let text = std::str::from_utf8(field).map_err(|_| {
-                Broken::row(
-                    line,
-                    format!("column {column} is not UTF-8, which JSON requires"),
-                )
+        for (at, name) in self.columns.names.iter().enumerate() {
+            if name.is_empty() && !self.record.is_filled(at) {
+                continue;
+            }
+            let text = std::str::from_utf8(self.record.field(at)).map_err(|_| {
+                let name = self.name(at);
+                format!("column {name} is not UTF-8, which JSON requires; save the file as UTF-8")
             })?;
-            object.insert(column.clone(), text.into());
+            object.insert(name.clone(), text.into());
         }
         Ok(Value::Object(object).to_string().into())
     }
-}
 
-fn broken_csv(error: &csv::Error, started: u64) -> Broken {
-    let line = error.position().map_or(started, csv::Position::line);
-    match error.kind() {
-        csv::ErrorKind::UnequalLengths {
-            expected_len, len, ..
-        } => Broken::row(line, format!("expected {expected_len} fields, found {len}")),
-        csv::ErrorKind::Io(error) => Broken::rest(line, error.to_string()),
-        _ => Broken::rest(line, error.to_string()),
+    fn name(&self, at: usize) -> String {
+        output::brief(self.columns.names[at].as_bytes())
     }
 }
+
+/// Whether the user names a column with its padding, and so takes spaces for content.
+fn names_padding(fields: &Fields) -> bool {
+    match fields {
+        Fields::Exported => false,
+        Fields::Named { key, value } => value.iter().chain([key]).any(|name| name != name.trim()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,7 @@ use super::*;
 use crate::transfer::record::ROW_BYTES_MAX;
 use std::io;
 
-fn shape(key: &str, value: Option<&str>) -> Shape {
+pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
     let fields = Fields::Named {
         key: key.into(),
         value: value.map(str::to_owned),
@@ -10,6 +10,7 @@ fn shape(key: &str, value: Option<&str>) -> Shape {
     Shape {
         fields,
         prefix: "p:".into(),
+        layout: Layout::default(),
     }
 }
 
@@ -21,7 +22,7 @@ fn line(place: &Place) -> u64 {
 }
 
 /// Each row as `line key=value`, each broken one as `line! why`.
-fn read(mut rows: Rows) -> Vec<String> {
+pub(super) fn read(mut rows: Rows) -> Vec<String> {
     let mut read = Vec::new();
     while let Some(item) = rows.next() {
         read.push(match item {
@@ -49,10 +50,7 @@ fn csv(text: &str, key: &str, value: Option<&str>) -> Result<Vec<String>, String
 }
 
 fn jsonl(text: &str, value: Option<&str>) -> Vec<String> {
-    read(Rows::jsonl(
-        io::Cursor::new(text.to_owned()),
-        shape("id", value),
-    ))
+    read(Rows::jsonl(io::Cursor::new(text.to_owned()), shape("id", value)).unwrap())
 }
 
 #[test]
@@ -105,7 +103,7 @@ fn a_row_that_is_not_text_is_stored_by_column_only() {
     assert_eq!(rows(Some("name"))[1], "3 p:2=b");
     assert_eq!(
         rows(None)[0],
-        "2! column name is not UTF-8, which JSON requires"
+        "2! column name is not UTF-8, which JSON requires; save the file as UTF-8"
     );
     assert_eq!(rows(None).len(), 2);
 }
@@ -195,25 +193,80 @@ fn broken_lines_of_json_are_told_and_the_rest_is_read() {
     }
     assert_eq!(
         jsonl("{\"id\": \"a\"}", Some("v")),
-        ["1! field v is missing"]
+        ["1! field v is missing; the fields are: id"]
     );
+}
+
+#[test]
+fn json_rows_are_the_same_however_they_were_saved() {
+    let (a, b) = (r#"{"id":"a","v":" ]\\\"}, "}"#, r#"{"ID":7,"v":[1.50,{}]}"#);
+    let indented = |row: &str| {
+        row.replacen('{', "{\n ", 1)
+            .replace(",\"v\":", ",\n \"v\": ")
+    };
+    let (long_a, long_b) = (indented(a), indented(b));
+    for (file, [first, second]) in [
+        (format!("\u{feff}{a}\r\n{b}"), [1, 2]),
+        (format!("{a}\r{b}\r"), [1, 2]),
+        (format!("{a}{b}"), [1, 1]),
+        (format!("{a},\n{b},\n"), [1, 2]),
+        (format!("[{a},{b}]"), [1, 1]),
+        (format!("\n[\n{a},\n{b},\n]\n[]"), [3, 4]),
+        (
+            format!("[\n{long_a},\n{long_b}\n]").replace('\n', "\r\n"),
+            [2, 5],
+        ),
+        (format!("{long_a}\n{long_b}\n"), [1, 4]),
+    ] {
+        let expected = [format!("{first} p:a={a}"), format!("{second} p:7={b}")];
+        assert_eq!(jsonl(&file, None), expected, "{file}");
+    }
+}
+
+#[test]
+fn broken_json_arrays_name_the_cause() {
+    let check = |file: &str, expected: &[&str]| {
+        let rows = Rows::jsonl(io::Cursor::new(file.to_owned()), shape("id", None));
+        let rows = read_until_last(rows.unwrap());
+        assert_eq!(rows.len(), expected.len(), "{rows:?}");
+        let mut pairs = rows.iter().zip(expected);
+        assert!(pairs.all(|(row, part)| row.contains(part)), "{rows:?}");
+    };
+    let not_object = "not a JSON object";
+    check(
+        r#"[1,{"id":1 2},{"id":3},"a b"]"#,
+        &[not_object, not_object, "1 row", not_object],
+    );
+    let fenced = "```json\n// a \" [\n[\n{\n\"id\": 1}]\n```";
+    check(fenced, &["code fence", "comment", "4 row", "code fence"]);
+    check(
+        "[\n{\n\n\"id\": x}]",
+        &["expected value, 2 lines further down"],
+    );
+    check(r#"{"id":1,}"#, &["trailing comma at byte 9 of the row"]);
+    check(r#"[{"id":1},"#, &["1 row", "truncated"]);
+    check(r#"[{"id":1},{"id":"#, &["1 row", "truncated"]);
+    check("[{\"id\":\"a},\n{\"id\":\"b\"}]", &["string is not closed"]);
+    check("{\n\"users\": [{\"id\":1}]}", &["if the rows are in users"]);
+    check(r#"[{"ID":1,"Id":2}]"#, &["two fields are named ID and Id"]);
 }
 
 #[test]
 fn a_line_that_is_too_long_is_skipped() {
     let long = io::repeat(b'x').take(ROW_BYTES_MAX + 10);
     let file = long.chain(io::Cursor::new(b"\n{\"id\": \"b\"}\n".to_vec()));
-    let read = read(Rows::jsonl(file, shape("id", None)));
+    let read = read(Rows::jsonl(file, shape("id", None)).unwrap());
     assert_eq!(
         read,
         [format!("1! {TOO_LONG}"), r#"2 p:b={"id": "b"}"#.to_owned()]
     );
 }
 
-fn exported(prefix: &str) -> Shape {
+pub(super) fn exported(prefix: &str) -> Shape {
     Shape {
         fields: Fields::Exported,
         prefix: prefix.to_owned(),
+        layout: Layout::default(),
     }
 }
 
@@ -224,7 +277,7 @@ fn exported_csv(text: &[u8]) -> Result<Vec<String>, String> {
 #[test]
 fn a_table_that_export_wrote_needs_no_names() {
     let table = b"key,value,key_base64,value_base64,expires_at_ms\n\
-        k,\"a, b\",,,\n,,a2V5,,7\nk,,,dg==,\n,,,,\nk,v,a2V5,,\nk,,,?,\nk,v,,,soon\nk,v\n";
+        k,\"a, b\",,,\n,,a2V5,,7\nk,,,dg==,\n,v,,,\nk,v,a2V5,,\nk,,,?,\nk,v,,,soon\nk,v\n";
     assert_eq!(
         exported_csv(table).unwrap(),
         [
@@ -259,7 +312,7 @@ fn a_table_that_export_did_not_write_is_refused_with_what_to_do() {
 fn lines_that_export_wrote_need_no_names() {
     let lines = "{\"key\":\"k\",\"value\":\"v\",\"expires_at_ms\":7}\n\n\
         {\"key_base64\":\"a2V5\",\"value_base64\":\"dg==\"}\n{\"id\":1}\n";
-    let rows = Rows::jsonl(io::Cursor::new(lines), exported(""));
+    let rows = Rows::jsonl(io::Cursor::new(lines), exported("")).unwrap();
     let rows = read(rows);
     assert_eq!(rows[..2], ["1 k=v until 7", "3 key=v never"]);
     assert!(rows[2].starts_with("4! not a record"), "{rows:?}");
@@ -270,12 +323,12 @@ fn lines_that_export_wrote_need_no_names() {
 fn rows_that_were_done_are_left_out() {
     let lines = "{\"id\": \"a\"}\nbroken\n{\"id\": \"c\"}\n{\"id\": \"d\"}\n";
     let left = |count| {
-        let mut rows = Rows::jsonl(io::Cursor::new(lines), shape("id", None));
-        rows.skip(count, None);
+        let mut rows = Rows::jsonl(io::Cursor::new(lines), shape("id", None)).unwrap();
+        rows.skip(count, None, None);
         read(rows).len()
     };
     assert_eq!([0, 1, 2, 3, 4, 5].map(left), [4, 3, 2, 1, 0, 0]);
     let mut rows = Rows::csv(io::Cursor::new("id\n1\n2\n"), shape("id", Some("id"))).unwrap();
-    rows.skip(1, None);
+    rows.skip(1, None, Some(2));
     assert_eq!(read(rows), ["3 p:2=2"]);
 }
