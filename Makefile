@@ -104,7 +104,7 @@ test: ## The quick tier: what every change must pass
 test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
-	        test test-doc test-swift test-semver lint-doc || \
+	        test test-doc test-swift test-semver test-openapi lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -161,6 +161,10 @@ test-compat: python-module node-module ## Compatibility with released data, name
 .PHONY: test-semver
 test-semver: setup-rust ## The Rust API against the released one
 	$(STAGE) $@ scripts/semver.sh
+
+.PHONY: test-openapi
+test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers

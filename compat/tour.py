@@ -9,11 +9,22 @@ import json
 import re
 from collections.abc import Iterator
 from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
 import stored
-from harness import HERE, NODES, Build, Cluster, lay_out, substitute, wait_for
+from harness import (
+    HERE,
+    NODES,
+    Build,
+    Cluster,
+    await_output,
+    lay_out,
+    running,
+    substitute,
+    wait_for,
+)
 
 GROUPS = {"bucket", "cert", "cluster", "node"}
 # The keys of these objects are data, not field names.
@@ -68,6 +79,9 @@ class Tour:
             self.names["statistics"] = set(counters.split())
             self.buckets()
             self.keys()
+            if self.client.is_current:
+                self.counters()
+                self.gateway()
             self.transfers()
             self.loads()
             self.outage(cluster)
@@ -128,6 +142,25 @@ class Tour:
         self.cli("cas lock 2 --bucket strong --if-version", version)
         self.cli("cas lock 3 --bucket strong --if-version", version, code=1)
         self.cli("put a 1 --bucket missing", code=2)
+
+    def counters(self) -> None:
+        assert self.cli("increment count:1 2 --bucket strong")["value"] == 2
+        self.cli("mput --bucket single x:1=1 y:1=1")
+        assert len(self.cli("scan --bucket single --prefix x:")["entries"]) == 1
+        assert self.cli("delete-prefix x: --bucket single --yes")["deleted"] == 1
+        assert self.cli("clear --bucket single --yes")["deleted"] == 1
+
+    def gateway(self) -> None:
+        """Records the JSON fields of its responses too, as those of `(response)`."""
+        command = self.client.command("--json", "gateway", "--listen", "127.0.0.1:0")
+        log = self.work / "gateway"
+        with running(command, log, self.client.env(self.profile)) as process:
+            printed = await_output(process, log, '"url"')
+            with closing(HTTPConnection(printed[0]["url"].removeprefix("http://"))) as caller:
+                for path in ["/healthz", "/v1/kv/default", "/v1/kv/default/missing"]:
+                    caller.request("GET", path)
+                    printed.append({"(response)": json.load(caller.getresponse())})
+            self.record("gateway", printed)
 
     def transfers(self) -> None:
         exported = self.work / "export.jsonl"

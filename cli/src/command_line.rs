@@ -5,10 +5,14 @@ use crate::commands::bench::BenchArgs;
 use crate::commands::bucket::BucketCommand;
 use crate::commands::cert::CertCommand;
 use crate::commands::check::CheckArgs;
+use crate::commands::clear::{ClearArgs, DeletePrefixArgs};
 use crate::commands::cluster::ClusterCommand;
-use crate::commands::data::{CasArgs, DeleteArgs, ExistsArgs, GetArgs, PutArgs, TouchArgs};
+use crate::commands::data::{
+    CasArgs, DeleteArgs, ExistsArgs, GetArgs, IncrementArgs, PutArgs, TouchArgs,
+};
 use crate::commands::dev::DevArgs;
 use crate::commands::export::ExportArgs;
+use crate::commands::gateway::GatewayArgs;
 use crate::commands::import::ImportArgs;
 use crate::commands::many::{MgetArgs, MputArgs};
 use crate::commands::node::NodeCommand;
@@ -32,12 +36,20 @@ pub(crate) enum Command {
     Dev(DevArgs),
     /// Run a node
     Serve(ServeArgs),
+    /// Serve keys and values over HTTP, for curl and for languages without a client package
+    Gateway(GatewayArgs),
     /// Store a value
     Put(PutArgs),
     /// Write a value's raw bytes to standard output
     Get(GetArgs),
     /// Delete a value
     Delete(DeleteArgs),
+    /// Delete all keys that start with a prefix
+    DeletePrefix(DeletePrefixArgs),
+    /// Delete all keys of a bucket, and keep the bucket
+    Clear(ClearArgs),
+    /// Add to a counter atomically and print its new value (strong buckets)
+    Increment(IncrementArgs),
     /// Compare-and-set: store a value only if the key is absent or has a given version (strong
     /// buckets)
     Cas(CasArgs),
@@ -51,7 +63,7 @@ pub(crate) enum Command {
     Mput(MputArgs),
     /// List the keys and values in a bucket
     Scan(ScanArgs),
-    /// Import a CSV file, a JSON Lines file or a directory into a bucket
+    /// Import a CSV, JSON or JSON Lines file or a directory into a bucket
     Import(ImportArgs),
     /// Export a bucket to a file or a directory
     Export(ExportArgs),

@@ -1,7 +1,18 @@
 //! Asking the person at the terminal before something is lost for good.
 
 use crate::failure::Failure;
+use crate::output;
 use std::io::{BufRead, Write};
+
+/// Warns that `what` will be deleted, and fails unless the user types the bucket's name.
+pub(crate) fn confirm_deletion(bucket: &str, what: &str) -> Result<(), Failure> {
+    output::note(&format!("{what} will be PERMANENTLY deleted"));
+    if confirmed(bucket)? {
+        return Ok(());
+    }
+    let why = "nothing was deleted because the deletion was not confirmed";
+    Err(Failure::usage(why).advise("type the bucket name at the prompt, or pass --yes"))
+}
 
 /// Whether they type this word.
 pub(crate) fn confirmed(word: &str) -> Result<bool, Failure> {

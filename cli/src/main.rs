@@ -102,14 +102,18 @@ fn run_server(
 }
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
-    use commands::{bench, bucket, cert, check, cluster, data, dev};
-    use commands::{export, import, many, node, scan};
+    use commands::{bench, bucket, cert, check, clear, cluster, data, dev};
+    use commands::{export, gateway, import, many, node, scan};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
         Command::Serve(_) => unreachable!("`run` starts a server itself"),
+        Command::Gateway(args) => gateway::run(args, &common).await,
         Command::Put(args) => data::put(args, &common).await,
         Command::Get(args) => data::get(args, &common).await,
         Command::Delete(args) => data::delete(args, &common).await,
+        Command::DeletePrefix(args) => clear::delete_prefix(args, &common).await,
+        Command::Clear(args) => clear::clear(args, &common).await,
+        Command::Increment(args) => data::increment(args, &common).await,
         Command::Cas(args) => data::cas(args, &common).await,
         Command::Exists(args) => data::exists(args, &common).await,
         Command::Touch(args) => data::touch(args, &common).await,
@@ -127,13 +131,13 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     }
 }
 
-/// A server, an import and an export get a thread for each core, the others one. `bench` too: one
-/// caller's operation then never waits for another thread to wake, and `--processes` takes more
-/// cores.
+/// A server, a gateway, an import and an export get a thread for each core, the others one. `bench`
+/// too: one caller's operation then never waits for another thread to wake, and `--processes` takes
+/// more cores.
 fn threads(command: &Command) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     match command {
-        Command::Serve(_) | Command::Import(_) | Command::Export(_) => cores,
+        Command::Serve(_) | Command::Gateway(_) | Command::Import(_) | Command::Export(_) => cores,
         _ => 1,
     }
 }

@@ -1,7 +1,7 @@
 //! `annulet bucket`: the namespaces and their policy.
 
 use crate::args::Common;
-use crate::confirm::confirmed;
+use crate::confirm::confirm_deletion;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output, units};
 use annulet::admin::View;
@@ -159,15 +159,7 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
     }
     // A script has nobody to ask, and means it.
     if !yes && !common.json && std::io::stdin().is_terminal() {
-        output::note(&format!(
-            "bucket {name} and all its data will be PERMANENTLY deleted"
-        ));
-        if !confirmed(name)? {
-            let why = "nothing was deleted because the deletion was not confirmed";
-            return Err(
-                Failure::usage(why).advise("type the bucket name at the prompt, or pass --yes")
-            );
-        }
+        confirm_deletion(name, &format!("bucket {name} and all its data"))?;
     }
     client.delete_bucket(name).await.map_err(refused)?;
     match common.json {

@@ -1,10 +1,10 @@
-//! `annulet put`, `get`, `delete`, `exists`, `touch`, `cas`: one key each.
+//! `annulet put`, `get`, `delete`, `exists`, `touch`, `cas`, `increment`: one key each.
 
 use crate::args::{Common, InSession};
 use crate::connect;
 use crate::failure::{Exit, Failure};
 use crate::{output, units};
-use annulet::{Context, Entry, ReadOptions, Ttl, WriteOptions, Written};
+use annulet::{Context, Entry, IncrementOptions, Outcome, ReadOptions, Ttl, WriteOptions, Written};
 use annulet_protocol::limits::VALUE_BYTES_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -79,6 +79,24 @@ pub(crate) struct CasArgs {
     /// TTL, such as 90s or 1h, or `never`. Defaults to the bucket's TTL
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
+    #[command(flatten)]
+    target: InSession,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct IncrementArgs {
+    /// The key. Its value is a 64-bit integer in decimal, and a missing key counts as 0
+    key: OsString,
+    /// The number to add, which may be negative
+    #[arg(allow_negative_numbers = true, default_value_t = 1)]
+    by: i64,
+    /// TTL of a new key, such as 90s or 1h, or `never`. An existing key keeps its expiry. Defaults
+    /// to the bucket's TTL
+    #[arg(long, value_name = "D", value_parser = units::ttl)]
+    ttl: Option<Ttl>,
+    /// Exit with 1 if the key does not exist, instead of creating it
+    #[arg(long)]
+    must_exist: bool,
     #[command(flatten)]
     target: InSession,
 }
@@ -172,6 +190,36 @@ pub(crate) async fn cas(args: CasArgs, common: &Common) -> Result<Exit, Failure>
     let kept = session.close().await;
     let exit = report_written(&written?, common)?;
     kept.map(|()| exit)
+}
+
+pub(crate) async fn increment(args: IncrementArgs, common: &Common) -> Result<Exit, Failure> {
+    if args.target.target.level.is_some() {
+        let why = "an increment requires a strong bucket, which takes no level";
+        return Err(Failure::usage(why).advise("omit --level"));
+    }
+    let session = connect::session_in(common, &args.target).await?;
+    let options = IncrementOptions {
+        ttl: args.ttl.unwrap_or_default(),
+        timeout: args.target.target.timeout,
+        must_exist: args.must_exist,
+    };
+    let key = bytes_of(args.key);
+    let count = session
+        .bucket
+        .increment_detailed(key, args.by, &options)
+        .await;
+    let kept = session.close().await;
+    let count = count.map_err(|error| match error.outcome() {
+        Some(Outcome::Unknown) => Failure::from(error)
+            .advise("the increment may have been applied: repeating it can count it twice"),
+        _ => error.into(),
+    })?;
+    if common.json {
+        output::json(&json!({ "value": count.value, "expires_at_ms": count.expires_at_ms }))?;
+    } else {
+        output::line(&count.value.to_string())?;
+    }
+    kept.map(|()| Exit::Done)
 }
 
 pub(crate) async fn exists(args: ExistsArgs, common: &Common) -> Result<Exit, Failure> {

@@ -1,6 +1,7 @@
 //! `annulet scan`: what is in a bucket, in no order that means anything to people.
 
 use crate::args::{Common, InSession};
+use crate::commands::data::bytes_of;
 use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::output;
@@ -10,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use serde_json::{Value, json};
+use std::ffi::OsString;
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
@@ -17,6 +19,10 @@ pub(crate) struct ScanArgs {
     /// List only the keys, which is much faster when values are large
     #[arg(long)]
     keys: bool,
+    /// List only the keys that start with this; repeat it with --cursor. The nodes still read all
+    /// keys of the bucket
+    #[arg(long, value_name = "P")]
+    prefix: Option<OsString>,
     /// Stop after this many entries and print a cursor to continue from
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -45,6 +51,7 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
     let reading = session.reading();
     let options = ScanOptions {
         keys_only: args.keys,
+        prefix: bytes_of(args.prefix.clone().unwrap_or_default()),
         cursor: args.cursor.clone(),
         level: reading.level,
         timeout: reading.timeout,

@@ -4,8 +4,11 @@
 mod cert;
 mod cluster;
 mod consistency;
+mod gateway;
 mod members;
 mod plan;
+mod primitives;
+mod saved_files;
 mod serve;
 mod support;
 mod transfer;

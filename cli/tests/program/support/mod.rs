@@ -119,7 +119,10 @@ impl Place {
         let mut command = Command::new(env!("CARGO_BIN_EXE_annulet"));
         command.args(args).current_dir(self.folder.path());
         command.env("HOME", self.folder.path());
-        for name in ["ANNULET_PROFILE", "XDG_CONFIG_HOME", "RUST_LOG"] {
+        // No command may reach the user's own cluster.
+        let names = std::env::vars_os().map(|(name, _)| name);
+        let ours = names.filter(|name| name.as_encoded_bytes().starts_with(b"ANNULET_"));
+        for name in ours.chain(["XDG_CONFIG_HOME".into(), "RUST_LOG".into()]) {
             command.env_remove(name);
         }
         if let Some(profile) = &self.profile {

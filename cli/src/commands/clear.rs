@@ -1,0 +1,85 @@
+//! `annulet delete-prefix` and `annulet clear`: delete many keys of a bucket.
+
+use crate::args::{Common, Target};
+use crate::commands::data::bytes_of;
+use crate::confirm::confirm_deletion;
+use crate::connect::{self, Session};
+use crate::failure::{Exit, Failure};
+use crate::output;
+use annulet::Outcome;
+use clap::Args;
+use serde_json::json;
+use std::ffi::OsString;
+use std::io::IsTerminal;
+
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct DeletePrefixArgs {
+    /// The bytes that the keys start with; `*` is not a wildcard
+    prefix: OsString,
+    #[command(flatten)]
+    flags: ClearArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct ClearArgs {
+    /// Do not ask for confirmation. Without a terminal, or with --json, there is no prompt
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+const HELP: &str = "This is not atomic: keys are deleted page by page, and a key that is written \
+    meanwhile may survive. If the command fails or is interrupted, run it again.";
+
+pub(crate) async fn delete_prefix(
+    args: DeletePrefixArgs,
+    common: &Common,
+) -> Result<Exit, Failure> {
+    // Usually an unset variable in a script.
+    if args.prefix.is_empty() {
+        return Err(Failure::usage("the prefix is empty")
+            .advise("to delete every key of the bucket, run `annulet clear`"));
+    }
+    run(Some(&bytes_of(args.prefix)), &args.flags, common).await
+}
+
+pub(crate) async fn clear(args: ClearArgs, common: &Common) -> Result<Exit, Failure> {
+    run(None, &args, common).await
+}
+
+async fn run(prefix: Option<&[u8]>, flags: &ClearArgs, common: &Common) -> Result<Exit, Failure> {
+    let session = connect::session(common, &flags.target).await?;
+    let asks = !flags.yes && !common.json && std::io::stdin().is_terminal();
+    let deleted = delete(prefix, &session, asks).await;
+    session.client.close().await;
+    let (deleted, bucket) = (deleted?, &session.bucket_name);
+    if common.json {
+        output::json(&json!({ "deleted": deleted }))?;
+    } else {
+        output::line(&format!("keys deleted from bucket {bucket}: {deleted}"))?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn delete(prefix: Option<&[u8]>, session: &Session, asks: bool) -> Result<u64, Failure> {
+    session.check_bucket().await?;
+    if asks {
+        let name = &session.bucket_name;
+        let which = prefix.map(|prefix| format!(" that start with `{}`", output::brief(prefix)));
+        let which = which.unwrap_or_default();
+        confirm_deletion(name, &format!("all keys{which} in bucket {name}"))?;
+    }
+    let options = session.writing(None);
+    let deleted = match prefix {
+        Some(prefix) => session.bucket.delete_prefix_with(prefix, &options).await,
+        None => session.bucket.clear_with(&options).await,
+    };
+    deleted.map_err(|error| match error.outcome() {
+        Some(Outcome::Unknown) => Failure::from(error)
+            .advise("some keys may be deleted already: run the command again to delete the rest"),
+        _ => error.into(),
+    })
+}

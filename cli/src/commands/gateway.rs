@@ -1,0 +1,160 @@
+//! `annulet gateway`: a stateless HTTP API in front of the client. See docs/gateway.md.
+//!
+//! - `connections`: the listener, its limits and shutdown; `credentials`: TLS files and tokens
+//! - `access`: who may send a request; `url`, `conditions`: what a request asks for
+//! - `api`: the operations; `capacity`: their memory; `reply`: responses and errors
+
+mod access;
+mod api;
+mod capacity;
+mod conditions;
+mod connections;
+mod credentials;
+mod reply;
+mod url;
+
+use self::access::Rights;
+use self::api::Api;
+use self::capacity::Capacity;
+use self::connections::{Limits, Listener};
+use self::credentials::Sources;
+use crate::args::Common;
+use crate::failure::{Exit, Failure};
+use crate::signals::StopSignals;
+use crate::{connect, output, units};
+use clap::Args;
+use serde_json::json;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct GatewayArgs {
+    /// Host and port to listen on. Any address other than loopback requires TLS and a token
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7480")]
+    listen: String,
+    /// Certificate chain that the gateway presents to its callers (PEM)
+    #[arg(long, value_name = "F", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// Private key of that certificate (PEM)
+    #[arg(long, value_name = "F", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// File with the accepted bearer tokens, one per line. Defaults to the token in
+    /// $ANNULET_GATEWAY_TOKEN
+    #[arg(long, value_name = "F")]
+    token_file: Option<PathBuf>,
+    /// Serve only this bucket; can be repeated. By default, all buckets are served
+    #[arg(long = "bucket", value_name = "NAME")]
+    buckets: Vec<String>,
+    /// Refuse PUT and DELETE
+    #[arg(long)]
+    read_only: bool,
+    /// Maximum number of open connections; further ones wait
+    #[arg(long, value_name = "N", default_value_t = 1024,
+        value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    connections: u32,
+    /// Memory for request and response bodies over 64 KiB
+    #[arg(long, value_name = "SIZE", default_value = "256MiB", value_parser = units::size)]
+    body_memory: usize,
+    /// Time that a caller has to send a body, and to read a response and start its next request
+    #[arg(long, value_name = "D", default_value = "30s", value_parser = timeout)]
+    request_timeout: Duration,
+    /// Timeout for each cluster operation. Defaults to the profile's timeout
+    #[arg(long, value_name = "D", value_parser = timeout)]
+    timeout: Option<Duration>,
+}
+
+const HELP: &str = "\
+Example: curl -X PUT --data-binary Ada http://127.0.0.1:7480/v1/kv/default/user:1
+The API is described at /v1/openapi.json. Callers can read and write whatever the profile can, \
+within --bucket and --read-only. Without a token, every user of this machine is a caller.";
+
+pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Failure> {
+    let sources = Sources {
+        tls: args.tls_cert.clone().zip(args.tls_key.clone()),
+        token_file: args.token_file.clone(),
+        token: std::env::var_os("ANNULET_GATEWAY_TOKEN"),
+    };
+    let credentials = sources.watch()?;
+    let (has_tls, has_tokens) = {
+        let loaded = credentials.borrow();
+        (loaded.tls.is_some(), !loaded.tokens.is_empty())
+    };
+    let address = connections::resolve(&args.listen).await?;
+    check_exposure(address, has_tls, has_tokens)?;
+    let listener = Listener::bind(address).await?;
+    let client = connect::client(common).await?;
+    let signals = StopSignals::catch()?;
+    let scheme = if has_tls { "https" } else { "http" };
+    let url = format!("{scheme}://{}", listener.address());
+    if common.json {
+        output::json(&json!({ "url": url })).map_err(Failure::cut_off)?;
+    } else {
+        output::line(&format!("listening url={url}")).map_err(Failure::cut_off)?;
+    }
+    let api = Api {
+        client: client.clone(),
+        credentials,
+        rights: Rights {
+            buckets: args.buckets,
+            read_only: args.read_only,
+        },
+        capacity: Capacity::new(args.body_memory, args.request_timeout),
+        request_timeout: args.request_timeout,
+        timeout: args.timeout,
+    };
+    let limits = Limits {
+        connections: args.connections as usize,
+        request_timeout: args.request_timeout,
+    };
+    listener.serve(api, limits, signals).await;
+    client.close().await;
+    Ok(Exit::Done)
+}
+
+/// Refuses an address that other machines can reach, unless callers are encrypted and known.
+fn check_exposure(address: SocketAddr, has_tls: bool, has_tokens: bool) -> Result<(), Failure> {
+    let missing = match (has_tls, has_tokens) {
+        _ if address.ip().to_canonical().is_loopback() => return Ok(()),
+        (true, true) => return Ok(()),
+        (true, false) => "--token-file",
+        (false, true) => "--tls-cert and --tls-key",
+        (false, false) => "--tls-cert, --tls-key and --token-file",
+    };
+    let why = format!("{address} is not a loopback address, so it requires TLS and a token");
+    Err(Failure::usage(why).advise(format!("add {missing}, or listen on 127.0.0.1")))
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    let timeout = units::duration(text)?;
+    if !(Duration::from_millis(1)..=Duration::from_secs(600)).contains(&timeout) {
+        return Err("the timeout must be between 1ms and 10m".to_owned());
+    }
+    Ok(timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_is_served_without_both_tls_and_a_token() {
+        let allowed = |address: &str| {
+            let address = address.parse().unwrap();
+            let given = [(false, false), (true, false), (false, true), (true, true)];
+            given.map(|(tls, token)| check_exposure(address, tls, token).is_ok())
+        };
+        for address in [
+            "127.0.0.1:1",
+            "127.9.9.9:1",
+            "[::1]:1",
+            "[::ffff:127.0.0.1]:1",
+        ] {
+            assert_eq!(allowed(address), [true; 4], "{address}");
+        }
+        for address in ["0.0.0.0:1", "[::]:1", "192.0.2.1:1", "[::ffff:192.0.2.1]:1"] {
+            assert_eq!(allowed(address), [false, false, false, true], "{address}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Turns a request into calls of the client.
+
+mod read;
+mod write;
+
+use super::access::{self, Rights};
+use super::capacity::Capacity;
+use super::credentials::Credentials;
+use super::reply::{self, JSON, Refusal, Response};
+use super::url::Route;
+use crate::output;
+use annulet::{Bucket, Client};
+use annulet_protocol::limits::{BUCKET_NAME_LENGTH_MAX, KEY_BYTES_MAX};
+use bytes::Bytes;
+use http::header::{ALLOW, ETAG, HeaderName};
+use http::request::Parts;
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use std::time::Duration;
+use tokio::sync::watch;
+
+pub(super) struct Api {
+    pub(super) client: Client,
+    pub(super) credentials: watch::Receiver<Credentials>,
+    pub(super) rights: Rights,
+    pub(super) capacity: Capacity,
+    /// Time that a caller has to send a body, and that a listing has to fill a page.
+    pub(super) request_timeout: Duration,
+    /// Timeout of a cluster operation; `None`: the profile's.
+    pub(super) timeout: Option<Duration>,
+}
+
+impl Api {
+    pub(super) async fn handle(&self, request: Request<Incoming>) -> Response {
+        let (request, body) = request.into_parts();
+        match self.route(&request, body).await {
+            Ok(response) => response,
+            Err(refusal) if is_write(&request) => refusal.of_write().into_response(),
+            Err(refusal) => refusal.into_response(),
+        }
+    }
+
+    async fn route(&self, request: &Parts, body: Incoming) -> Result<Response, Refusal> {
+        let route = Route::parse(request.uri.path())?;
+        let is_read = matches!(request.method, Method::GET | Method::HEAD);
+        let document = |text: &'static str| reply::with_body(StatusCode::OK, JSON, text.into());
+        match route {
+            Route::Health if is_read => Ok(document(r#"{"status":"ok"}"#)),
+            Route::OpenApi if is_read => Ok(document(include_str!("openapi.json"))),
+            Route::Bucket(name) if is_read => {
+                self.list(&self.bucket(&name, request).await?, request)
+                    .await
+            }
+            Route::Key(name, key) if is_read || is_write(request) => {
+                let bucket = self.bucket(&name, request).await?;
+                if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+                    return Err(Refusal::invalid(format!(
+                        "the key has {} bytes, but must have 1 to {KEY_BYTES_MAX}; to list a \
+                         bucket, omit the slash after its name",
+                        key.len()
+                    )));
+                }
+                match request.method {
+                    Method::PUT => self.put(&bucket, &key, request, body).await,
+                    Method::DELETE => self.delete(&bucket, &key, request).await,
+                    _ => self.get(&bucket, &key, request).await,
+                }
+            }
+            Route::Key(..) => Ok(method_not_allowed("GET, HEAD, PUT, DELETE")),
+            Route::Health | Route::OpenApi | Route::Bucket(_) => {
+                Ok(method_not_allowed("GET, HEAD"))
+            }
+        }
+    }
+
+    /// The only way to a bucket, so that every data request is authenticated and authorised.
+    async fn bucket(&self, name: &str, request: &Parts) -> Result<Bucket, Refusal> {
+        access::authenticate(request, &self.credentials.borrow().tokens)?;
+        self.rights.check(name, is_write(request))?;
+        let can_exist = (1..=BUCKET_NAME_LENGTH_MAX).contains(&name.chars().count());
+        if can_exist && self.client.find_bucket(name).await?.is_some() {
+            return Ok(self.client.bucket(name));
+        }
+        let why = format!("bucket `{}` does not exist", output::brief(name.as_bytes()));
+        Err(Refusal::new(StatusCode::NOT_FOUND, "NoSuchBucket", why))
+    }
+}
+
+fn is_write(request: &Parts) -> bool {
+    matches!(request.method, Method::PUT | Method::DELETE)
+}
+
+fn method_not_allowed(allowed: &str) -> Response {
+    let why = format!("this path supports {allowed}");
+    let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "InvalidInput", why);
+    let mut response = refusal.into_response();
+    reply::set(&mut response, ALLOW, allowed);
+    response
+}
+
+fn set_version(response: &mut Response, version: &str) {
+    reply::set(response, ETAG, format_args!("\"{version}\""));
+}
+
+fn json_bytes(value: &serde_json::Value) -> Bytes {
+    value.to_string().into()
+}
+
+const CONTEXT: HeaderName = HeaderName::from_static("annulet-context");

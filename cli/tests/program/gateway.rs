@@ -1,0 +1,362 @@
+//! `annulet gateway` in front of a real cluster.
+
+mod caller;
+
+use self::caller::Gateway;
+use crate::support::{Dev, Place, listens, signal, wait_until};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The first operations of a busy test machine can be slow.
+const PATIENT: &str = "--timeout 30s";
+
+#[test]
+fn the_gateway_serves_every_bucket_mode() {
+    let dev = Dev::start();
+    for mode in ["strong", "siblings"] {
+        dev.run(&["bucket", "create", mode, "--mode", mode])
+            .expect(0);
+    }
+    let gateway = Gateway::start(&dev, PATIENT);
+    values_are_opaque_bytes(&gateway);
+    keys_are_any_bytes(&gateway, &dev);
+    invalid_requests_change_nothing(&gateway);
+    conditions_are_atomic(&gateway);
+    concurrent_increments_are_exact(&gateway);
+    siblings_are_a_conflict(&gateway);
+    keys_are_listed_by_prefix(&gateway);
+}
+
+fn values_are_opaque_bytes(gateway: &Gateway) {
+    let (path, page) = ("/v1/kv/default/page", b"<script>1</script>\xff\0");
+    let call = |method, headers: &[&str]| gateway.call(&format!("{method} {path}"), headers, "");
+    assert_eq!(
+        gateway.get(path).expect(404).json()["error"]["kind"],
+        "NotFound"
+    );
+    let put = format!("PUT {path}?level=r=1,w=3&ttl=1h");
+    let put = gateway
+        .call(&put, &["Content-Type: text/html"], page)
+        .expect(204);
+    let tag = put.header("etag").unwrap();
+    assert_eq!(gateway.get(path).body, page);
+    for reply in [call("GET", &[]).expect(200), call("HEAD", &[]).expect(200)] {
+        assert_eq!(
+            reply.header("content-type"),
+            Some("application/octet-stream")
+        );
+        assert_eq!(reply.header("x-content-type-options"), Some("nosniff"));
+        assert_eq!(reply.header("content-length"), Some("20"));
+        assert_eq!(reply.header("etag"), Some(tag));
+        assert!(reply.header("annulet-expires-at-ms").is_some());
+    }
+    call("GET", &[&format!("If-None-Match: {tag}")]).expect(304);
+    call("GET", &["If-Match: \"other\""]).expect(412);
+    call("PUT", &[]).expect(204);
+    let empty = call("HEAD", &[&format!("If-None-Match: {tag}")]).expect(200);
+    assert_eq!(empty.header("content-length"), Some("0"));
+    assert_eq!(empty.header("annulet-expires-at-ms"), None);
+    call("DELETE", &[]).expect(204);
+    call("DELETE", &[]).expect(204);
+    call("HEAD", &[]).expect(404);
+}
+
+fn keys_are_any_bytes(gateway: &Gateway, dev: &Dev) {
+    for (encoded, key) in [("a//../b/", "a//../b/"), ("%2F%3F%25+%20%C3%A4", "/?%+ ä")] {
+        gateway
+            .call(&format!("PUT /v1/kv/default/{encoded}"), &[], key)
+            .expect(204);
+        assert_eq!(dev.run(&["get", key]).expect(0).text(), key);
+    }
+    let longest = format!("/v1/kv/default/{}", "%FF%00".repeat(2048));
+    gateway
+        .call(&format!("PUT {longest}"), &[], "v")
+        .expect(204);
+    assert_eq!(gateway.get(&longest).expect(200).body, b"v");
+    gateway.get(&format!("{longest}x")).expect(400);
+}
+
+fn invalid_requests_change_nothing(gateway: &Gateway) {
+    for (path, headers, status, part) in [
+        ("default/k?tll=1", &[][..], 400, "unknown parameter `tll`"),
+        ("default/k?ttl=1&ttl=2", &[], 400, "twice"),
+        ("default/k?ttl=0", &[], 400, "parameter ttl"),
+        ("default/k?level=two", &[], 400, "unknown level"),
+        ("strong/k?level=one", &[], 400, "no level"),
+        ("default/k%2", &[], 400, "%25"),
+        ("default/", &[], 400, "0 bytes"),
+        ("missing/k", &[], 404, "does not exist"),
+        ("default/k", &["If-None-Match: *"], 400, "--mode strong"),
+        ("siblings/k", &["If-Match: *"], 400, "--mode strong"),
+        ("strong/k", &["If-Match: unquoted"], 400, "double quotes"),
+        (
+            "default/k",
+            &["Content-Encoding: gzip"],
+            415,
+            "Content-Encoding",
+        ),
+        (
+            "default/k",
+            &["Content-Range: bytes 0-0/9"],
+            400,
+            "whole value",
+        ),
+        ("default/k", &["Host: rebound.test"], 403, "Host"),
+        (
+            "default/k",
+            &["Origin: https://page.test"],
+            403,
+            "web pages",
+        ),
+    ] {
+        let reply = gateway.call(&format!("PUT /v1/kv/{path}"), headers, "v");
+        let error = &reply.expect(status).json()["error"];
+        assert!(error["message"].as_str().unwrap().contains(part), "{error}");
+        assert_eq!(error["outcome"], "not_applied", "{error}");
+    }
+    gateway.get("/v1/kv/default/k").expect(404);
+    gateway.get("/v1/other").expect(404);
+    let refused = gateway.call("DELETE /v1/kv/default", &[], "").expect(405);
+    assert_eq!(refused.header("allow"), Some("GET, HEAD"));
+}
+
+fn conditions_are_atomic(gateway: &Gateway) {
+    let call =
+        |method, header: &str| gateway.call(&format!("{method} /v1/kv/strong/k"), &[header], "");
+    let put = |header: &str| {
+        call("PUT", header)
+            .expect(204)
+            .header("etag")
+            .unwrap()
+            .to_owned()
+    };
+    call("PUT", "If-Match: *").expect(412);
+    call("DELETE", "If-None-Match: *").expect(204);
+    let first = put("If-None-Match: *");
+    call("PUT", "If-None-Match: *").expect(412);
+    call("DELETE", "If-None-Match: *").expect(412);
+    let second = put(&format!("If-Match: {first}"));
+    for stale in [&first, &format!("W/{second}"), "\"other\""] {
+        call("PUT", &format!("If-Match: {stale}")).expect(412);
+        call("DELETE", &format!("If-Match: {stale}")).expect(412);
+    }
+    put(&format!("If-Match: {first}, {second}"));
+    let last = put("If-Match: *");
+    call("DELETE", &format!("If-Match: {last}")).expect(204);
+    call("DELETE", "If-Match: *").expect(412);
+}
+
+fn concurrent_increments_are_exact(gateway: &Gateway) {
+    let (path, put) = ("/v1/kv/strong/count", "PUT /v1/kv/strong/count");
+    gateway.call(put, &[], "0").expect(204);
+    let increment = |mut caller: caller::Caller<_>| loop {
+        let read = caller.call(&format!("GET {path}"), &[], "").expect(200);
+        let condition = format!("If-Match: {}", read.header("etag").unwrap());
+        let next = read.json().as_u64().unwrap() + 1;
+        let written = caller.call(put, &[&condition], next.to_string());
+        if written.status != 412 {
+            break written.expect(204);
+        }
+    };
+    std::thread::scope(|scope| {
+        for caller in (0..8).map(|_| gateway.connect()) {
+            scope.spawn(move || increment(caller));
+        }
+    });
+    assert_eq!(gateway.get(path).body, b"8");
+}
+
+fn siblings_are_a_conflict(gateway: &Gateway) {
+    let (path, put) = ("/v1/kv/siblings/cart", "PUT /v1/kv/siblings/cart");
+    gateway.call(put, &[], "a").expect(204);
+    gateway.call(put, &[], "b").expect(204);
+    let both = gateway.get(path).expect(409);
+    let siblings = both.json()["siblings"].clone();
+    assert!([json!(["YQ==", "Yg=="]), json!(["Yg==", "YQ=="])].contains(&siblings));
+    let context = format!(
+        "Annulet-Context: {}",
+        both.header("annulet-context").unwrap()
+    );
+    gateway.call(put, &[&context], "ab").expect(204);
+    assert_eq!(gateway.get(path).expect(200).body, b"ab");
+}
+
+fn keys_are_listed_by_prefix(gateway: &Gateway) {
+    let expected: BTreeSet<String> = (0..7).map(|n| format!("l /{n}")).collect();
+    for n in 0..7 {
+        gateway
+            .call(&format!("PUT /v1/kv/default/l%20/{n}"), &[], "")
+            .expect(204);
+    }
+    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let path = format!("/v1/kv/default?prefix=l+/&limit=3{cursor}");
+        let page = gateway.get(&path).expect(200).json();
+        let entries = page["entries"].as_array().unwrap();
+        assert!(entries.len() <= 3);
+        listed.extend(
+            entries
+                .iter()
+                .map(|entry| entry["key"].as_str().unwrap().to_owned()),
+        );
+        let Some(next) = page["cursor"].as_str() else {
+            break;
+        };
+        cursor = format!("&cursor={next}");
+    }
+    listed.sort();
+    assert!(listed.iter().eq(&expected), "{listed:?}");
+    let binary = gateway.get("/v1/kv/default?prefix=%FF").expect(200).json();
+    assert!(
+        binary["entries"][0]["key_base64"]
+            .as_str()
+            .unwrap()
+            .starts_with("/wD/")
+    );
+    gateway.get("/v1/kv/default?limit=0").expect(400);
+    gateway.get("/v1/kv/default?cursor=x").expect(400);
+}
+
+#[test]
+fn the_gateway_bounds_bodies_and_time_and_stops_cleanly() {
+    let dev = Dev::start();
+    let gateway = Gateway::start(&dev, &format!("{PATIENT} --body-memory 1MiB"));
+    let (put, over) = ("PUT /v1/kv/default/k", (16 << 20) + 1);
+    let mut caller = gateway.connect();
+    caller.send_head(
+        put,
+        &[&format!("Content-Length: {over}"), "Expect: 100-continue"],
+    );
+    caller.reply().expect(413);
+    let mut caller = gateway.connect();
+    caller.send_head(put, &["Transfer-Encoding: chunked"]);
+    caller.send(format!("{over:x}\r\n{}", "x".repeat(over)));
+    caller.reply().expect(413);
+    gateway
+        .call(put, &[&format!("X: {}", "x".repeat(200_000))], "")
+        .expect(431);
+    // Each takes all the memory, so each must give it back.
+    let large = vec![7; 2 << 20];
+    for _ in 0..2 {
+        gateway.call(put, &[], &large).expect(204);
+        assert!(gateway.get("/v1/kv/default/k").expect(200).body == large);
+    }
+
+    // With one connection allowed, each caller is served only after the last one was cut off.
+    let strict = Gateway::start(&dev, "--request-timeout 500ms --connections 1");
+    let (silent, mut slow) = (strict.connect(), strict.connect());
+    slow.send_head(put, &["Content-Length: 2"]);
+    slow.send("1");
+    slow.reply().expect(408);
+    silent.expect_closed();
+
+    let (idle, mut writer) = (gateway.connect(), gateway.connect());
+    writer.send_head(put, &["Content-Length: 4", "Expect: 100-continue"]);
+    writer.reply().expect(100);
+    gateway.running.signal("TERM");
+    idle.expect_closed();
+    wait_until(|| !listens(&gateway.address));
+    writer.send("last");
+    writer.reply().expect(204);
+    assert_eq!(gateway.running.ended(), 0);
+    assert_eq!(dev.run(&["get", "k"]).expect(0).text(), "last");
+}
+
+#[test]
+fn the_gateway_tells_unknown_outcomes_from_unavailability() {
+    let dev = Dev::start();
+    let gateway = Gateway::start(&dev, "--timeout 500ms");
+    let paused = || dev.servers.iter().map(|(pid, _)| *pid);
+    let put = || gateway.call("PUT /v1/kv/default/k?level=all", &[], "v");
+    wait_until(|| put().status == 204);
+    paused().for_each(|pid| signal(pid, "STOP"));
+    let (write, read) = (put(), gateway.get("/v1/kv/default/k"));
+    let health = gateway.get("/healthz");
+    paused().for_each(|pid| signal(pid, "CONT"));
+    assert_eq!(write.expect(504).json()["error"]["outcome"], "unknown");
+    assert_eq!(read.expect(503).header("retry-after"), Some("1"));
+    health.expect(200);
+    wait_until(|| put().status == 204);
+}
+
+#[test]
+fn the_gateway_checks_tokens_and_rights_and_reloads_its_credentials() {
+    let dev = Dev::start();
+    let place = &dev.place;
+    let issue = |dir: &str| {
+        place.run(&["cert", "ca", "--dir", dir]).expect(0);
+        place
+            .run(&["cert", "peer", "web", "--host", "localhost", "--dir", dir])
+            .expect(0);
+        for name in ["web.pem", "web.key"] {
+            std::fs::rename(place.path(dir).join(name), place.path(name)).unwrap();
+        }
+        place.path(dir).join("ca.pem")
+    };
+    let ca = issue("old");
+    place.write("tokens", "the-first-token-0001\n");
+    let flags = "--tls-cert web.pem --tls-key web.key --token-file tokens";
+    let gateway = Gateway::start(
+        &dev,
+        &format!("{PATIENT} {flags} --bucket default --read-only"),
+    );
+    dev.run(&["put", "k", "v"]).expect(0);
+    let first = "Authorization: Bearer the-first-token-0001";
+    let second = "Authorization: Bearer the-other-token-0002";
+    let call =
+        |request, headers: &[&str]| gateway.connect_tls(&ca).unwrap().call(request, headers, "");
+    let get = "GET /v1/kv/default/k";
+    assert_eq!(call(get, &[first, "Host: kv.test"]).expect(200).body, b"v");
+    assert_eq!(
+        call(get, &[]).expect(401).header("www-authenticate"),
+        Some("Bearer")
+    );
+    for request in [get, "GET /v1/kv/default", "PUT /v1/kv/missing/k"] {
+        call(request, &[second]).expect(401);
+    }
+    for request in [
+        "PUT /v1/kv/default/k",
+        "DELETE /v1/kv/default/k",
+        "GET /v1/kv/other",
+    ] {
+        call(request, &[first]).expect(403);
+    }
+    call("GET /healthz", &[]).expect(200);
+    assert!(call("GET /v1/openapi.json", &[]).json()["paths"].is_object());
+
+    // An unusable token file must not switch authentication off.
+    place.write("tokens", "");
+    let ca = issue("new");
+    wait_until(|| gateway.connect_tls(&ca).is_ok());
+    let status = |headers: &[&str]| {
+        gateway
+            .connect_tls(&ca)
+            .unwrap()
+            .call(get, headers, "")
+            .status
+    };
+    assert_eq!([status(&[]), status(&[first])], [401, 200]);
+    place.write("tokens", "the-other-token-0002");
+    wait_until(|| status(&[second]) == 200);
+    assert_eq!(status(&[first]), 401);
+}
+
+#[test]
+fn the_gateway_refuses_to_start_with_unsafe_or_unusable_settings() {
+    let place = Place::new();
+    place.write("weak", "secret\n");
+    place.write("strong", "a-long-enough-token\n");
+    for (flags, expected) in [
+        ("--listen 0.0.0.0:0", "requires TLS and a token"),
+        ("--listen 0.0.0.0:0 --token-file strong", "add --tls-cert"),
+        ("--listen 127.0.0.1", "specify a host and a port"),
+        ("--token-file weak", "weak: expected 1 to 16 tokens"),
+        ("--tls-cert weak --tls-key weak", "expected a certificate"),
+        ("--request-timeout 1h", "between 1ms and 10m"),
+    ] {
+        let args: Vec<&str> = ["gateway"].into_iter().chain(flags.split(' ')).collect();
+        let done = place.run(&args).expect(2);
+        assert!(done.stderr.contains(expected), "{flags}: {done:?}");
+        assert!(!done.stderr.contains("secret"), "{done:?}");
+    }
+}
