@@ -56,6 +56,15 @@ bench-contended: rocksdb ## What becomes of clients that all change one key
 bench-bindings: release-bindings ## What the packages of other languages do, beside clients of Redis
 	scripts/bench-bindings.sh
 
+.PHONY: bench-django
+bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
+	cargo build --release -p annulet-cli
+	scripts/python.sh install release
+	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
+	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
+	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=compat:benchmarks:target/python/bench \
+	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
+
 .PHONY: bench-memory
 bench-memory: release-bindings ## What processes of other languages hold over two million operations
 	scripts/bench-bindings.sh memory
@@ -104,7 +113,7 @@ test: ## The quick tier: what every change must pass
 test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
-	        test test-doc test-swift test-semver test-openapi lint-doc || \
+	        test test-adapters-python test-doc test-swift test-semver test-openapi lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -145,6 +154,10 @@ node-module: setup built
 .PHONY: test-python
 test-python: python-module ## The Python package, against real servers
 	$(STAGE) $@ $(SCENE) scripts/python.sh run pytest bindings/python
+
+.PHONY: test-adapters-python
+test-adapters-python: python-module ## Upstream suites of the Python adapters, Gunicorn and Celery
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python-adapters.sh
 
 .PHONY: test-node
 test-node: node-module ## The Node package, against real servers

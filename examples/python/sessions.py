@@ -1,131 +1,87 @@
-"""A web app that keeps its sessions in Annulet: log in, be greeted, log out.
+"""A Django site that keeps its sessions and a rate limit in Annulet.
 
+    pip install django limits gunicorn
     annulet dev &
-    python examples/python/sessions.py --port 8080
-    curl -c jar -d name=Ada http://127.0.0.1:8080/login
-    curl -b jar http://127.0.0.1:8080/
+    annulet bucket create web --mode strong
+    gunicorn --preload --workers 4 --pythonpath examples/python sessions:application
+    curl -c jar -d name=Ada http://127.0.0.1:8000/login
+    curl -b jar http://127.0.0.1:8000/
+    curl -b jar http://127.0.0.1:8000/search
 
-A session lives for half an hour after its last request, on whichever server of the app that comes
-to: all of them share the cluster, and any of them may be restarted.
+All workers share the sessions and the counters, and both survive the loss of one server.
+A real site would also check passwords, enable CSRF protection and use HTTPS.
 """
 
 from __future__ import annotations
 
-import argparse
-import json
+import os
 import secrets
-import signal
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qs
 
-import annulet.sync as annulet
+from annulet.limits import AnnuletStorage
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpRequest, HttpResponse
+from django.urls import path
+from django.views.decorators.http import require_POST
+from limits import parse
+from limits.strategies import FixedWindowRateLimiter
 
-HALF_AN_HOUR = 1_800
-LONGEST_FORM = 10_000
+# This URL names only the bucket. The seeds and certificates come from ANNULET_* variables or from
+# `.annulet/profile.toml`.
+URL = os.environ.get("CACHE_URL", "annulet:///web")
+SEARCHES = parse(os.environ.get("SEARCH_LIMIT", "10/minute"))
 
-
-class Sessions:
-    """Sessions by their ids: what is known of a visitor, as JSON."""
-
-    def __init__(self, bucket: annulet.Bucket) -> None:
-        self.bucket = bucket
-
-    def begin(self, known: dict[str, str]) -> str:
-        session = secrets.token_urlsafe(24)
-        self.bucket.put(
-            f"session/{session}", json.dumps(known).encode(), ttl=HALF_AN_HOUR
-        )
-        return session
-
-    def find(self, session: str) -> dict[str, str] | None:
-        """What is known, and the session goes on; `None` if there is none, or it is over."""
-        if (
-            len(session) > 64
-            or self.bucket.touch(f"session/{session}", ttl=HALF_AN_HOUR) is None
-        ):
-            return None
-        entry = self.bucket.get(f"session/{session}")
-        return None if entry is None else json.loads(entry.value)
-
-    def end(self, session: str) -> None:
-        self.bucket.delete(f"session/{session}")
+settings.configure(
+    CACHES={"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": URL}},
+    SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    SESSION_COOKIE_AGE=1800,
+    MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
+    ALLOWED_HOSTS=["127.0.0.1", "localhost"],
+    ROOT_URLCONF=__name__,
+    SECRET_KEY=os.environ.get("SECRET_KEY") or secrets.token_urlsafe(),
+)
+limiter = FixedWindowRateLimiter(AnnuletStorage(URL))
 
 
-class App(BaseHTTPRequestHandler):
-    sessions: Sessions
-
-    def session(self) -> str:
-        # By hand, since `SimpleCookie` stumbles over what other apps put into theirs.
-        for pair in self.headers.get("Cookie", "").split(";"):
-            name, _, value = pair.strip().partition("=")
-            if name == "session":
-                return value
-        return ""
-
-    def do_GET(self) -> None:
-        try:
-            known = self.sessions.find(self.session()) if self.session() else None
-        except annulet.Error as error:
-            return self.failed(error)
-        if known is None:
-            return self.answer(401, "who are you?")
-        return self.answer(200, f"hello {known['name']}")
-
-    def do_POST(self) -> None:
-        length = self.headers.get("Content-Length", "0")
-        if not length.isascii() or not length.isdigit():
-            return self.answer(400, "how long is that?")
-        if len(length) > 9 or int(length) > LONGEST_FORM:
-            return self.answer(413, "that is too long")
-        form = parse_qs(self.rfile.read(int(length)).decode(errors="replace"))
-        try:
-            if self.path == "/login" and "name" in form:
-                session = self.sessions.begin({"name": form["name"][0]})
-                # Without an end of its own, which would come in the middle of a session
-                # that goes on. Behind HTTPS, add `Secure`.
-                cookie = f"session={session}; HttpOnly; SameSite=Lax"
-                return self.answer(200, "welcome", cookie)
-            if self.path == "/logout":
-                if self.session():
-                    self.sessions.end(self.session())
-                return self.answer(200, "goodbye", "session=; Max-Age=0")
-        except annulet.Error as error:
-            return self.failed(error)
-        return self.answer(404, "there is no such page")
-
-    def failed(self, error: annulet.Error) -> None:
-        # What may be over in a moment is worth another try of the browser's.
-        self.answer(503 if error.retryable else 500, error.kind)
-
-    def answer(self, status: int, text: str, cookie: str | None = None) -> None:
-        body = text.encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "text/plain; charset=utf-8")
-        self.send_header("Content-Length", str(len(body)))
-        if cookie is not None:
-            self.send_header("Set-Cookie", cookie)
-        self.end_headers()
-        self.wfile.write(body)
+def text(body: str, status: int = 200) -> HttpResponse:
+    return HttpResponse(body, status=status, content_type="text/plain; charset=utf-8")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--port", type=int, default=8080)
-    parser.add_argument("--bucket", default="default")
-    options = parser.parse_args()
-    # Ended alike by who types Ctrl-C and by who stops a service.
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.default_int_handler)
-    # The profile is found by itself: ANNULET_PROFILE, or `.annulet/profile.toml`.
-    with annulet.connect() as client:
-        App.sessions = Sessions(client.bucket(options.bucket))
-        with ThreadingHTTPServer(("127.0.0.1", options.port), App) as server:
-            print(f"listening on http://127.0.0.1:{server.server_port}", flush=True)
-            try:
-                server.serve_forever()
-            except KeyboardInterrupt:
-                print("goodbye")
+@require_POST
+def login(request: HttpRequest) -> HttpResponse:
+    name = request.POST.get("name", "")
+    if not 1 <= len(name) <= 100:
+        return text("give a name of 1 to 100 characters", 400)
+    # A new session ID, in case someone else knows the old one.
+    request.session.flush()
+    request.session["name"] = name
+    return text("welcome")
 
 
-if __name__ == "__main__":
-    main()
+@require_POST
+def logout(request: HttpRequest) -> HttpResponse:
+    request.session.flush()
+    return text("goodbye")
+
+
+def home(request: HttpRequest) -> HttpResponse:
+    if "name" not in request.session:
+        return text("log in first", 401)
+    return text(f"hello {request.session['name']}")
+
+
+def search(request: HttpRequest) -> HttpResponse:
+    if "name" not in request.session:
+        return text("log in first", 401)
+    if not limiter.hit(SEARCHES, "search", request.session["name"]):
+        return text("too many searches", 429)
+    return text("no results")
+
+
+urlpatterns = [
+    path("", home),
+    path("login", login),
+    path("logout", logout),
+    path("search", search),
+]
+application = get_wsgi_application()

@@ -1,10 +1,12 @@
 //! A bucket, and its operations in steps.
 
-use crate::convert::{Key, Milliseconds, Moment, Value, Whole};
+use crate::convert::{Binary, Key, Milliseconds, Moment, Value, Whole};
 use crate::errors::raised;
 use crate::operation::{Operation, Work};
 use crate::values::{Show, all_bytes};
-use annulet::facade::{self, Get, Put, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{
+    self, Get, IncrementOptions, LockOptions, Put, ReadOptions, ScanOptions, WriteOptions,
+};
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -63,6 +65,20 @@ fn writing<'a>(
     }
 }
 
+fn counting(
+    ttl: Option<Milliseconds>,
+    expires_at: Option<Moment>,
+    must_exist: bool,
+    timeout: Option<Milliseconds>,
+) -> IncrementOptions {
+    IncrementOptions {
+        ttl_ms: ttl.map(|ms| ms.0),
+        expires_at_ms: expires_at.map(|at| at.0),
+        timeout_ms: timeout.map(|ms| ms.0),
+        must_exist,
+    }
+}
+
 fn all(keys: Vec<Key>) -> Vec<Bytes> {
     keys.into_iter().map(|key| key.0).collect()
 }
@@ -116,7 +132,7 @@ impl Bucket {
         value: Value,
         ttl: Option<Milliseconds>,
         expires_at: Option<Moment>,
-        context: Option<Value>,
+        context: Option<Binary>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -130,7 +146,7 @@ impl Bucket {
     fn delete(
         &self,
         key: Key,
-        context: Option<Value>,
+        context: Option<Binary>,
         level: Option<&str>,
         timeout: Option<Milliseconds>,
     ) -> Operation {
@@ -139,6 +155,56 @@ impl Bucket {
             ..writing(level, timeout, None, None)
         };
         Operation::new(self.bucket.delete(key.0, options))
+    }
+
+    fn remove(&self, key: Key, level: Option<&str>, timeout: Option<Milliseconds>) -> Operation {
+        let options = writing(level, timeout, None, None);
+        Operation::new(self.bucket.remove(key.0, options))
+    }
+
+    fn delete_prefix(
+        &self,
+        prefix: Key,
+        level: Option<&str>,
+        timeout: Option<Milliseconds>,
+    ) -> Operation {
+        let options = writing(level, timeout, None, None);
+        Operation::new(self.bucket.delete_prefix(prefix.0, options))
+    }
+
+    fn clear(&self, level: Option<&str>, timeout: Option<Milliseconds>) -> Operation {
+        Operation::new(self.bucket.clear(writing(level, timeout, None, None)))
+    }
+
+    fn increment(
+        &self,
+        key: Key,
+        by: i64,
+        ttl: Option<Milliseconds>,
+        expires_at: Option<Moment>,
+        must_exist: bool,
+        timeout: Option<Milliseconds>,
+    ) -> Operation {
+        let options = counting(ttl, expires_at, must_exist, timeout);
+        Operation::new(self.bucket.increment(key.0, by, options))
+    }
+
+    fn increment_detailed(
+        &self,
+        key: Key,
+        by: i64,
+        ttl: Option<Milliseconds>,
+        expires_at: Option<Moment>,
+        must_exist: bool,
+        timeout: Option<Milliseconds>,
+    ) -> Operation {
+        let options = counting(ttl, expires_at, must_exist, timeout);
+        Operation::new(self.bucket.increment_detailed(key.0, by, options))
+    }
+
+    fn lock(&self, name: Key, ttl: Milliseconds, timeout: Option<Milliseconds>) -> Operation {
+        let timeout_ms = timeout.map(|ms| ms.0);
+        Operation::new(self.bucket.lock(name.0, ttl.0, LockOptions { timeout_ms }))
     }
 
     fn touch(
@@ -245,6 +311,7 @@ impl Bucket {
         &self,
         py: Python<'_>,
         keys_only: bool,
+        prefix: Option<Key>,
         page_entries: Option<Whole>,
         cursor: Option<String>,
         level: Option<&str>,
@@ -252,11 +319,11 @@ impl Bucket {
     ) -> PyResult<Scan> {
         let options = ScanOptions {
             keys_only,
+            prefix: prefix.map(|prefix| prefix.0),
             page_entries: page_entries.map(|entries| entries.0),
             cursor,
             level,
             timeout_ms: timeout.map(|ms| ms.0),
-            prefix: None,
         };
         let scan = self
             .bucket

@@ -1,7 +1,7 @@
 //! A client and its sessions.
 
 use crate::bucket::Bucket;
-use crate::convert::{Milliseconds, Value, Whole};
+use crate::convert::{Binary, Credential, Milliseconds, Whole};
 use crate::errors::raised;
 use crate::operation::Operation;
 use crate::values::Show;
@@ -30,7 +30,15 @@ pub(crate) struct Session {
     reason = "each is a keyword argument in Python"
 )]
 pub(crate) fn connect(
+    url: Option<String>,
     profile: Option<PathBuf>,
+    seeds: Option<Vec<String>>,
+    ca: Option<Credential>,
+    cert: Option<Credential>,
+    key: Option<Credential>,
+    address_map: Option<Vec<(String, String)>>,
+    lazy: bool,
+    connect_timeout: Option<Milliseconds>,
     timeout: Option<Milliseconds>,
     level: Option<String>,
     zone: Option<String>,
@@ -40,7 +48,15 @@ pub(crate) fn connect(
     check_one_in: Option<Whole>,
 ) -> Operation {
     Operation::new(facade::Client::connect(ConnectOptions {
+        url,
         profile,
+        seeds,
+        ca: ca.map(|ca| ca.0),
+        cert: cert.map(|cert| cert.0),
+        key: key.map(|key| key.0),
+        address_map,
+        lazy,
+        connect_timeout_ms: connect_timeout.map(|ms| ms.0),
         timeout_ms: timeout.map(|ms| ms.0),
         level,
         zone,
@@ -48,7 +64,6 @@ pub(crate) fn connect(
         connections_max: connections_max.map(|most| most.0),
         idle_after_ms: idle_after.map(|ms| ms.0),
         check_one_in: check_one_in.map(|one_in| one_in.0),
-        ..ConnectOptions::default()
     }))
 }
 
@@ -60,6 +75,10 @@ impl Show for facade::Client {
 
 #[pymethods]
 impl Client {
+    fn default_bucket(&self) -> String {
+        self.client.default_bucket()
+    }
+
     fn bucket(&self, py: Python<'_>, name: &str) -> PyResult<Bucket> {
         let bucket = self
             .client
@@ -73,7 +92,7 @@ impl Client {
         Ok(Session { session })
     }
 
-    fn session_from(&self, py: Python<'_>, token: Value) -> PyResult<Session> {
+    fn session_from(&self, py: Python<'_>, token: Binary) -> PyResult<Session> {
         let session = self.client.session_from(&token.0);
         let session = session.map_err(|error| raised(py, &error))?;
         Ok(Session { session })

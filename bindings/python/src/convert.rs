@@ -11,8 +11,14 @@ use pyo3::types::{PyBytes, PyMemoryView, PyString};
 /// A key: `str`, which stands for its UTF-8, or anything like `bytes`.
 pub(crate) struct Key(pub(crate) Bytes);
 
-/// A value: anything like `bytes`.
+/// A value: `str`, which is stored as UTF-8, or anything like `bytes`.
 pub(crate) struct Value(pub(crate) Bytes);
+
+/// Data that is never text, such as a context or a session token: anything like `bytes`.
+pub(crate) struct Binary(pub(crate) Bytes);
+
+/// A certificate or a private key: PEM text, or a path as `str` or `os.PathLike`.
+pub(crate) struct Credential(pub(crate) String);
 
 /// A duration, in milliseconds; Python gives seconds, or a `timedelta`.
 #[derive(Clone, Copy)]
@@ -40,6 +46,29 @@ impl<'py> FromPyObject<'_, 'py> for Value {
     type Error = PyErr;
 
     fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        if let Ok(bytes) = given.cast::<PyBytes>() {
+            return Ok(Self(copied(&bytes)));
+        }
+        match given.cast::<PyString>() {
+            Ok(text) => Ok(Self(copied(&text.encode_utf8()?))),
+            Err(_) => Ok(Self(viewed(&given, "a value must be str or bytes-like")?)),
+        }
+    }
+}
+
+impl<'py> FromPyObject<'_, 'py> for Credential {
+    type Error = PyErr;
+
+    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
+        let path = given.py().import("os")?.call_method1("fspath", (given,))?;
+        path.extract().map(Self)
+    }
+}
+
+impl<'py> FromPyObject<'_, 'py> for Binary {
+    type Error = PyErr;
+
+    fn extract(given: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         match given.cast::<PyBytes>() {
             Ok(bytes) => Ok(Self(copied(&bytes))),
             Err(_) => Ok(Self(viewed(&given, "a value must be bytes-like")?)),
@@ -62,13 +91,9 @@ fn copied(bytes: &Bound<'_, PyBytes>) -> Bytes {
 fn viewed(given: &Bound<'_, PyAny>, expected: &str) -> PyResult<Bytes> {
     let py = given.py();
     let wrong = || {
-        let hint = match given.is_instance_of::<PyString>() {
-            true => ": encode it first",
-            false => "",
-        };
         let name = given.get_type().name().map(|name| name.to_string());
         let name = name.unwrap_or_else(|_| "an unknown type".into());
-        PyTypeError::new_err(format!("{expected}, not {name}{hint}"))
+        PyTypeError::new_err(format!("{expected}, not {name}"))
     };
     let view = match PyMemoryView::from(given) {
         Ok(view) => view,

@@ -1,5 +1,6 @@
 //! Notices forks, also those of programs in C around the interpreter, which do not all tell it.
 
+use pyo3::pyfunction;
 use std::ffi::c_int;
 use std::io;
 
@@ -13,6 +14,12 @@ unsafe extern "C" {
 /// Called in a forked process before anything else.
 extern "C" fn in_child() {
     annulet::facade::forked();
+}
+
+/// A number that is different in a forked process.
+#[pyfunction]
+pub(crate) fn process() -> u32 {
+    annulet::facade::process()
 }
 
 /// Notices every fork from here on.

@@ -2,7 +2,7 @@
 //! core, and decides nothing.
 //!
 //! # Layout
-//! - [`client`], [`bucket`]: handles, whose calls give operations
+//! - [`client`], [`bucket`], [`lock`]: handles, whose calls give operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`operation`]: a call that was made, and two ways to let it run: for a caller that blocks, and
 //!   for an event loop
@@ -19,6 +19,7 @@ mod client;
 mod convert;
 mod errors;
 mod forks;
+mod lock;
 mod merges;
 mod operation;
 mod port;
@@ -34,13 +35,17 @@ mod _annulet {
     #[pymodule_export]
     use crate::client::{Client, Session, connect};
     #[pymodule_export]
+    use crate::forks::process;
+    #[pymodule_export]
+    use crate::lock::Lock;
+    #[pymodule_export]
     use crate::merges::{counter_add, counter_total, set_elements, set_of};
     #[pymodule_export]
     use crate::operation::Operation;
     #[pymodule_export]
     use crate::port::{Port, forked};
     #[pymodule_export]
-    use crate::values::{BucketPolicy, Entry, ScanEntry, Written};
+    use crate::values::{BucketPolicy, Count, Entry, ScanEntry, Written};
 
     #[pymodule_init]
     fn init(_module: &Bound<'_, PyModule>) -> PyResult<()> {

@@ -1,6 +1,6 @@
 //! Values of buckets that merge by themselves, from plain types and to plain types.
 
-use crate::convert::{Key, Value};
+use crate::convert::{Binary, Key};
 use crate::errors::raised;
 use crate::values;
 use annulet::facade;
@@ -9,7 +9,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PySet, PyString};
 
-fn stored(value: Option<&Value>) -> Option<&[u8]> {
+fn stored(value: Option<&Binary>) -> Option<&[u8]> {
     value.map(|value| &value.0[..])
 }
 
@@ -20,7 +20,7 @@ fn bytes<'py>(py: Python<'py>, value: annulet::Result<Bytes>) -> PyResult<Bound<
 
 /// What a value of a bucket with merge `counter` comes to; `None` comes to 0.
 #[pyfunction]
-pub(crate) fn counter_total(py: Python<'_>, value: Option<Value>) -> PyResult<i64> {
+pub(crate) fn counter_total(py: Python<'_>, value: Option<Binary>) -> PyResult<i64> {
     facade::counter_total(stored(value.as_ref())).map_err(|error| raised(py, &error))
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn counter_total(py: Python<'_>, value: Option<Value>) -> PyResult<i6
 #[pyfunction]
 pub(crate) fn counter_add<'py>(
     py: Python<'py>,
-    value: Option<Value>,
+    value: Option<Binary>,
     amount: i64,
 ) -> PyResult<Bound<'py, PyBytes>> {
     bytes(py, facade::counter_add(stored(value.as_ref()), amount))
@@ -39,7 +39,7 @@ pub(crate) fn counter_add<'py>(
 #[pyfunction]
 pub(crate) fn set_elements<'py>(
     py: Python<'py>,
-    value: Option<Value>,
+    value: Option<Binary>,
 ) -> PyResult<Bound<'py, PySet>> {
     let elements = facade::set_elements(stored(value.as_ref()));
     let elements = elements.map_err(|error| raised(py, &error))?;

@@ -1,7 +1,7 @@
 //! A call that was made, and how it is let run.
 
 use crate::errors::raised;
-use crate::port::Port;
+use crate::port::{Port, running_loop};
 use crate::values::Show;
 use annulet::facade::{self, Call, Get, Put};
 use pyo3::exceptions::PyRuntimeError;
@@ -93,8 +93,14 @@ impl Operation {
 impl Operation {
     /// Lets it run and gives the future of the running event loop that gets its result.
     fn begin<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let (event_loop, port) = Port::of_running_loop(py)?;
-        let (future, call) = Port::begin(&port, &event_loop, self.take()?)?;
+        self.begin_on(&running_loop(py)?)
+    }
+
+    /// As `begin`, for any object with the `add_reader`, `call_soon` and `create_future` of an
+    /// event loop.
+    fn begin_on<'py>(&self, event_loop: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        let port = Port::of(event_loop)?;
+        let (future, call) = Port::begin(&port, event_loop, self.take()?)?;
         *self.lock() = State::Running(call);
         Ok(future)
     }

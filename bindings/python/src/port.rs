@@ -51,32 +51,37 @@ struct Completed {
     result: annulet::Result<Answer>,
 }
 
+/// The `asyncio` event loop that runs in this thread.
+pub(crate) fn running_loop(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+    GET_RUNNING_LOOP
+        .import(py, "asyncio", "get_running_loop")?
+        .call0()
+}
+
 impl Port {
-    /// The event loop that runs in this thread, and its port.
-    pub(crate) fn of_running_loop(py: Python<'_>) -> PyResult<(Bound<'_, PyAny>, Bound<'_, Self>)> {
-        let running = GET_RUNNING_LOOP
-            .import(py, "asyncio", "get_running_loop")?
-            .call0()?;
-        if let Some(port) = Self::last(py, &running) {
+    /// The port of an event loop that runs in this thread.
+    pub(crate) fn of<'py>(running: &Bound<'py, PyAny>) -> PyResult<Bound<'py, Self>> {
+        let py = running.py();
+        if let Some(port) = Self::last(py, running) {
             port.get().check_process(py)?;
-            return Ok((running, port));
+            return Ok(port);
         }
         let ports = PORTS.get_or_try_init(py, || {
             let weak = py.import("weakref")?.getattr("WeakKeyDictionary")?;
             weak.call0().map(Bound::unbind)
         })?;
         let ports = ports.bind(py);
-        let known = ports.call_method1(intern!(py, "get"), (&running,))?;
+        let known = ports.call_method1(intern!(py, "get"), (running,))?;
         if let Ok(known) = known.cast::<PyWeakrefReference>()
             && let Some(port) = known.upgrade_as::<Self>()?
         {
             port.get().check_process(py)?;
             Self::note_last(known);
-            return Ok((running, port));
+            return Ok(port);
         }
-        let port = Self::open(py, &running)?;
-        ports.set_item(&running, PyWeakrefReference::new(&port)?)?;
-        Ok((running, port))
+        let port = Self::open(py, running)?;
+        ports.set_item(running, PyWeakrefReference::new(&port)?)?;
+        Ok(port)
     }
 
     /// The port that was used last, if it is this loop's. Looking into the dictionary takes ten

@@ -1,10 +1,13 @@
-//! What Python gets: entries, and what became of writes.
+//! What Python gets: entries, and what became of writes. Each class is pickled as a call of its
+//! constructor, so a new field needs a default there for older pickles to load.
 
 use crate::errors::exception;
 use annulet::facade;
 use bytes::Bytes;
 use pyo3::IntoPyObjectExt;
+use pyo3::intern;
 use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBytes, PyList};
 
 /// A result that Python can be shown.
@@ -45,6 +48,14 @@ pub(crate) struct ScanEntry {
     expires_at: Option<f64>,
 }
 
+/// A counter after an increment.
+#[pyclass(frozen, get_all, module = "annulet")]
+pub(crate) struct Count {
+    value: i64,
+    /// In seconds since the Unix epoch.
+    expires_at: Option<f64>,
+}
+
 /// A bucket of a cluster.
 #[pyclass(frozen, get_all, module = "annulet")]
 pub(crate) struct BucketPolicy {
@@ -82,6 +93,13 @@ pub(crate) fn all_bytes(py: Python<'_>, all: &[Bytes]) -> PyResult<Vec<Py<PyByte
     all.iter().map(|one| bytes(py, one)).collect()
 }
 
+/// The module that decodes text and JSON.
+fn codec(py: Python<'_>) -> PyResult<&Bound<'_, PyModule>> {
+    static CODEC: PyOnceLock<Py<PyModule>> = PyOnceLock::new();
+    let codec = CODEC.get_or_try_init(py, || py.import("annulet._codec").map(Bound::unbind))?;
+    Ok(codec.bind(py))
+}
+
 fn seconds(ms: Option<u64>) -> Option<f64> {
     ms.map(|ms| ms as f64 / 1e3)
 }
@@ -101,6 +119,46 @@ fn shortened(py: Python<'_>, bytes: &Py<PyBytes>) -> PyResult<String> {
 
 #[pymethods]
 impl Entry {
+    #[new]
+    fn new(
+        value: Py<PyBytes>,
+        siblings: Py<PyList>,
+        is_merged: bool,
+        context: Py<PyBytes>,
+        version: String,
+        expires_at: Option<f64>,
+    ) -> Self {
+        Self {
+            value,
+            siblings,
+            is_merged,
+            context,
+            version,
+            expires_at,
+        }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (
+            &this.value,
+            &this.siblings,
+            this.is_merged,
+            &this.context,
+            &this.version,
+            this.expires_at,
+        );
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
+    fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
+    }
+
+    fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
+    }
+
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         let value = shortened(py, &self.value)?;
         let siblings = self.siblings.bind(py).len();
@@ -113,6 +171,27 @@ impl Entry {
 
 #[pymethods]
 impl Written {
+    #[new]
+    fn new(
+        version: String,
+        superseded: bool,
+        context: Option<Py<PyBytes>>,
+        siblings: usize,
+    ) -> Self {
+        Self {
+            version,
+            superseded,
+            context,
+            siblings,
+        }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (&this.version, this.superseded, &this.context, this.siblings);
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
     fn __repr__(&self) -> String {
         let superseded = if self.superseded { "True" } else { "False" };
         format!(
@@ -124,6 +203,46 @@ impl Written {
 
 #[pymethods]
 impl ScanEntry {
+    #[new]
+    fn new(
+        key: Py<PyBytes>,
+        value: Option<Py<PyBytes>>,
+        siblings: Vec<Py<PyBytes>>,
+        is_merged: bool,
+        version: String,
+        expires_at: Option<f64>,
+    ) -> Self {
+        Self {
+            key,
+            value,
+            siblings,
+            is_merged,
+            version,
+            expires_at,
+        }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (
+            &this.key,
+            &this.value,
+            &this.siblings,
+            this.is_merged,
+            &this.version,
+            this.expires_at,
+        );
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
+    fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_text"), (&self.value,))
+    }
+
+    fn json<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        codec(py)?.call_method1(intern!(py, "decode_json"), (&self.value,))
+    }
+
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         let key = shortened(py, &self.key)?;
         Ok(format!("ScanEntry(key={key}, version='{}')", self.version))
@@ -131,7 +250,71 @@ impl ScanEntry {
 }
 
 #[pymethods]
+impl Count {
+    #[new]
+    fn new(value: i64, expires_at: Option<f64>) -> Self {
+        Self { value, expires_at }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (this.value, this.expires_at);
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
+    fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
+        let expires_at = self.expires_at.into_bound_py_any(py)?;
+        Ok(format!(
+            "Count(value={}, expires_at={expires_at})",
+            self.value
+        ))
+    }
+}
+
+#[pymethods]
 impl BucketPolicy {
+    #[new]
+    #[expect(clippy::too_many_arguments, reason = "one for each field")]
+    fn new(
+        name: String,
+        mode: String,
+        replicas: u8,
+        durability: String,
+        read_level: String,
+        write_level: String,
+        ttl: Option<f64>,
+        merge: Option<String>,
+        grace: f64,
+    ) -> Self {
+        Self {
+            name,
+            mode,
+            replicas,
+            durability,
+            read_level,
+            write_level,
+            ttl,
+            merge,
+            grace,
+        }
+    }
+
+    fn __reduce__<'py>(object: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let this = object.get();
+        let fields = (
+            &this.name,
+            &this.mode,
+            this.replicas,
+            &this.durability,
+            &this.read_level,
+            &this.write_level,
+            this.ttl,
+            &this.merge,
+            this.grace,
+        );
+        (object.get_type(), fields).into_bound_py_any(object.py())
+    }
+
     fn __repr__(&self) -> String {
         let Self { name, mode, .. } = self;
         format!(
@@ -215,6 +398,12 @@ impl Show for facade::BucketPolicy {
     }
 }
 
+impl Show for facade::Count {
+    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        Count::new(self.value, seconds(self.expires_at_ms)).into_bound_py_any(py)
+    }
+}
+
 impl Show for facade::Committed {
     /// Whether it is done, and what was written.
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
@@ -244,6 +433,18 @@ impl Show for Bytes {
 }
 
 impl Show for bool {
+    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.into_bound_py_any(py)
+    }
+}
+
+impl Show for i64 {
+    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.into_bound_py_any(py)
+    }
+}
+
+impl Show for u64 {
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         self.into_bound_py_any(py)
     }

@@ -47,6 +47,7 @@ class Runner:
         self.module = module
         self.clients: dict[str, Any] = {}
         self.sessions: dict[str, Any] = {}
+        self.locks: dict[str, Any] = {}
         self.saved: dict[str, Any] = {}
         self.case = 0
 
@@ -55,7 +56,7 @@ class Runner:
 
     async def run_case(self, number: int, case: Step) -> None:
         """Runs one case to its end, or to the first step that does not go as it says."""
-        self.case, self.saved = number, {}
+        self.case, self.saved, self.locks = number, {}, {}
         if "main" not in self.clients:
             self.clients["main"] = await self.connect({"profile": "main"})
         for step in case["steps"]:
@@ -173,13 +174,23 @@ class Runner:
         return f"{self.run}/{self.case}/".encode()
 
     async def connect(self, step: Step) -> Any:
-        names = ("level", "zone", "region", "connections_max", "check_one_in")
+        names = ("level", "zone", "region", "connections_max", "check_one_in", "lazy")
         options = {name: step[name] for name in names if name in step}
-        for name in ("timeout", "idle_after"):
+        for name in ("url", "seeds", "ca", "cert", "key", "address_map"):
+            if name in step:
+                options[name] = self.expanded(step[name])
+        for name in ("timeout", "idle_after", "connect_timeout"):
             if f"{name}_ms" in step:
                 options[name] = seconds(step[f"{name}_ms"])
-        profile = self.scene["profiles"][step["profile"]]
-        return await self.settle(self.module.connect(profile=profile, **options))
+        if "profile" in step:
+            options["profile"] = self.scene["profiles"][step["profile"]]
+        return await self.settle(self.module.connect(**options))
+
+    def expanded(self, setting: Any) -> Any:
+        """A connection setting, with the scene's values in place of `{NAME}`."""
+        if isinstance(setting, list):
+            return [self.expanded(one) for one in setting]
+        return setting.format_map(self.scene["settings"])
 
     async def act(self, step: Step) -> Any:
         do = step["do"]
@@ -194,6 +205,12 @@ class Runner:
                 return shown
             name = self.name(step["lists"], "name")
             return next(bucket for bucket in shown if bucket.name == name)
+        if do == "default_bucket":
+            return {"name": client.default_bucket()}
+        if do == "is_held":
+            return self.locks[step["lock"]].is_held
+        if do == "release":
+            return await self.settle(self.locks[step["lock"]].release())
         if do == "signal":
             send(self.scene["servers"][step["server"]], step["signal"])
             return None
@@ -237,7 +254,10 @@ class Runner:
 
     async def in_bucket(self, step: Step, bucket: Any) -> Any:
         do = step["do"]
-        options: dict[str, Any] = {n: step[n] for n in ("level", "stale") if n in step}
+        names = ("level", "stale", "by", "must_exist")
+        options: dict[str, Any] = {name: step[name] for name in names if name in step}
+        if "prefix" in step:
+            options["prefix"] = self.key(step, step["prefix"])
         if "timeout_ms" in step:
             options["timeout"] = seconds(step["timeout_ms"])
         if do == "scan":
@@ -254,8 +274,14 @@ class Runner:
             else:
                 given = [self.key(step, key) for key in step["keys"]]
             return await self.settle(getattr(bucket, do)(given, **options))
+        if do in ("delete_prefix", "clear"):
+            return {"deleted": await self.settle(getattr(bucket, do)(**options))}
+        if do.startswith(("increment", "lock", "get_text", "get_json")):
+            return await self.with_own_result(step, bucket, options)
         arguments: list[Any] = [self.key(step, step["key"])]
-        if do == "update":
+        if do == "put_json":
+            arguments.append(step["json"])
+        elif do == "update":
             more = step.get("append", "").encode()
             remove = "remove" in step
             arguments.append(lambda value: annulet.DELETE if remove else (value or b"") + more)
@@ -269,6 +295,26 @@ class Runner:
         if "version" in step:
             arguments.append(self.given(step, "version"))
         return await self.settle(getattr(bucket, do)(*arguments, **options))
+
+    async def with_own_result(self, step: Step, bucket: Any, options: dict[str, Any]) -> Any:
+        """The steps whose results the cases describe with fields of their own."""
+        do = step["do"]
+        call = bucket.get if do.startswith("get_") else getattr(bucket, do)
+        result = await self.settle(call(self.key(step, step["key"]), **options))
+        match do:
+            case "increment":
+                return {"count": str(result)}
+            case "increment_detailed":
+                expiry = self.item(result, "expires_at_ms")
+                return {"count": str(result.value), "expires_at_ms": expiry}
+            case "get_text":
+                return {"text": result.text()}
+            case "get_json":
+                return {"json": [text.encode() for text in result.json()]}
+            case _:
+                is_highest = all(lock.token < result.token for lock in self.locks.values())
+                self.locks[step["lock"]] = result
+                return {"highest_token": is_highest}
 
     async def scan(self, step: Step, bucket: Any, options: dict[str, Any]) -> Any:
         if "page_entries" in step:

@@ -34,9 +34,7 @@ def test_wrong_types_are_type_errors_that_say_what_is_expected(client: Any) -> N
     bucket = client.bucket("plain")
     with pytest.raises(TypeError, match="a key must be str or bytes-like, not int"):
         bucket.get(7)
-    with pytest.raises(TypeError, match="a value must be bytes-like, not str: encode it first"):
-        bucket.put("k", "text")
-    with pytest.raises(TypeError, match="a value must be bytes-like, not NoneType"):
+    with pytest.raises(TypeError, match="a value must be str or bytes-like, not NoneType"):
         bucket.put("k", None)
     with pytest.raises(
         TypeError, match="a duration must be a number of seconds or a timedelta, not str"
@@ -143,12 +141,13 @@ ODD = [
 
 OPTIONS = (
     "level", "timeout", "stale", "ttl", "expires_at", "context", "page_entries", "cursor", "mode",
-    "replicas", "durability", "read_level", "write_level", "merge", "nothing",
+    "replicas", "durability", "read_level", "write_level", "merge", "prefix", "must_exist",
+    "nothing",
 )  # fmt: skip
 
 SETTINGS = (
     "profile", "timeout", "level", "zone", "region", "connections_max", "idle_after",
-    "check_one_in",
+    "check_one_in", "url", "seeds", "ca", "cert", "key", "address_map", "lazy", "connect_timeout",
 )  # fmt: skip
 
 POLICIES = ("mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace")
@@ -205,8 +204,10 @@ def odd_calls(client: Any, draw: random.Random) -> list[tuple[Any, list[Any], di
         for of in (*buckets, session.bucket("plain"), session, client)
         for name in dir(of)
         if not name.startswith("_")
-        and name not in ("close", "name", "create_bucket", "delete_bucket")
+        and name not in ("close", "name", "create_bucket", "delete_bucket", "lock")
     ]
+    # A lock on a key that another call has written would wait for its whole timeout.
+    calls += [lambda *given, **_: buckets[1].lock(*given, timeout=0)]
     assert len(calls) > 50
     calls += [annulet.counter_add, annulet.counter_total, annulet.set_elements, annulet.set_of]
     return [

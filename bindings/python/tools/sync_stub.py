@@ -13,8 +13,9 @@ STUB = PACKAGE / "sync.pyi"
 
 def blocking(text: str) -> str:
     """The types of calls that return when they are done."""
-    text = re.sub(r"\nclass Connecting.*?(?=\nclass )", "", text, flags=re.DOTALL)
+    text = re.sub(r"\nclass (Connecting|Locking)\(.*?(?=\nclass )", "", text, flags=re.DOTALL)
     text = text.replace(") -> Connecting: ...", ") -> Client: ...")
+    text = text.replace(") -> Locking: ...", ") -> Lock: ...")
     # `_Call[...]` is what is awaited; its brackets nest.
     while (start := text.find("-> _Call[")) >= 0:
         depth, end = 1, start + len("-> _Call[")
@@ -30,6 +31,7 @@ def blocking(text: str) -> str:
         r"_Call: TypeAlias.*\n",
         r"_Maybe: TypeAlias.*\n",
         r'    "Connecting",\n',
+        r'    "Locking",\n',
         r'    "sync",\n',
     ):
         text = re.sub(line, "", text)

@@ -6,7 +6,8 @@
     entry = await users.get("user:1")
     await client.close()
 
-`annulet.sync` has the same calls for programs without `asyncio`.
+`annulet.sync` has the same calls for programs without `asyncio`. `annulet.django`,
+`annulet.cachelib` and `annulet.limits` are adapters for those frameworks.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 from . import sync
 from ._annulet import (
     BucketPolicy,
+    Count,
     Entry,
     ScanEntry,
     Written,
@@ -22,7 +24,7 @@ from ._annulet import (
     set_elements,
     set_of,
 )
-from ._async import Bucket, Client, Connecting, Scan, Session, connect
+from ._async import Bucket, Client, Connecting, Lock, Locking, Scan, Session, connect
 from ._calls import DELETE
 from ._errors import (
     Closed,
@@ -44,10 +46,13 @@ __all__ = [
     "Closed",
     "Conflict",
     "Connecting",
+    "Count",
     "Entry",
     "Error",
     "Internal",
     "InvalidInput",
+    "Lock",
+    "Locking",
     "Overloaded",
     "Scan",
     "ScanEntry",

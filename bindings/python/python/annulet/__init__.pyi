@@ -16,6 +16,7 @@ from typing_extensions import Buffer
 
 from . import sync as sync
 from ._annulet import BucketPolicy as BucketPolicy
+from ._annulet import Count as Count
 from ._annulet import Entry as Entry
 from ._annulet import ScanEntry as ScanEntry
 from ._annulet import Written as Written
@@ -43,10 +44,13 @@ __all__ = [
     "Closed",
     "Conflict",
     "Connecting",
+    "Count",
     "Entry",
     "Error",
     "Internal",
     "InvalidInput",
+    "Lock",
+    "Locking",
     "Overloaded",
     "Scan",
     "ScanEntry",
@@ -67,7 +71,7 @@ _T = TypeVar("_T")
 _T_co = TypeVar("_T_co", covariant=True)
 _Call: TypeAlias = Coroutine[Any, Any, _T]
 _Key: TypeAlias = str | Buffer
-_Value: TypeAlias = Buffer
+_Value: TypeAlias = str | Buffer
 _Duration: TypeAlias = float | timedelta
 _Moment: TypeAlias = float | datetime
 _Maybe: TypeAlias = _T | Awaitable[_T]
@@ -75,8 +79,9 @@ _Maybe: TypeAlias = _T | Awaitable[_T]
 class Client:
     def __init__(self, native: Any) -> None: ...
     def bucket(self, name: str) -> Bucket: ...
+    def default_bucket(self) -> str: ...
     def session(self) -> Session: ...
-    def session_from(self, token: _Value) -> Session: ...
+    def session_from(self, token: Buffer) -> Session: ...
     def create_bucket(
         self,
         name: str,
@@ -125,6 +130,35 @@ class Connecting(Coroutine[Any, Any, Client]):
         trace: TracebackType | None,
     ) -> None: ...
 
+class Lock:
+    def __init__(self, native: Any) -> None: ...
+    @property
+    def token(self) -> int: ...
+    @property
+    def is_held(self) -> bool: ...
+    def release(self) -> _Call[None]: ...
+    async def __aenter__(self) -> Lock: ...
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        raised: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None: ...
+
+class Locking(Coroutine[Any, Any, Lock]):
+    def __init__(self, operation: Any) -> None: ...
+    def send(self, value: Any) -> Any: ...
+    def throw(self, *raised: Any) -> Any: ...
+    def close(self) -> None: ...
+    def __await__(self) -> Generator[Any, None, Lock]: ...
+    async def __aenter__(self) -> Lock: ...
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        raised: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None: ...
+
 class Session:
     def __init__(self, native: Any) -> None: ...
     def bucket(self, name: str) -> Bucket: ...
@@ -165,7 +199,18 @@ class Bucket:
         *,
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
-        context: _Value | None = None,
+        context: Buffer | None = None,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> _Call[Written]: ...
+    def put_json(
+        self,
+        key: _Key,
+        value: Any,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written]: ...
@@ -173,10 +218,57 @@ class Bucket:
         self,
         key: _Key,
         *,
-        context: _Value | None = None,
+        context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
     ) -> _Call[Written]: ...
+    def remove(
+        self,
+        key: _Key,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> _Call[bool]: ...
+    def delete_prefix(
+        self,
+        prefix: _Key,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> _Call[int]: ...
+    def clear(
+        self,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> _Call[int]: ...
+    def increment(
+        self,
+        key: _Key,
+        by: int,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        must_exist: bool = False,
+        timeout: _Duration | None = None,
+    ) -> _Call[int]: ...
+    def increment_detailed(
+        self,
+        key: _Key,
+        by: int,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        must_exist: bool = False,
+        timeout: _Duration | None = None,
+    ) -> _Call[Count]: ...
+    def lock(
+        self,
+        name: _Key,
+        ttl: _Duration,
+        *,
+        timeout: _Duration | None = None,
+    ) -> Locking: ...
     def touch(
         self,
         key: _Key,
@@ -251,6 +343,7 @@ class Bucket:
     def scan(
         self,
         *,
+        prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: str | None = None,
@@ -259,6 +352,7 @@ class Bucket:
     def scan_entries(
         self,
         *,
+        prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: str | None = None,
@@ -276,8 +370,16 @@ class Scan(Generic[_T_co]):
     async def aclose(self) -> None: ...
 
 def connect(
+    url: str | None = None,
     *,
     profile: str | PathLike[str] | None = None,
+    seeds: Iterable[str] | None = None,
+    ca: str | PathLike[str] | None = None,
+    cert: str | PathLike[str] | None = None,
+    key: str | PathLike[str] | None = None,
+    address_map: Mapping[str, str] | Iterable[tuple[str, str]] | None = None,
+    lazy: bool = False,
+    connect_timeout: _Duration | None = None,
     timeout: _Duration | None = None,
     level: str | None = None,
     zone: str | None = None,

@@ -9,6 +9,15 @@ from typing_extensions import Buffer
 class Entry:
     """A value that was found."""
 
+    def __new__(
+        cls,
+        value: bytes,
+        siblings: list[bytes],
+        is_merged: bool,
+        context: bytes,
+        version: str,
+        expires_at: float | None,
+    ) -> Entry: ...
     @property
     def value(self) -> bytes:
         """The value. Of concurrent values that stand unmerged, the one written last: look at
@@ -31,11 +40,18 @@ class Entry:
     @property
     def expires_at(self) -> float | None:
         """When it expires, in seconds since 1970; `None`: never."""
+    def text(self) -> str:
+        """The value as UTF-8 text. Raises `InvalidInput` if it is not."""
+    def json(self) -> Any:
+        """The value parsed as JSON. Raises `InvalidInput` if it is not JSON."""
 
 @final
 class Written:
     """A write that was done."""
 
+    def __new__(
+        cls, version: str, superseded: bool, context: bytes | None, siblings: int
+    ) -> Written: ...
     @property
     def version(self) -> str:
         """The version written, opaque; empty for a delete of concurrent values, which leaves
@@ -56,6 +72,15 @@ class Written:
 class ScanEntry:
     """A key that a scan found."""
 
+    def __new__(
+        cls,
+        key: bytes,
+        value: bytes | None,
+        siblings: list[bytes],
+        is_merged: bool,
+        version: str,
+        expires_at: float | None,
+    ) -> ScanEntry: ...
     @property
     def key(self) -> bytes: ...
     @property
@@ -73,11 +98,38 @@ class ScanEntry:
     @property
     def expires_at(self) -> float | None:
         """When it expires, in seconds since 1970; `None`: never."""
+    def text(self) -> str:
+        """The value as UTF-8 text. Raises `InvalidInput` if it is not."""
+    def json(self) -> Any:
+        """The value parsed as JSON. Raises `InvalidInput` if it is not JSON."""
+
+@final
+class Count:
+    """A counter after an increment."""
+
+    def __new__(cls, value: int, expires_at: float | None) -> Count: ...
+    @property
+    def value(self) -> int: ...
+    @property
+    def expires_at(self) -> float | None:
+        """When it expires, in seconds since 1970; `None`: never."""
 
 @final
 class BucketPolicy:
     """A bucket of a cluster."""
 
+    def __new__(
+        cls,
+        name: str,
+        mode: str,
+        replicas: int,
+        durability: str,
+        read_level: str,
+        write_level: str,
+        ttl: float | None,
+        merge: str | None,
+        grace: float,
+    ) -> BucketPolicy: ...
     @property
     def name(self) -> str: ...
     @property

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
+from contextlib import nullcontext, suppress
+from functools import wraps
 from inspect import isawaitable
 from os import register_at_fork
 
-from . import _annulet
-from ._calls import BucketCalls, ClientCalls, ScanCalls, ScanIterator, SessionCalls
+from . import _annulet, _calls
+from ._calls import BucketCalls, ClientCalls, LockCalls, ScanCalls, ScanIterator, SessionCalls
+from ._errors import Error
 
 _Operation = _annulet.Operation
 # What event loops of the parent wait for would never come in a forked process.
@@ -79,12 +82,69 @@ class Scan(ScanCalls):
         self._native.leave()
 
 
+class _Opening(Coroutine):
+    """A coroutine whose result is a context manager. `async with` awaits it and enters that."""
+
+    __slots__ = ("_opened", "_opening")
+
+    def __init__(self, kind, operation):
+        self._opening = _open(kind, operation)
+        self._opened = None
+
+    def send(self, value):
+        return self._opening.send(value)
+
+    def throw(self, *raised):
+        return self._opening.throw(*raised)
+
+    def close(self):
+        return self._opening.close()
+
+    def __await__(self):
+        return self._opening.__await__()
+
+    async def __aenter__(self):
+        self._opened = await self._opening
+        return self._opened
+
+    async def __aexit__(self, *raised):
+        await self._opened.__aexit__(*raised)
+
+
+async def _open(kind, operation):
+    return kind(await _run(operation))
+
+
+class Lock(LockCalls):
+    __slots__ = ()
+
+    _run = staticmethod(_run)
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, kind, _raised, _trace):
+        # A failed release must not replace the block's own exception.
+        with suppress(Error) if kind else nullcontext():
+            await self.release()
+
+
+class Locking(_Opening):
+    """A lock that is being acquired: await it, or use it in `async with`."""
+
+    __slots__ = ()
+
+    def __init__(self, operation):
+        super().__init__(Lock, operation)
+
+
 class Bucket(BucketCalls):
     __slots__ = ()
 
     _run = staticmethod(_run)
     _drive = staticmethod(_drive)
     _scan = Scan
+    _lock = Locking
 
 
 class Session(SessionCalls):
@@ -108,64 +168,15 @@ class Client(ClientCalls):
         await self.close()
 
 
-class Connecting(Coroutine):
+class Connecting(_Opening):
     """A client that is being connected: await it, or use it in `async with`."""
 
-    __slots__ = ("_client", "_opening")
+    __slots__ = ()
 
     def __init__(self, operation):
-        self._opening = _open(operation)
-        self._client = None
-
-    def send(self, value):
-        return self._opening.send(value)
-
-    def throw(self, *raised):
-        return self._opening.throw(*raised)
-
-    def close(self):
-        return self._opening.close()
-
-    def __await__(self):
-        return self._opening.__await__()
-
-    async def __aenter__(self):
-        self._client = await self._opening
-        return self._client
-
-    async def __aexit__(self, *_raised):
-        await self._client.close()
+        super().__init__(Client, operation)
 
 
-async def _open(operation):
-    return Client(await _run(operation))
-
-
-def connect(
-    *,
-    profile=None,
-    timeout=None,
-    level=None,
-    zone=None,
-    region=None,
-    connections_max=None,
-    idle_after=None,
-    check_one_in=None,
-):
-    """Connects to the cluster of a profile: the file given, else the one that `ANNULET_PROFILE`
-    names, else `.annulet/profile.toml` here or in a parent folder, else the user's. It is
-    `Timeout` if the profile's files cannot be read within five seconds, and `Unavailable` if no
-    server answers within five more; `timeout` and `level` are those of operations that name
-    none."""
-    return Connecting(
-        _annulet.connect(
-            profile,
-            timeout,
-            level,
-            zone,
-            region,
-            connections_max,
-            idle_after,
-            check_one_in,
-        )
-    )
+@wraps(_calls.connect, assigned=["__doc__"])
+def connect(*arguments, **options):
+    return Connecting(_calls.connect(*arguments, **options))

@@ -13,6 +13,9 @@ from threading import RLock
 from types import GenericAlias
 from typing import Any
 
+from . import _annulet
+from ._codec import encode_json
+
 
 class Change(Enum):
     """What a function given to `update` may give besides a new value."""
@@ -23,14 +26,62 @@ class Change(Enum):
 DELETE = Change.DELETE
 
 
+def connect(
+    url: Any = None,
+    *,
+    profile: Any = None,
+    seeds: Any = None,
+    ca: Any = None,
+    cert: Any = None,
+    key: Any = None,
+    address_map: Any = None,
+    lazy: bool = False,
+    connect_timeout: Any = None,
+    timeout: Any = None,
+    level: Any = None,
+    zone: Any = None,
+    region: Any = None,
+    connections_max: Any = None,
+    idle_after: Any = None,
+    check_one_in: Any = None,
+) -> Any:
+    """Connects to a cluster.
+
+    Settings come from the arguments, an `annulet://` URL, a profile or `ANNULET_*` environment
+    variables. `ca`, `cert` and `key` are each a path or PEM text. `address_map` maps advertised
+    addresses to the addresses to dial. With `lazy`, no server is contacted before the first call.
+    Otherwise this raises `Unavailable` if no server answers within `connect_timeout`, or in one
+    attempt of five seconds without it. `timeout` and `level` are the defaults of later calls.
+    """
+    return _annulet.connect(
+        url,
+        profile,
+        None if seeds is None else _many(seeds, "seed"),
+        ca,
+        cert,
+        key,
+        None if address_map is None else _pairs(address_map),
+        lazy,
+        connect_timeout,
+        timeout,
+        level,
+        zone,
+        region,
+        connections_max,
+        idle_after,
+        check_one_in,
+    )
+
+
 class BucketCalls:
-    """Keys are `str` or bytes-like, values bytes-like; durations are seconds or `timedelta`s."""
+    """Keys and values are `str` or bytes-like; durations are seconds or `timedelta`s."""
 
     __slots__ = ("_name", "_native")
 
     _run: Any
     _drive: Any
     _scan: Any
+    _lock: Any
 
     def __init__(self, native: Any, name: str) -> None:
         self._native = native
@@ -61,9 +112,50 @@ class BucketCalls:
         """Stores a value under a key, in place of what was there."""
         return self._run(self._native.put(key, value, ttl, expires_at, context, level, timeout))
 
+    def put_json(
+        self, key, value, *, ttl=None, expires_at=None, context=None, level=None, timeout=None
+    ):
+        """Stores a value as JSON, which `Entry.json` reads."""
+        text = encode_json(value)
+        return self._run(self._native.put(key, text, ttl, expires_at, context, level, timeout))
+
     def delete(self, key, *, context=None, level=None, timeout=None):
         """Removes what is under a key. Removing what is not there is no error."""
         return self._run(self._native.delete(key, context, level, timeout))
+
+    def remove(self, key, *, level=None, timeout=None):
+        """Deletes a key, and returns whether it had a value. Only in a strong bucket is the answer
+        exact; elsewhere it comes from a read before the delete."""
+        return self._run(self._native.remove(key, level, timeout))
+
+    def delete_prefix(self, prefix, *, level=None, timeout=None):
+        """Deletes every key that starts with a non-empty prefix, and returns how many it found.
+        It is not atomic: keys written meanwhile may survive. The timeout is for each page."""
+        return self._run(self._native.delete_prefix(prefix, level, timeout))
+
+    def clear(self, *, level=None, timeout=None):
+        """As `delete_prefix`, for every key of the bucket."""
+        return self._run(self._native.clear(level, timeout))
+
+    def increment(self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None):
+        """Adds to a counter in a strong bucket, atomically, and returns the new value. A counter is
+        a 64-bit integer in decimal text. A missing key counts as 0, or raises `Conflict` with
+        `must_exist`. `ttl` and `expires_at` apply only to a new key."""
+        return self._run(self._native.increment(key, by, ttl, expires_at, must_exist, timeout))
+
+    def increment_detailed(
+        self, key, by, *, ttl=None, expires_at=None, must_exist=False, timeout=None
+    ):
+        """As `increment`, but returns a `Count`, which also has the counter's expiry time."""
+        return self._run(
+            self._native.increment_detailed(key, by, ttl, expires_at, must_exist, timeout)
+        )
+
+    def lock(self, name, ttl, *, timeout=None):
+        """Acquires the lock `name` in a strong bucket; use it as a context manager. It is renewed
+        until it is released, and is free `ttl` after its holder dies. Raises `Conflict` if another
+        holder still has it after `timeout`; 0 makes one attempt."""
+        return self._lock(self._native.lock(name, ttl, timeout))
 
     def touch(self, key, *, ttl=None, expires_at=None, level=None, timeout=None):
         """Gives a value a new time to live without sending it; `None` if there is no value.
@@ -100,22 +192,48 @@ class BucketCalls:
     def multi_put(self, entries, *, ttl=None, expires_at=None, level=None, timeout=None):
         """Puts many values, a mapping or pairs: a list with what was written or an `Error` for
         each, in order."""
-        pairs = map(tuple, entries.items() if hasattr(entries, "items") else entries)
-        return self._run(self._native.multi_put(list(pairs), ttl, expires_at, level, timeout))
+        return self._run(self._native.multi_put(_pairs(entries), ttl, expires_at, level, timeout))
 
     def multi_delete(self, keys, *, level=None, timeout=None):
         """Deletes many keys: a list with what was written or an `Error` for each, in order."""
         return self._run(self._native.multi_delete(_many(keys), level, timeout))
 
-    def scan(self, *, page_entries=None, cursor=None, level=None, timeout=None):
-        """Goes through all keys of the bucket."""
-        native = self._native.scan(True, page_entries, cursor, level, timeout)
+    def scan(self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None):
+        """Iterates over the bucket's keys, or over those that start with `prefix`."""
+        native = self._native.scan(True, prefix, page_entries, cursor, level, timeout)
         return self._scan(native, cursor, _key)
 
-    def scan_entries(self, *, page_entries=None, cursor=None, level=None, timeout=None):
-        """Goes through all keys of the bucket with their values."""
-        native = self._native.scan(False, page_entries, cursor, level, timeout)
+    def scan_entries(
+        self, *, prefix=None, page_entries=None, cursor=None, level=None, timeout=None
+    ):
+        """As `scan`, but with the values."""
+        native = self._native.scan(False, prefix, page_entries, cursor, level, timeout)
         return self._scan(native, cursor, _whole)
+
+
+class LockCalls:
+    """A held lock. It is released in the background if it is garbage collected."""
+
+    __slots__ = ("_native",)
+
+    _run: Any
+
+    def __init__(self, native: Any) -> None:
+        self._native = native
+
+    @property
+    def token(self):
+        """The fencing token. Every later holder of this lock gets a higher one."""
+        return self._native.token()
+
+    @property
+    def is_held(self):
+        """Whether the lock is neither released nor known to be lost. It contacts no server."""
+        return self._native.is_held()
+
+    def release(self):
+        """Frees the lock. Raises `Conflict` if it was lost. Further calls do nothing."""
+        return self._run(self._native.release())
 
 
 class SessionCalls:
@@ -153,6 +271,10 @@ class ClientCalls:
     def bucket(self, name):
         """A bucket. Asks no server: one that does not exist is found out by the first call."""
         return self._bucket(self._native.bucket(name), name)
+
+    def default_bucket(self):
+        """The name of the bucket that the URL or the profile names, or else `default`."""
+        return self._native.default_bucket()
 
     def session(self):
         """A new session."""
@@ -268,11 +390,17 @@ class ScanIterator:
         self._scan._native.leave()
 
 
-def _many(keys):
+def _many(keys, noun="key"):
     """A list of keys, which a single key is not, although Python can go through it."""
     if isinstance(keys, (str, bytes, bytearray, memoryview)):
-        raise TypeError(f"keys must be a list of keys, not {type(keys).__name__}: use [key]")
+        kind = type(keys).__name__
+        raise TypeError(f"{noun}s must be a list of {noun}s, not {kind}: use [{noun}]")
     return list(keys)
+
+
+def _pairs(given):
+    """A list of pairs, from a mapping or from any iterable of pairs."""
+    return list(map(tuple, given.items() if hasattr(given, "items") else given))
 
 
 def _key(entry):

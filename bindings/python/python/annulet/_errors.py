@@ -36,7 +36,9 @@ class Error(Exception):
         return f"{self.message} (outcome {self.outcome})"
 
     def __reduce__(self) -> tuple[object, ...]:
-        return _again, (type(self), self.message, self.outcome, self.retryable, self.op_id)
+        fields = (type(self), self.message, self.outcome, self.retryable, self.op_id)
+        # The state holds notes, and attributes that the application added.
+        return _again, fields, vars(self)
 
 
 def _again(

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from . import _annulet
+from contextlib import nullcontext, suppress
+from functools import wraps
+
+from . import _annulet, _calls
 from ._annulet import (
     BucketPolicy,
+    Count,
     Entry,
     ScanEntry,
     Written,
@@ -13,7 +17,16 @@ from ._annulet import (
     set_elements,
     set_of,
 )
-from ._calls import DELETE, BucketCalls, ClientCalls, ScanCalls, ScanIterator, SessionCalls
+from ._blocking import wait as _run
+from ._calls import (
+    DELETE,
+    BucketCalls,
+    ClientCalls,
+    LockCalls,
+    ScanCalls,
+    ScanIterator,
+    SessionCalls,
+)
 from ._errors import (
     Closed,
     Conflict,
@@ -33,10 +46,12 @@ __all__ = [
     "Client",
     "Closed",
     "Conflict",
+    "Count",
     "Entry",
     "Error",
     "Internal",
     "InvalidInput",
+    "Lock",
     "Overloaded",
     "Scan",
     "ScanEntry",
@@ -53,7 +68,6 @@ __all__ = [
 ]
 
 _Operation = _annulet.Operation
-_run = _Operation.wait
 
 
 def _drive(steps):
@@ -61,7 +75,7 @@ def _drive(steps):
         step = next(steps)
         while True:
             if type(step) is _Operation:
-                step = step.wait()
+                step = _run(step)
             step = steps.send(step)
     except StopIteration as over:
         return over.value
@@ -91,11 +105,25 @@ class Scan(ScanCalls):
                 # Nothing is here, or another thread has just taken the last of it.
                 if self._is_over:
                     raise StopIteration from None
-            self._take(*self._native.next_page(self._seen).wait())
+            self._take(*_run(self._native.next_page(self._seen)))
 
     def close(self):
         """Lets go of what was fetched ahead. The scan can be gone on with all the same."""
         self._native.leave()
+
+
+class Lock(LockCalls):
+    __slots__ = ()
+
+    _run = staticmethod(_run)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, _raised, _trace):
+        # A failed release must not replace the block's own exception.
+        with suppress(Error) if kind else nullcontext():
+            self.release()
 
 
 class Bucket(BucketCalls):
@@ -104,6 +132,10 @@ class Bucket(BucketCalls):
     _run = staticmethod(_run)
     _drive = staticmethod(_drive)
     _scan = Scan
+
+    @staticmethod
+    def _lock(operation):
+        return Lock(_run(operation))
 
 
 class Session(SessionCalls):
@@ -127,30 +159,6 @@ class Client(ClientCalls):
         self.close()
 
 
-def connect(
-    *,
-    profile=None,
-    timeout=None,
-    level=None,
-    zone=None,
-    region=None,
-    connections_max=None,
-    idle_after=None,
-    check_one_in=None,
-):
-    """Connects to the cluster of a profile: the file given, else the one that `ANNULET_PROFILE`
-    names, else `.annulet/profile.toml` here or in a parent folder, else the user's. It is
-    `Timeout` if the profile's files cannot be read within five seconds, and `Unavailable` if no
-    server answers within five more; `timeout` and `level` are those of operations that name
-    none."""
-    operation = _annulet.connect(
-        profile,
-        timeout,
-        level,
-        zone,
-        region,
-        connections_max,
-        idle_after,
-        check_one_in,
-    )
-    return Client(operation.wait())
+@wraps(_calls.connect, assigned=["__doc__"])
+def connect(*arguments, **options):
+    return Client(_run(_calls.connect(*arguments, **options)))

@@ -8,6 +8,7 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 from typing_extensions import Buffer
 
 from ._annulet import BucketPolicy as BucketPolicy
+from ._annulet import Count as Count
 from ._annulet import Entry as Entry
 from ._annulet import ScanEntry as ScanEntry
 from ._annulet import Written as Written
@@ -34,10 +35,12 @@ __all__ = [
     "Client",
     "Closed",
     "Conflict",
+    "Count",
     "Entry",
     "Error",
     "Internal",
     "InvalidInput",
+    "Lock",
     "Overloaded",
     "Scan",
     "ScanEntry",
@@ -55,15 +58,16 @@ __all__ = [
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Key: TypeAlias = str | Buffer
-_Value: TypeAlias = Buffer
+_Value: TypeAlias = str | Buffer
 _Duration: TypeAlias = float | timedelta
 _Moment: TypeAlias = float | datetime
 
 class Client:
     def __init__(self, native: Any) -> None: ...
     def bucket(self, name: str) -> Bucket: ...
+    def default_bucket(self) -> str: ...
     def session(self) -> Session: ...
-    def session_from(self, token: _Value) -> Session: ...
+    def session_from(self, token: Buffer) -> Session: ...
     def create_bucket(
         self,
         name: str,
@@ -91,6 +95,21 @@ class Client:
     def statistics(self) -> dict[str, int]: ...
     def close(self) -> None: ...
     def __enter__(self) -> Client: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        raised: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None: ...
+
+class Lock:
+    def __init__(self, native: Any) -> None: ...
+    @property
+    def token(self) -> int: ...
+    @property
+    def is_held(self) -> bool: ...
+    def release(self) -> None: ...
+    def __enter__(self) -> Lock: ...
     def __exit__(
         self,
         kind: type[BaseException] | None,
@@ -138,7 +157,18 @@ class Bucket:
         *,
         ttl: _Duration | None = None,
         expires_at: _Moment | None = None,
-        context: _Value | None = None,
+        context: Buffer | None = None,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> Written: ...
+    def put_json(
+        self,
+        key: _Key,
+        value: Any,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
     ) -> Written: ...
@@ -146,10 +176,57 @@ class Bucket:
         self,
         key: _Key,
         *,
-        context: _Value | None = None,
+        context: Buffer | None = None,
         level: str | None = None,
         timeout: _Duration | None = None,
     ) -> Written: ...
+    def remove(
+        self,
+        key: _Key,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> bool: ...
+    def delete_prefix(
+        self,
+        prefix: _Key,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> int: ...
+    def clear(
+        self,
+        *,
+        level: str | None = None,
+        timeout: _Duration | None = None,
+    ) -> int: ...
+    def increment(
+        self,
+        key: _Key,
+        by: int,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        must_exist: bool = False,
+        timeout: _Duration | None = None,
+    ) -> int: ...
+    def increment_detailed(
+        self,
+        key: _Key,
+        by: int,
+        *,
+        ttl: _Duration | None = None,
+        expires_at: _Moment | None = None,
+        must_exist: bool = False,
+        timeout: _Duration | None = None,
+    ) -> Count: ...
+    def lock(
+        self,
+        name: _Key,
+        ttl: _Duration,
+        *,
+        timeout: _Duration | None = None,
+    ) -> Lock: ...
     def touch(
         self,
         key: _Key,
@@ -224,6 +301,7 @@ class Bucket:
     def scan(
         self,
         *,
+        prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: str | None = None,
@@ -232,6 +310,7 @@ class Bucket:
     def scan_entries(
         self,
         *,
+        prefix: _Key | None = None,
         page_entries: int | None = None,
         cursor: str | None = None,
         level: str | None = None,
@@ -249,8 +328,16 @@ class Scan(Generic[_T_co]):
     def close(self) -> None: ...
 
 def connect(
+    url: str | None = None,
     *,
     profile: str | PathLike[str] | None = None,
+    seeds: Iterable[str] | None = None,
+    ca: str | PathLike[str] | None = None,
+    cert: str | PathLike[str] | None = None,
+    key: str | PathLike[str] | None = None,
+    address_map: Mapping[str, str] | Iterable[tuple[str, str]] | None = None,
+    lazy: bool = False,
+    connect_timeout: _Duration | None = None,
     timeout: _Duration | None = None,
     level: str | None = None,
     zone: str | None = None,

@@ -1,0 +1,79 @@
+"""The framework examples of the package's README, each followed by a check."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+from textwrap import dedent
+
+import annulet.sync
+import pytest
+from harness import execute
+
+README = (Path(__file__).parents[1] / "README.md").read_text()
+SECTION = README.split("\n## Frameworks\n")[1].split("\n## ")[0]
+EXAMPLES = re.findall(r"```python\n(.*?)```", SECTION, re.DOTALL)
+APP = "import flask\napp = flask.Flask('example')\n"
+
+# A word of the example, the start of the keys that it stores, and the check.
+CHECKS = {
+    "CACHES": (
+        "django/",
+        """
+        from django.conf import settings
+        settings.configure(CACHES=CACHES, SESSION_ENGINE=SESSION_ENGINE, SECRET_KEY="test")
+        from django.contrib.sessions.backends.cache import SessionStore
+        session = SessionStore()
+        session["name"] = "Ada"
+        session.save()
+        assert SessionStore(session.session_key)["name"] == "Ada"
+        """,
+    ),
+    "flask_caching": (
+        "cachelib/",
+        """
+        calls = []
+        @cache.memoize()
+        def double(n):
+            calls.append(n)
+            return 2 * n
+        with app.app_context():
+            assert [double(2), double(2), calls] == [4, 4, [2]]
+            cache.delete_memoized(double)
+            assert [double(2), calls] == [4, [2, 2]]
+        """,
+    ),
+    "flask_session": (
+        "cachelib/",
+        """
+        @app.get("/")
+        def visits():
+            flask.session["visits"] = flask.session.get("visits", 0) + 1
+            return str(flask.session["visits"])
+        browser = app.test_client()
+        assert [browser.get("/").text for _ in range(2)] == ["1", "2"]
+        """,
+    ),
+    "flask_limiter": (
+        "limits/",
+        """
+        @app.get("/")
+        @limiter.limit("2/hour")
+        def home():
+            return "ok"
+        assert [app.test_client().get("/").status_code for _ in range(3)] == [200, 200, 429]
+        """,
+    ),
+}
+
+
+@pytest.mark.parametrize("word", CHECKS)
+def test_the_example_stores_its_data_in_annulet(word: str) -> None:
+    assert len(EXAMPLES) == len(CHECKS)
+    (example,) = (example for example in EXAMPLES if word in example)
+    prefix, check = CHECKS[word]
+    with annulet.sync.connect(timeout=30) as client:
+        client.bucket("web").clear()
+        execute([sys.executable, "-c", APP + example + dedent(check)])
+        assert list(client.bucket("web").scan(prefix=prefix))

@@ -1,0 +1,253 @@
+"""The cache operations that the framework adapters share.
+
+Each operation is written once, as a coroutine. Those of a blocking `Store` never suspend, so
+`finish` runs them without an event loop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar, cast
+from urllib.parse import quote
+
+from . import Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls
+from ._blocking import wait
+
+_T = TypeVar("_T")
+
+# The shortest TTL that the client accepts, in seconds.
+_TTL_MIN = 0.001
+# Parts of the client's messages. The conformance cases and the adapter tests depend on them.
+_NOT_STRONG = "requires a bucket of mode strong"
+_NOT_INTEGER = "not a 64-bit integer"
+_OVERFLOW = "overflow"
+
+
+def finish(operation: Coroutine[Any, Any, _T]) -> _T:
+    """Runs an operation of a blocking `Store`."""
+    try:
+        operation.send(None)
+    except StopIteration as done:
+        result: _T = done.value
+        return result
+    raise RuntimeError("an operation of a blocking store was suspended")
+
+
+@dataclass(frozen=True)
+class Framework:
+    """What a `Store` needs to know about the framework that it serves."""
+
+    # The start of every key.
+    name: str
+    # Raised if the bucket's mode is unsuitable. It must not be a `ValueError`, which callers of
+    # Django's `incr` take for a missing key.
+    misconfigured: type[Exception]
+    # How a user of the framework accepts approximate results.
+    opt_in: str
+
+
+class Store:
+    """The keys of one framework and prefix in a bucket.
+
+    A TTL is in seconds. `math.inf` never expires, and zero or less has expired already.
+    """
+
+    def __init__(
+        self,
+        framework: Framework,
+        url: str | None,
+        prefix: str,
+        options: Mapping[str, Any],
+        *,
+        blocking: bool,
+    ) -> None:
+        settings = {**options, "url": url or None, "lazy": True}
+        self._is_approximate = settings.pop("approximate", False)
+        if not isinstance(self._is_approximate, bool):
+            raise TypeError("approximate must be True or False")
+        self._framework = framework
+        self._blocking = blocking
+        self._connection = _Connection.shared(settings)
+        # Quoted, so that no prefix is the start of another.
+        self._prefix = f"{framework.name}/{quote(prefix, safe='')}/"
+
+    async def get(self, key: str) -> Entry | None:
+        return await self._bucket().get(self._prefix + key)
+
+    async def exists(self, key: str) -> bool:
+        return await self._bucket().exists(self._prefix + key)
+
+    async def set(self, key: str, value: bytes, ttl: float) -> None:
+        if ttl <= 0:
+            await self._bucket().delete(self._prefix + key)
+        else:
+            ttl = max(ttl, _TTL_MIN)
+            self._refuse_siblings(await self._bucket().put(self._prefix + key, value, ttl=ttl))
+
+    async def touch(self, key: str, ttl: float) -> bool:
+        if ttl <= 0:
+            return await self.remove(key)
+        return await self._bucket().touch(self._prefix + key, ttl=max(ttl, _TTL_MIN)) is not None
+
+    async def remove(self, key: str) -> bool:
+        return await self._bucket().remove(self._prefix + key)
+
+    async def get_many(self, keys: Iterable[str]) -> list[Entry | None]:
+        return _checked(await self._bucket().multi_get(self._prefix + key for key in keys))
+
+    async def set_many(self, values: Mapping[str, bytes], ttl: float) -> None:
+        if ttl <= 0:
+            await self.delete_many(values)
+            return
+        entries = [(self._prefix + key, value) for key, value in values.items()]
+        results = await self._bucket().multi_put(entries, ttl=max(ttl, _TTL_MIN))
+        for written in _checked(results):
+            self._refuse_siblings(written)
+
+    async def delete_many(self, keys: Iterable[str]) -> None:
+        _checked(await self._bucket().multi_delete(self._prefix + key for key in keys))
+
+    async def clear(self) -> int:
+        return await self._bucket().delete_prefix(self._prefix)
+
+    async def add(self, key: str, value: bytes, ttl: float) -> bool:
+        """Stores a value unless the key has one, and returns whether it did."""
+        if ttl > 0 and self._is_exact():
+            try:
+                ttl = max(ttl, _TTL_MIN)
+                await self._bucket().put_if_absent(self._prefix + key, value, ttl=ttl)
+                return True
+            except Conflict:
+                return False
+            except InvalidInput as error:
+                self._approximate_or_raise("adding a key", error)
+        if await self.exists(key):
+            return False
+        if ttl > 0:
+            await self.set(key, value, ttl)
+        return True
+
+    async def increment(self, key: str, by: int, ttl: float | None) -> int:
+        """Adds to a counter. `ttl` is for a new counter; `None` raises `KeyError` instead."""
+        ttl = None if ttl is None else max(ttl, _TTL_MIN)
+        if self._is_exact():
+            try:
+                return await self._bucket().increment(
+                    self._prefix + key, by, ttl=ttl, must_exist=ttl is None
+                )
+            except Conflict:
+                raise KeyError(key) from None
+            except InvalidInput as error:
+                if _NOT_INTEGER in error.message:
+                    raise _not_integer(key) from error
+                if _OVERFLOW in error.message and _NOT_STRONG not in error.message:
+                    raise OverflowError(error.message) from error
+                self._approximate_or_raise("incrementing a counter", error)
+        return await self._increment_approximately(key, by, ttl)
+
+    async def _increment_approximately(self, key: str, by: int, ttl: float | None) -> int:
+        entry = await self.get(key)
+        if entry is None:
+            if ttl is None:
+                raise KeyError(key)
+            await self.set(key, b"%d" % by, ttl)
+            return by
+        try:
+            count = int(entry.value) + by
+        except ValueError:
+            raise _not_integer(key) from None
+        ttl = float("inf") if entry.expires_at is None else None
+        put = self._bucket().put(
+            self._prefix + key, b"%d" % count, ttl=ttl, expires_at=entry.expires_at
+        )
+        self._refuse_siblings(await put)
+        return count
+
+    def _bucket(self) -> Bucket:
+        return self._connection.bucket(self._blocking)
+
+    def _is_exact(self) -> bool:
+        return not (self._is_approximate and self._connection.is_not_strong)
+
+    def _approximate_or_raise(self, action: str, error: InvalidInput) -> None:
+        if _NOT_STRONG not in error.message:
+            raise error
+        if not self._is_approximate:
+            raise self._framework.misconfigured(
+                f"{action} cannot be exact in Annulet bucket `{self._bucket().name}`, because its "
+                "mode is not strong: run `annulet bucket create NAME --mode strong` and put NAME "
+                "in the URL, or accept lost updates under concurrency with "
+                f"{self._framework.opt_in}"
+            ) from error
+        self._connection.is_not_strong = True
+
+    def _refuse_siblings(self, written: Written) -> None:
+        if written.siblings > 1:
+            raise self._framework.misconfigured(
+                f"Annulet bucket `{self._bucket().name}` has mode siblings, where a write does not "
+                "replace the old value: use a bucket of mode strong or lww"
+            )
+
+
+class _Connection:
+    """One client per process for all stores with the same settings.
+
+    Django creates a backend for every thread and every async request, and Gunicorn and Celery
+    fork after the application is loaded.
+    """
+
+    def __init__(self, settings: dict[str, Any]) -> None:
+        # This does not connect, but it raises for a misspelled option or a wrong type.
+        _calls.connect(**settings)
+        self.is_not_strong = False
+        self._settings = settings
+        self._process: int | None = None
+
+    @staticmethod
+    def shared(settings: dict[str, Any]) -> _Connection:
+        identity = repr(sorted(settings.items()))
+        known = _CONNECTIONS.get(identity)
+        return known or _CONNECTIONS.setdefault(identity, _Connection(settings))
+
+    def bucket(self, blocking: bool) -> Bucket:
+        process = _annulet.process()
+        if self._process != process:
+            # A lazy connect only reads local files. It does not yield to other tasks or greenlets,
+            # so that a burst of first requests makes one client.
+            client = _calls.connect(**self._settings).wait()
+            name = client.default_bucket()
+            native = client.bucket(name)
+            self._buckets = (Bucket(native, name), cast(Bucket, _BlockingBucket(native, name)))
+            self._process = process
+        return self._buckets[blocking]
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _Connection.shared, (self._settings,)
+
+
+_CONNECTIONS: dict[str, _Connection] = {}
+
+
+class _BlockingBucket(_calls.BucketCalls):
+    """A bucket whose calls are coroutines that block instead of suspending."""
+
+    __slots__ = ()
+
+    @staticmethod
+    async def _run(operation: Any) -> Any:
+        return wait(operation)
+
+
+def _checked(results: Iterable[_T | Error]) -> list[_T]:
+    """The results of a multi-key call. Raises the first error among them."""
+    checked = []
+    for result in results:
+        if isinstance(result, Error):
+            raise result
+        checked.append(result)
+    return checked
+
+
+def _not_integer(key: str) -> TypeError:
+    return TypeError(f"cannot increment {key!r}: its value is not a 64-bit integer")

@@ -1,0 +1,93 @@
+"""A cachelib cache, for Flask-Caching and Flask-Session.
+
+cache = AnnuletCache("annulet:///web")
+"""
+
+from __future__ import annotations
+
+import math
+from datetime import timedelta
+from typing import Any
+
+from cachelib import BaseCache
+from cachelib.serializers import BaseSerializer, RedisSerializer
+
+from . import Entry
+from ._store import Framework, Store, finish
+
+__all__ = ["AnnuletCache"]
+
+_CACHELIB = Framework("cachelib", RuntimeError, "approximate=True")
+
+
+class AnnuletCache(BaseCache):
+    """A cache in the bucket that `url` names.
+
+    `options` are `approximate` and the options of `annulet.connect`.
+    """
+
+    # It stores integers as decimal text, which `inc` and `dec` need, and pickles other values.
+    serializer: BaseSerializer = RedisSerializer()
+
+    def __init__(
+        self,
+        url: str | None = None,
+        default_timeout: int | timedelta = 300,
+        key_prefix: str | None = None,
+        ignore_delete_many_errors: bool = True,
+        **options: Any,
+    ) -> None:
+        super().__init__(default_timeout, ignore_delete_many_errors)
+        self._store = Store(_CACHELIB, url, key_prefix or "", options, blocking=True)
+
+    def get(self, key: str) -> Any:
+        return self._loads(finish(self._store.get(str(key))))
+
+    def get_many(self, *keys: str) -> list[Any]:
+        return [self._loads(entry) for entry in finish(self._store.get_many(map(str, keys)))]
+
+    def has(self, key: str) -> bool:
+        return finish(self._store.exists(str(key)))
+
+    def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        data = self.serializer.dumps(value)
+        if data is not None:
+            finish(self._store.set(str(key), data, self._ttl(timeout)))
+        return data is not None
+
+    def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
+        data = self.serializer.dumps(value)
+        return data is not None and finish(self._store.add(str(key), data, self._ttl(timeout)))
+
+    def set_many(
+        self, mapping: dict[str, Any], timeout: int | timedelta | None = None
+    ) -> list[Any]:
+        dumped = {key: self.serializer.dumps(value) for key, value in mapping.items()}
+        values = {str(key): data for key, data in dumped.items() if data is not None}
+        finish(self._store.set_many(values, self._ttl(timeout)))
+        return [key for key, data in dumped.items() if data is not None]
+
+    def delete(self, key: str) -> bool:
+        return finish(self._store.remove(str(key)))
+
+    def delete_many(self, *keys: str) -> list[Any]:
+        finish(self._store.delete_many(map(str, keys)))
+        return list(keys)
+
+    def clear(self) -> bool:
+        """Deletes the entries with this cache's `key_prefix`."""
+        finish(self._store.clear())
+        return True
+
+    def inc(self, key: str, delta: int = 1) -> int:
+        """A new counter gets the default timeout, and an existing one keeps its expiry time."""
+        return finish(self._store.increment(str(key), delta, self._ttl(None)))
+
+    def dec(self, key: str, delta: int = 1) -> int:
+        return self.inc(key, -delta)
+
+    def _loads(self, entry: Entry | None) -> Any:
+        return None if entry is None else self.serializer.loads(entry.value)
+
+    def _ttl(self, timeout: int | timedelta | None) -> float:
+        return self._normalize_timeout(timeout) or math.inf

@@ -1,0 +1,201 @@
+"""A Django cache backend, which also stores sessions.
+
+    CACHES = {"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": "annulet:///web"}}
+
+`OPTIONS` takes `approximate` and the options of `annulet.connect`.
+"""
+
+from __future__ import annotations
+
+import math
+import pickle
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, TypeVar
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
+
+from . import Entry
+from ._store import Framework, Store, finish
+
+__all__ = ["AnnuletCache"]
+
+_T = TypeVar("_T")
+
+_DJANGO = Framework("django", ImproperlyConfigured, '"OPTIONS": {"approximate": True}')
+# Options of Django's own backends. Annulet expires entries, but never evicts them.
+_IGNORED_OPTIONS = ("MAX_ENTRIES", "CULL_FREQUENCY")
+
+
+class AnnuletCache(BaseCache):
+    """A cache in the bucket that `LOCATION` names."""
+
+    def __init__(self, location: str, params: dict[str, Any]) -> None:
+        super().__init__(params)
+        given = params.get("OPTIONS", {})
+        options = {name: given[name] for name in given if name not in _IGNORED_OPTIONS}
+        self._sync = Store(_DJANGO, location, str(self.key_prefix), options, blocking=True)
+        self._async = Store(_DJANGO, location, str(self.key_prefix), options, blocking=False)
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        entry = finish(self._sync.get(self.make_and_validate_key(key, version)))
+        return default if entry is None else _loads(entry)
+
+    async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        entry = await self._async.get(self.make_and_validate_key(key, version))
+        return default if entry is None else await _from_async(_loads, entry)
+
+    def set(
+        self,
+        key: Any,
+        value: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> None:
+        key = self.make_and_validate_key(key, version)
+        finish(self._sync.set(key, _dumps(value), self._ttl(timeout)))
+
+    async def aset(
+        self,
+        key: Any,
+        value: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> None:
+        key = self.make_and_validate_key(key, version)
+        await self._async.set(key, await _from_async(_dumps, value), self._ttl(timeout))
+
+    def add(
+        self,
+        key: Any,
+        value: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> bool:
+        key = self.make_and_validate_key(key, version)
+        return finish(self._sync.add(key, _dumps(value), self._ttl(timeout)))
+
+    async def aadd(
+        self,
+        key: Any,
+        value: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> bool:
+        key = self.make_and_validate_key(key, version)
+        return await self._async.add(key, await _from_async(_dumps, value), self._ttl(timeout))
+
+    def touch(
+        self, key: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> bool:
+        key = self.make_and_validate_key(key, version)
+        return finish(self._sync.touch(key, self._ttl(timeout)))
+
+    async def atouch(
+        self, key: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> bool:
+        key = self.make_and_validate_key(key, version)
+        return await self._async.touch(key, self._ttl(timeout))
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        return finish(self._sync.remove(self.make_and_validate_key(key, version)))
+
+    async def adelete(self, key: Any, version: int | None = None) -> bool:
+        return await self._async.remove(self.make_and_validate_key(key, version))
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        return finish(self._sync.exists(self.make_and_validate_key(key, version)))
+
+    async def ahas_key(self, key: Any, version: int | None = None) -> bool:
+        return await self._async.exists(self.make_and_validate_key(key, version))
+
+    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        return finish(self._incr(self._sync, key, delta, version))
+
+    async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        return await self._incr(self._async, key, delta, version)
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        keys = list(keys)
+        return _found(keys, finish(self._sync.get_many(self._keys(keys, version))))
+
+    async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        keys = list(keys)
+        entries = await self._async.get_many(self._keys(keys, version))
+        return await _from_async(_found, keys, entries)
+
+    def set_many(
+        self,
+        data: Mapping[Any, Any],
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> list[Any]:
+        finish(self._sync.set_many(self._values(data, version), self._ttl(timeout)))
+        return []
+
+    async def aset_many(
+        self,
+        data: Mapping[Any, Any],
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> list[Any]:
+        values = await _from_async(self._values, data, version)
+        await self._async.set_many(values, self._ttl(timeout))
+        return []
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        finish(self._sync.delete_many(self._keys(keys, version)))
+
+    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        await self._async.delete_many(self._keys(keys, version))
+
+    def clear(self) -> None:
+        """Deletes the entries with this cache's `KEY_PREFIX`, in all versions."""
+        finish(self._sync.clear())
+
+    async def aclear(self) -> None:
+        await self._async.clear()
+
+    async def _incr(self, store: Store, key: Any, delta: int, version: int | None) -> int:
+        try:
+            return await store.increment(self.make_and_validate_key(key, version), delta, None)
+        except KeyError:
+            raise ValueError(f"Key '{key}' not found") from None
+
+    def _keys(self, keys: Iterable[Any], version: int | None) -> list[str]:
+        return [self.make_and_validate_key(key, version) for key in keys]
+
+    def _values(self, data: Mapping[Any, Any], version: int | None) -> dict[str, bytes]:
+        return dict(zip(self._keys(data, version), map(_dumps, data.values()), strict=True))
+
+    def _ttl(self, timeout: float | None) -> float:
+        if timeout is DEFAULT_TIMEOUT:
+            timeout = self.default_timeout
+        return math.inf if timeout is None else float(timeout)
+
+
+async def _from_async(convert: Callable[..., _T], *arguments: Any) -> _T:
+    """Pickles or unpickles. A thread is used only if that queries the database, as a lazy
+    `QuerySet` does, which Django forbids on the event loop."""
+    try:
+        return convert(*arguments)
+    except SynchronousOnlyOperation:
+        return await sync_to_async(convert)(*arguments)
+
+
+def _found(keys: list[Any], entries: list[Entry | None]) -> dict[Any, Any]:
+    pairs = zip(keys, entries, strict=True)
+    return {key: _loads(entry) for key, entry in pairs if entry is not None}
+
+
+def _dumps(value: Any) -> bytes:
+    # A counter must be decimal text for `increment`. A `bool` must not become a number.
+    if type(value) is int and value.bit_length() <= 64:
+        return b"%d" % value
+    return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
+
+
+def _loads(entry: Entry) -> Any:
+    value = entry.value
+    return pickle.loads(value) if value.startswith(pickle.PROTO) else int(value)
