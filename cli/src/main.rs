@@ -35,6 +35,7 @@ use crate::command_line::{Cli, Command};
 use crate::commands::serve::{self, ServeArgs, Supervisor};
 use crate::failure::{Exit, Failure};
 use clap::Parser;
+use std::io::IsTerminal;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -162,6 +163,7 @@ fn log_if_asked() {
     if let Some(filter) = filter.filter(|filter| !filter.is_empty()) {
         tracing_subscriber::fmt()
             .with_env_filter(filter)
+            .with_ansi(std::io::stderr().is_terminal())
             .with_writer(std::io::stderr)
             .init();
     }

@@ -1,8 +1,8 @@
 //! A record as `export` writes it and `import` reads it, in JSON and in CSV.
 //!
 //! Keys and values are bytes. Those that are text stand as they are, the others as base64 in a
-//! field of another name, so that every record comes back as it was. In CSV, text that a spreadsheet
-//! would run as a formula is in base64 too.
+//! field of another name, so that every record comes back as it was. In CSV, text that a
+//! spreadsheet would run as a formula is in base64 too.
 
 use annulet::ScanEntry;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
