@@ -6,6 +6,7 @@
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed; `json`: text and JSON
+//! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
 //! - this file: the steps that these share
 
 mod basic;
@@ -13,8 +14,10 @@ pub(crate) mod increment;
 mod json;
 mod lock;
 mod multi;
+mod pacing;
 mod raw_entry;
 mod remove;
+mod retry;
 pub(crate) mod route;
 mod scanning;
 mod siblings;
@@ -45,6 +48,7 @@ use bytes::Bytes;
 pub use increment::IncrementOptions;
 pub use lock::{Lock, LockOptions};
 pub use raw_entry::RawEntry;
+use route::Kind;
 pub use siblings::Merging;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,8 +100,16 @@ impl Bucket {
     }
 
     async fn try_exists(&self, key: Bytes, options: &ReadOptions) -> Result<bool> {
-        let start = self.begin_read(key, options).await?;
-        self.run_exists(start, options).await
+        let key = &key;
+        let attempt = |timeout| async move {
+            let options = options.with_timeout(timeout);
+            let mut start = self.begin_read(key.clone(), &options).await?;
+            let paced = self.pace_read(&mut start, timeout, 1).await?;
+            let exists = self.run_exists(start, &options).await;
+            paced.finish(&exists, 0);
+            exists
+        };
+        self.retrying(Side::Read, options.timeout, attempt).await
     }
 
     async fn run_exists(&self, start: OpContext, options: &ReadOptions) -> Result<bool> {
@@ -121,10 +133,23 @@ impl Bucket {
         Ok(self.submit_one(options, key).await?.map(Entry::from))
     }
 
+    async fn try_get(&self, key: Bytes, options: &ReadOptions) -> Result<Option<Entry>> {
+        let key = &key;
+        let attempt = |timeout| async move {
+            let options = options.with_timeout(timeout);
+            let mut start = self.begin_read(key.clone(), &options).await?;
+            let paced = self.pace_read(&mut start, timeout, 1).await?;
+            let entry = self.run_get(start, &options).await;
+            let values = entry.iter().flatten().flat_map(|entry| &entry.siblings);
+            paced.finish(&entry, values.map(Bytes::len).sum());
+            entry
+        };
+        self.retrying(Side::Read, options.timeout, attempt).await
+    }
+
     /// What not every bucket needs is boxed, here and below: a future is as large as the largest
     /// that it may wait for, and is moved a few times before it rests.
-    async fn try_get(&self, key: Bytes, options: &ReadOptions) -> Result<Option<Entry>> {
-        let start = self.begin_read(key, options).await?;
+    async fn run_get(&self, start: OpContext, options: &ReadOptions) -> Result<Option<Entry>> {
         match start.bucket().mode {
             Mode::Siblings => {
                 let read = Box::pin(self.read_siblings(start, options, false));
@@ -359,8 +384,23 @@ impl Bucket {
         condition: Condition,
         options: &WriteOptions,
     ) -> Result<Written> {
+        let attempt = |timeout| {
+            let options = options.with_timeout(timeout);
+            self.write_once(key.clone(), value.clone(), condition, options)
+        };
+        self.retrying(Side::Write, options.timeout, attempt).await
+    }
+
+    async fn write_once(
+        &self,
+        key: Bytes,
+        value: Option<Bytes>,
+        condition: Condition,
+        options: WriteOptions,
+    ) -> Result<Written> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let start = self.begin_write(key, options).await?;
+        let options = &options;
+        let mut start = self.begin_write(key, options).await?;
         let has_context = options
             .context
             .as_ref()
@@ -368,17 +408,30 @@ impl Bucket {
         if has_context {
             start.expect(Mode::Siblings, "`context`").map_err(refused)?;
         }
-        if start.bucket().mode == Mode::Strong || condition != Condition::Always {
-            return Box::pin(self.write_strong(start, value, condition, options)).await;
-        }
-        if start.bucket().mode == Mode::Siblings {
-            return Box::pin(self.write_siblings(start, value, options)).await;
-        }
-        let deadline_ms = start.deadline_ms;
-        let span = tracing::debug_span!("annulet.write", bucket = %self.name, level = %start.level);
-        let operation = self.write_operation(&start, value, options)?;
-        let done = run(span, self.client.shared(), operation, deadline_ms).await?;
-        Ok(self.written(&start, done))
+        let mode = start.bucket().mode;
+        let is_strong = mode == Mode::Strong || condition != Condition::Always;
+        // Before any wait, so that timestamps are in the order of the calls.
+        let stamped = (mode == Mode::Lww && !is_strong).then(|| self.stamp(&start, options));
+        let stamped = stamped.transpose()?;
+        let load = (1, value.as_ref().map_or(0, Bytes::len));
+        let paced = self
+            .pace_writes(&mut [&mut start], options.timeout, load)
+            .await?;
+        let written = match stamped {
+            Some(stamped) => {
+                let (shared, deadline_ms) = (self.client.shared(), start.deadline_ms);
+                let span = tracing::debug_span!("annulet.write", bucket = %self.name, level = %start.level);
+                let operation = write_operation(start.clone(), value, stamped)?;
+                let done = run(span, shared, operation, deadline_ms).await;
+                done.map(|done| self.written(&start, done))
+            }
+            None if is_strong => {
+                Box::pin(self.write_strong(start, value, condition, options)).await
+            }
+            None => Box::pin(self.write_siblings(start, value, options)).await,
+        };
+        paced.finish(&written, 0);
+        written
     }
 
     /// Begins a put or a delete. What fails here was not applied.
@@ -389,23 +442,29 @@ impl Bucket {
         self.begin_call(Side::Write, call).await.map_err(refused)
     }
 
-    /// A write of a last-write-wins record, with its stamp.
-    fn write_operation(
+    /// Begins a call of several steps, `what`, that requires a strong bucket.
+    async fn begin_strong(
         &self,
-        start: &OpContext,
-        value: Option<Bytes>,
-        options: &WriteOptions,
-    ) -> Result<WriteOperation> {
+        key: &Bytes,
+        timeout: Option<Duration>,
+        what: &str,
+    ) -> Result<OpContext> {
+        let attempt = |timeout| async move {
+            let call = self.call(key.clone(), None, timeout);
+            let start = self.begin_call(Side::Write, call).await?;
+            start.expect(Mode::Strong, what).map(|()| start)
+        };
+        let start = self.retrying(Side::Write, timeout, attempt).await;
+        start.map_err(|error| error.with_outcome(Outcome::NotApplied))
+    }
+
+    /// The timestamp of a last-write-wins write, and when its value expires.
+    fn stamp(&self, start: &OpContext, options: &WriteOptions) -> Result<Stamped> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let (stamp, now_ms) = self.mint(start);
         let of_bucket = start.bucket().ttl_ms;
         let expires_at_ms = expires_at_ms_of(options.ttl, of_bucket, now_ms).map_err(refused)?;
-        let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
-        let origin = Origin {
-            stamp,
-            op: start.op,
-        };
-        WriteOperation::new(start.clone(), origin, value, expires_at_ms)
+        Ok((stamp, expires_at_ms))
     }
 
     /// What a write has done, which its session notes.
@@ -414,6 +473,20 @@ impl Bucket {
         self.note(start, By::Write, || Known::Version(newest));
         written(&done)
     }
+}
+
+/// See [`Bucket::stamp`].
+type Stamped = (Stamp, Option<u64>);
+
+/// A write of a last-write-wins record.
+fn write_operation(
+    start: OpContext,
+    value: Option<Bytes>,
+    (stamp, expires_at_ms): Stamped,
+) -> Result<WriteOperation> {
+    let expires_at_ms = expires_at_ms.filter(|_| value.is_some());
+    let op = start.op;
+    WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms)
 }
 
 /// What a read found, whatever the bucket's mode.

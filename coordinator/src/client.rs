@@ -76,6 +76,8 @@ pub struct OpContext {
     pub level: Level,
     /// Whether the caller named the level.
     is_level_named: bool,
+    /// Whether it has passed [`Core::admit_paced`].
+    is_admitted: bool,
     /// How long the caller waits, in milliseconds.
     pub timeout_ms: u64,
     /// When the caller stops waiting, in monotonic milliseconds.
@@ -145,6 +147,11 @@ impl OpContext {
         u32::try_from(left)
             .unwrap_or(BUDGET_MS_MAX)
             .min(BUDGET_MS_MAX)
+    }
+
+    /// Lets it share the admission of the first operation of its batch.
+    pub fn admit_with(&mut self, first: &Self) {
+        self.is_admitted = first.is_admitted;
     }
 
     /// Why an operation ends whose bucket is in the view no more.
@@ -525,6 +532,7 @@ impl Core {
             hash: KeyHash::default(),
             level: level.unwrap_or(own),
             is_level_named: level.is_some(),
+            is_admitted: false,
             home: self.home.region_of(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
@@ -548,8 +556,47 @@ impl Core {
         class: Class,
         (quorum, owners): (&Quorum, impl Iterator<Item = NodeId>),
     ) -> Result<()> {
-        let draw = mix(&start.op, 3) % WHOLE;
-        let (timeout_ms, now_ms) = (start.timeout_ms, now.mono_ms);
+        if start.is_admitted {
+            return Ok(());
+        }
+        self.admit_by_draw(now.mono_ms, (start, 0), class, (quorum, owners))
+    }
+
+    /// [Admits](Core::admit) a paced operation before it starts. Such an operation waits and asks
+    /// again if it is refused, and each `attempt` has a new chance.
+    ///
+    /// # Errors
+    /// `Overloaded`.
+    pub fn admit_paced(
+        &mut self,
+        now_ms: u64,
+        (start, attempt): (&mut OpContext, u32),
+        class: Class,
+    ) -> Result<()> {
+        if self.peers.is_strained(now_ms) {
+            let side = match class {
+                Class::Read => Side::Read,
+                Class::Write | Class::Large => Side::Write,
+            };
+            let owners = start.owners();
+            // The operation itself reports a level that cannot be met.
+            if let Ok(quorum) = start.quorum(side, &owners) {
+                self.admit_by_draw(now_ms, (start, attempt), class, (&quorum, owners.all()))?;
+            }
+        }
+        start.is_admitted = true;
+        Ok(())
+    }
+
+    fn admit_by_draw(
+        &mut self,
+        now_ms: u64,
+        (start, attempt): (&OpContext, u32),
+        class: Class,
+        (quorum, owners): (&Quorum, impl Iterator<Item = NodeId>),
+    ) -> Result<()> {
+        let draw = mix(&start.op, 3 + attempt) % WHOLE;
+        let timeout_ms = start.timeout_ms;
         let peers = &mut self.peers;
         let busy = owners.filter(|node| peers.is_busy(*node, class, (timeout_ms, draw), now_ms));
         let busy: Nodes = busy.collect();

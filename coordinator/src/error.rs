@@ -207,6 +207,14 @@ impl Error {
         self
     }
 
+    /// Returns this error with advice appended to its message.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_advice(mut self, advice: &str) -> Self {
+        self.message = format!("{}: {advice}", self.message);
+        self
+    }
+
     /// The error for a value that the bucket's merge function rejects, with advice.
     #[doc(hidden)]
     pub fn of_merge(error: MergeError) -> Self {

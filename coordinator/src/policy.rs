@@ -4,13 +4,17 @@
 //! - [`hedge`]: when to send a hedged read
 //! - [`retry`]: the retry budget and backoff
 //! - [`admission`], [`throttle`]: load shedding when nodes are overloaded
+//! - [`pacing`]: how much of a burst is in flight at a time
 //! - [`batch_backoff`]: when to stop batching for a while
 //! - [`unknown_buckets`]: a negative cache of bucket lookups
+//! - [`view_checks`]: how often errors make the client look for a newer view
 
 pub mod admission;
 pub mod batch_backoff;
 pub mod hedge;
+pub mod pacing;
 pub mod replicas;
 pub mod retry;
 pub mod throttle;
 pub mod unknown_buckets;
+pub mod view_checks;

@@ -339,8 +339,8 @@ impl Client {
     /// Returns the policy of the named bucket from the cached view, or `None` if the cluster has no
     /// such bucket.
     ///
-    /// A bucket that is missing from the cached view may be new, so the client asks the nodes. It
-    /// asks at most once a second, and backs off to once every 8 s while the bucket is not found.
+    /// A bucket that is missing from the cached view may be new, so the client asks the nodes. A
+    /// program that keeps asking for a missing bucket makes it ask about four times a second.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -366,7 +366,12 @@ impl Client {
         if let Some(bucket) = known() {
             return Ok(Some(bucket));
         }
-        shared.look_for_bucket(name).await?;
+        let (view, called_us) = (self.view(), shared.clock.mono_us());
+        if !shared.look_for_bucket(name).await? {
+            // The answer may have come from the negative cache.
+            let limit = shared.config.timeout;
+            shared.has_newer_view(&view, called_us, limit).await;
+        }
         Ok(known())
     }
 
@@ -384,6 +389,10 @@ impl Client {
     /// The number of a bucket, so that another one that is made under its name meanwhile is not
     /// changed in its place.
     async fn number_of(&self, name: &str) -> Result<u32> {
+        // The bucket of the cached view may have been replaced by another of its name.
+        let shared = self.shared();
+        let (called_us, limit) = (shared.clock.mono_us(), shared.config.timeout);
+        shared.has_newer_view(&self.view(), called_us, limit).await;
         let found = self.find_bucket(name).await;
         let found = found.map_err(|untold| untold.with_outcome(Outcome::NotApplied))?;
         let why = || format!("the cluster has no bucket `{name}`");

@@ -113,20 +113,22 @@ impl Bucket {
         options: &IncrementOptions,
     ) -> Result<Count> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        self.counted_write(self.try_increment(key, by, options).await)
+        let attempt = |timeout| {
+            let options = IncrementOptions {
+                timeout,
+                ..*options
+            };
+            self.try_increment(key.clone(), by, options)
+        };
+        self.counted_write(self.retrying(Side::Write, options.timeout, attempt).await)
     }
 
-    async fn try_increment(
-        &self,
-        key: Bytes,
-        by: i64,
-        options: &IncrementOptions,
-    ) -> Result<Count> {
+    async fn try_increment(&self, key: Bytes, by: i64, options: IncrementOptions) -> Result<Count> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let shared = self.client.shared();
         shared.check_open().map_err(refused)?;
         let call = self.call(key, None, options.timeout);
-        let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
+        let mut start = self.begin_call(Side::Write, call).await.map_err(refused)?;
         start.expect(Mode::Strong, "`increment`").map_err(refused)?;
         let expiry = expires_at_ms_of(options.ttl, start.bucket().ttl_ms, self.now_ms());
         let increment = Increment {
@@ -134,6 +136,9 @@ impl Bucket {
             expires_at_ms: expiry.map_err(refused)?,
             must_exist: options.must_exist,
         };
+        let paced = self
+            .pace_writes(&mut [&mut start], options.timeout, (1, 0))
+            .await?;
         let (reply, result) = oneshot::channel();
         let member = Member {
             start: start.clone(),
@@ -142,7 +147,9 @@ impl Bucket {
         };
         enqueue(shared, member);
         let lost = |_| shared.lost("an increment").with_outcome(Outcome::Unknown);
-        let (count, version) = result.await.map_err(lost)??;
+        let result = result.await.map_err(lost)?;
+        paced.finish(&result, 0);
+        let (count, version) = result?;
         self.note(&start, By::Write, || Known::Register(version));
         Ok(count)
     }

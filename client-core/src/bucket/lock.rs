@@ -2,13 +2,13 @@
 
 use super::Bucket;
 use super::strong::parse;
-use crate::options::WriteOptions;
+use crate::options::{ReadOptions, WriteOptions};
 use annulet_coordinator::strong::lease::{Lease, check_ttl, retry_ms};
 use annulet_coordinator::strong::{StrongOperation, Task};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::register::{Change, Condition};
+use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -119,12 +119,12 @@ impl Bucket {
     ) -> Result<Lock> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         check_ttl(ttl_ms)?;
+        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let key = Bytes::copy_from_slice(name.as_ref());
         let wait_ms = self.timeout_ms(options.timeout);
         let deadline_ms = self.mono_ms().saturating_add(wait_ms);
-        let start = self.begin_write(key.clone(), &Default::default()).await?;
-        let strong = start.expect(Mode::Strong, "`lock`");
-        strong.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+        self.client.shared().check_open().map_err(refused)?;
+        let start = self.begin_strong(&key, None, "`lock`").await?;
         let claim = Claim {
             bucket: self.clone(),
             key,
@@ -266,7 +266,7 @@ impl Claim {
     /// Writes the claim with a full TTL.
     async fn write(&self, condition: Condition) -> Result<Lease> {
         let bucket = &self.bucket;
-        let write = async {
+        let attempt = |_| async move {
             let options = WriteOptions::default();
             let start = bucket.begin_write(self.key.clone(), &options).await?;
             let turn = bucket.turn(&start).await;
@@ -283,12 +283,17 @@ impl Claim {
             let version = version.unwrap_or_default();
             Ok(Lease { version, until_ms })
         };
-        bucket.counted_write(write.await)
+        bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)
     }
 
     /// Finds the holder. This settles a write of the claim whose outcome is unknown.
     async fn read(&self) -> Result<Holder> {
-        Ok(match self.bucket.get(&self.key).await? {
+        // With a timeout of its own, it does not wait behind a burst.
+        let options = ReadOptions {
+            timeout: Some(self.bucket.client.shared().config.timeout),
+            ..ReadOptions::default()
+        };
+        Ok(match self.bucket.get_with(&self.key, &options).await? {
             None => Holder::None,
             Some(entry) if entry.value != self.value => Holder::Another,
             Some(entry) => {

@@ -1,6 +1,7 @@
 //! Deletes that report what they removed: one key, all keys with a prefix, or a whole bucket.
 
 use super::Bucket;
+use super::route::Kind;
 use super::strong::refuse_level;
 use crate::options::{ReadOptions, WriteOptions};
 use crate::scan::ScanOptions;
@@ -10,6 +11,7 @@ use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::register::Change;
 use annulet_protocol::session::Known;
+use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
@@ -54,30 +56,43 @@ impl Bucket {
     /// # Errors
     /// As `remove`.
     pub async fn remove_with(&self, key: impl AsRef<[u8]>, options: &WriteOptions) -> Result<bool> {
-        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let key = Bytes::copy_from_slice(key.as_ref());
-        let start = self.begin_write(key.clone(), options).await?;
-        if start.bucket().mode != Mode::Strong {
-            let reading = ReadOptions {
-                level: options.level,
-                timeout: options.timeout,
-                ..ReadOptions::default()
-            };
-            let existed = self.exists_with(&key, &reading).await.map_err(refused)?;
-            self.write(key, None, options).await?;
-            return Ok(existed);
+        let attempt = |timeout| self.remove_if_strong(key.clone(), options.with_timeout(timeout));
+        let removed = self.retrying(Side::Write, options.timeout, attempt).await;
+        if let Some(removed) = removed.transpose() {
+            return self.counted_write(removed);
         }
-        let remove = async {
-            refuse_level(options)?;
-            let _turn = self.turn(&start).await.map_err(refused)?;
-            let task = Task::Write(Change::Remove);
-            let done = self.run_strong(start.clone(), task).await?;
-            if let Some(head) = done.head {
-                self.note(&start, By::Write, || Known::Register(head.version));
-            }
-            Ok(done.written.is_some())
+        let reading = ReadOptions {
+            level: options.level,
+            timeout: options.timeout,
+            ..ReadOptions::default()
         };
-        self.counted_write(remove.await)
+        let existed = self.exists_with(&key, &reading).await;
+        let existed = existed.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
+        self.write(key, None, options).await?;
+        Ok(existed)
+    }
+
+    /// `None` if the bucket has another mode.
+    async fn remove_if_strong(&self, key: Bytes, options: WriteOptions) -> Result<Option<bool>> {
+        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
+        let mut start = self.begin_write(key, &options).await?;
+        if start.bucket().mode != Mode::Strong {
+            return Ok(None);
+        }
+        refuse_level(&options)?;
+        let paced = self
+            .pace_writes(&mut [&mut start], options.timeout, (1, 0))
+            .await?;
+        let _turn = self.turn(&start).await.map_err(refused)?;
+        let task = Task::Write(Change::Remove);
+        let done = self.run_strong(start.clone(), task).await;
+        paced.finish(&done, 0);
+        let done = done?;
+        if let Some(head) = done.head {
+            self.note(&start, By::Write, || Known::Register(head.version));
+        }
+        Ok(Some(done.written.is_some()))
     }
 
     /// Deletes every key that starts with `prefix`, and returns how many it found.

@@ -6,30 +6,36 @@
 //! Requests share messages in batches of up to [`KEYS_MAX`] where [`Bucket::can_batch`] allows it.
 //! Otherwise, and when a request has no company, each runs the coordinator of its bucket's mode.
 
+mod batch;
 mod kinds;
 
 use super::Bucket;
+use super::pacing::Paced;
 use crate::net::host::Host;
 use annulet_coordinator::batch::Tell;
 use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::BUDGET_MS_MAX;
+use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable, Either};
 use futures_util::stream::{self, Stream, StreamExt};
 use futures_util::{FutureExt, future};
 use std::collections::HashMap;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A kind of request, with the options that all requests of one submission share.
-pub(crate) trait Kind: Sized + Send + Sync {
+pub(crate) trait Kind: Sized + Send + Sync + 'static {
     /// The part of a call that differs between requests.
-    type Request: Send;
+    type Request: Clone + Send + Sync;
     /// The result of a request that succeeds.
     type Output: Send + 'static;
+
+    const SIDE: Side;
 
     fn timeout(&self) -> Option<Duration>;
 
@@ -38,8 +44,16 @@ pub(crate) trait Kind: Sized + Send + Sync {
     /// Whether requests with these options may share messages.
     fn allows_batch(&self) -> bool;
 
-    /// The key that a request changes, if it is a write.
-    fn written_key(request: &Self::Request) -> Option<&Bytes>;
+    fn key(request: &Self::Request) -> &Bytes;
+
+    /// The bytes of the value that a request writes.
+    fn written_bytes(request: &Self::Request) -> usize;
+
+    /// The bytes of the value that a request has read.
+    fn read_bytes(output: &Self::Output) -> usize;
+
+    /// Counts a request's result.
+    fn counted(bucket: &Bucket, result: Result<Self::Output>) -> Result<Self::Output>;
 
     /// Fails a request that was never started, and counts it.
     fn refuse(bucket: &Bucket, error: Error) -> Result<Self::Output>;
@@ -51,14 +65,15 @@ pub(crate) trait Kind: Sized + Send + Sync {
         request: Self::Request,
     ) -> impl Future<Output = Result<Self::Output>> + Send;
 
-    /// Runs up to [`KEYS_MAX`] requests of a last-write-wins bucket as one batch, and counts them.
+    /// Runs up to [`KEYS_MAX`] requests of a last-write-wins bucket as one batch, without counting
+    /// them. Returns the batch's room in the window.
     fn run_batch(
         &self,
         bucket: &Bucket,
         requests: Vec<Self::Request>,
         tell: Tell<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
-    ) -> impl Future<Output = ()> + Send;
+    ) -> impl Future<Output = Paced> + Send;
 }
 
 /// Receives results by the index of their request, in any order. It must not call the client,
@@ -137,12 +152,15 @@ impl Bucket {
         let end_ms = self.end_ms(kind.timeout());
         let total = requests.len();
         // Unbatched writes stay in one chunk, which orders those of each key.
-        let are_writes = requests.first().and_then(K::written_key).is_some();
-        let is_one_chunk = are_writes && !self.can_batch(kind);
-        let size = if is_one_chunk { total } else { KEYS_MAX };
+        let is_one_chunk = K::SIDE == Side::Write && !self.can_batch(kind);
+        let ranges = if is_one_chunk {
+            std::iter::once(0..total).collect()
+        } else {
+            batches(requests.iter().map(K::written_bytes))
+        };
         let (mut requests, mut cancelled) = (requests.into_iter(), Some(cancelled));
-        let chunks = stream::iter((0..total).step_by(size)).map(|offset| {
-            let chunk = requests.by_ref().take(size).collect();
+        let chunks = stream::iter(ranges).map(|range: Range<usize>| {
+            let (offset, chunk) = (range.start, requests.by_ref().take(range.len()).collect());
             let sink = Arc::clone(&sink);
             let tell = Box::new(move |index, result| lock(&sink).accept(offset + index, result));
             let cancelled = stream::iter(cancelled.take()).flatten();
@@ -165,7 +183,10 @@ impl Bucket {
             return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
         }
         match self.with_time_left(kind, end_ms) {
-            Ok(kind) => kind.run_batch(self, requests, tell, cancelled).await,
+            Ok(kind) => {
+                self.run_batch(&kind, requests, end_ms, tell, cancelled)
+                    .await
+            }
             Err(late) => (0..requests.len()).for_each(|i| tell(i, K::refuse(self, late.clone()))),
         }
     }
@@ -183,7 +204,7 @@ impl Bucket {
         let (mut sequences, mut of_key, mut aborts) = (Vec::new(), HashMap::new(), Vec::new());
         for (index, request) in requests.into_iter().enumerate() {
             let next = sequences.len();
-            let key = K::written_key(&request).cloned();
+            let key = (K::SIDE == Side::Write).then(|| K::key(&request).clone());
             let at = key.map_or(next, |key| *of_key.entry(key).or_insert(next));
             if at == next {
                 sequences.push(Vec::new());
@@ -241,11 +262,32 @@ impl Bucket {
     }
 }
 
+/// Splits requests that write so many bytes each into batches. A batch has one deadline, so its
+/// bytes are limited too.
+fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
+    let (mut batches, mut bytes) = (Vec::<Range<usize>>::new(), 0);
+    for (index, size) in sizes.enumerate() {
+        match batches.last_mut() {
+            Some(last) if last.len() < KEYS_MAX && bytes + size <= BATCH_BYTES_MAX => {
+                last.end += 1;
+                bytes += size;
+            }
+            Some(_) | None => {
+                batches.push(index..index + 1);
+                bytes = size;
+            }
+        }
+    }
+    batches
+}
+
 /// A panic in a sink leaves its other results intact, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Most bytes of values in a batch. An automatic batch always fits.
+const BATCH_BYTES_MAX: usize = KEYS_MAX * annulet_coordinator::batch::write::VALUE_BYTES_MAX;
 /// Batches of one submission that run at a time.
 const BATCHES_AT_ONCE: usize = 4;
 /// Unbatched requests of one submission that run at a time.

@@ -1,5 +1,6 @@
 //! Going through a bucket, and what that asks of it.
 
+use super::route::Kind;
 use super::strong::refuse_read_level;
 use super::{Bucket, Read, siblings};
 use crate::driver::run::run;
@@ -13,6 +14,7 @@ use annulet_coordinator::session::of_majority;
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::view::View;
+use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -51,7 +53,11 @@ impl Bucket {
     ) -> Result<ScanDone> {
         let counters = &self.client.shared().counters;
         add(&counters.scans, 1);
-        let done = self.try_scan_part(part, limits, options).await;
+        let attempt = |timeout| {
+            let (part, options) = (part.clone(), options.with_timeout(timeout));
+            async move { self.try_scan_part(part, limits, &options).await }
+        };
+        let done = self.retrying(Side::Read, options.timeout, attempt).await;
         done.inspect_err(|_| add(&counters.errors, 1))
     }
 

@@ -90,12 +90,21 @@ impl Bucket {
         key: impl AsRef<[u8]>,
         options: &ReadOptions,
     ) -> Result<Merging> {
-        let key = Bytes::copy_from_slice(key.as_ref());
-        let read = async {
-            let start = self.begin_read(key, options).await?;
+        let key = &Bytes::copy_from_slice(key.as_ref());
+        let attempt = |timeout| async move {
+            let options = ReadOptions {
+                timeout,
+                ..*options
+            };
+            let mut start = self.begin_read(key.clone(), &options).await?;
             start.expect(Mode::Siblings, "merging siblings")?;
-            self.read_siblings(start, options, false).await
+            let paced = self.pace_read(&mut start, timeout, 1).await?;
+            let done = self.read_siblings(start, &options, false).await;
+            let values = done.iter().flat_map(|done| &done.values);
+            paced.finish(&done, values.map(|one| one.write.value.len()).sum());
+            done
         };
+        let read = self.retrying(Side::Read, options.timeout, attempt);
         let found = Resolution::new(self.counted_read(read.await)?);
         Ok(Merging { found })
     }

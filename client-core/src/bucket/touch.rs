@@ -1,5 +1,6 @@
 //! A new time to live for a value that stays as it is.
 
+use super::route::Kind;
 use super::{Bucket, expires_at_ms_of};
 use crate::driver::run::run;
 use crate::options::{Ttl, WriteOptions, Written};
@@ -81,16 +82,25 @@ impl Bucket {
     ) -> Result<Option<Written>> {
         let counters = &self.client.shared().counters;
         add(&counters.writes, 1);
-        let done = self.try_touch(Bytes::copy_from_slice(key.as_ref()), options);
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let attempt = |timeout| self.try_touch(key.clone(), options.with_timeout(timeout));
+        let done = self.retrying(Side::Write, options.timeout, attempt);
         done.await.inspect_err(|_| add(&counters.errors, 1))
     }
 
-    async fn try_touch(&self, key: Bytes, options: &WriteOptions) -> Result<Option<Written>> {
+    async fn try_touch(&self, key: Bytes, options: WriteOptions) -> Result<Option<Written>> {
+        let mut start = self.begin_write(key, &options).await?;
+        let paced = self
+            .pace_writes(&mut [&mut start], options.timeout, (1, 0))
+            .await?;
+        let touched = self.run_touch(start, &options).await;
+        paced.finish(&touched, 0);
+        touched
+    }
+
+    async fn run_touch(&self, start: OpContext, options: &WriteOptions) -> Result<Option<Written>> {
         let shared = self.client.shared();
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        shared.check_open().map_err(refused)?;
-        let call = self.call(key, options.level, options.timeout);
-        let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
         let mode = start.bucket().mode;
         if options.ttl == Ttl::Bucket && start.bucket().ttl_ms.is_none() {
             // Renewing a session must not make it live for good by mistake.

@@ -6,10 +6,8 @@ use crate::driver::key_lock::{KeyLock, Lent};
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
 use annulet_coordinator::strong::update::{Step, Update as Loop};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::register::Condition;
-use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -120,10 +118,7 @@ impl Bucket {
         options: &WriteOptions,
     ) -> Result<Update> {
         let key = Bytes::copy_from_slice(key.as_ref());
-        let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
-        let call = self.call(key.clone(), None, options.timeout);
-        let start = self.begin_call(Side::Write, call).await.map_err(refused)?;
-        start.expect(Mode::Strong, "`update`").map_err(refused)?;
+        let start = self.begin_strong(&key, options.timeout, "`update`").await?;
         refuse_level(options)?;
         Ok(Update {
             bucket: self.clone(),

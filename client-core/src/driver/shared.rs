@@ -1,33 +1,35 @@
 //! The state shared by all handles and operations of one client, and its background tasks: view
 //! refresh, deferred wake-ups and closing idle connections.
 
+mod refresh;
+
 use crate::bucket::increment::IncrementQueues;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
+use crate::driver::pacer::Pacer;
 use crate::net::channel::NodeChannel;
 use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
 use crate::net::pool::Pool;
 use crate::net::target::{Out, Sent, Sleeper, Target};
 use crate::net::views::{self, Told};
-use crate::statistics::{Counters, add};
+use crate::statistics::Counters;
 use crate::system::Clock;
 use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::policy::admission::Class;
 use annulet_coordinator::policy::retry::mix;
 use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
+use annulet_coordinator::policy::view_checks::ViewChecks;
 use annulet_coordinator::{Error, ErrorKind, Result};
-use annulet_protocol::bucket::check_name;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
-use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use smallvec::SmallVec;
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -36,21 +38,10 @@ use tokio::runtime::Handle;
 const SWEEP: Duration = Duration::from_secs(5);
 /// How often the files of the credentials are read again.
 const RELOAD_AGAIN: Duration = Duration::from_secs(5);
-/// Longest time that servers may say nothing while a newer view is looked for.
-const REFRESH_MAX: Duration = Duration::from_secs(2);
-
-/// How often a view is looked for that an operation waits for.
-const REFRESH_TRIES: u32 = 10;
-/// Time between the first two such looks, which doubles from look to look, and the longest.
-const REFRESH_AGAIN: Duration = Duration::from_millis(4);
-const REFRESH_AGAIN_MAX: Duration = Duration::from_millis(250);
 /// How often the newest view is left for the next run, if it is another one.
 const SAVE_AGAIN: Duration = Duration::from_secs(60);
 /// How often silence makes it look for a newer view.
 const LOOK_AGAIN_MS: u64 = 1_000;
-/// Seeds that are asked for a view before most servers, and how many servers come before them.
-const SEEDS_EARLY: usize = 4;
-const SERVERS_BEFORE_SEEDS: usize = 2;
 
 /// One client's configuration, coordinator state, current view and connection pool.
 #[derive(Debug)]
@@ -77,6 +68,11 @@ pub(crate) struct Shared {
     drawn: AtomicU64,
     /// Held while a view with an unknown bucket is looked for: those that were not found.
     missed: Arc<tokio::sync::Mutex<UnknownBuckets>>,
+    /// Held during a check that the view is current, whose caller stops waiting at `check_end_ms`.
+    checks: Arc<tokio::sync::Mutex<ViewChecks>>,
+    check_end_ms: AtomicU64,
+    /// By class.
+    pub(crate) pacers: [Arc<Pacer>; Class::ALL.len()],
     /// When a server answered last, or a view was looked for since none did.
     heard_ms: AtomicU64,
     /// Updates, and writes, of the keys of strong buckets.
@@ -135,6 +131,7 @@ pub(crate) struct Parts {
 impl Shared {
     pub(crate) fn new(parts: Parts) -> Arc<Self> {
         let view = Arc::clone(parts.core.view());
+        let timeout_ms = parts.config.timeout.as_millis() as u64;
         let cluster = if view.members.is_empty() {
             OnceLock::new()
         } else {
@@ -162,6 +159,9 @@ impl Shared {
             },
             drawn: AtomicU64::new(0),
             missed: Arc::default(),
+            checks: Arc::default(),
+            check_end_ms: AtomicU64::new(u64::MAX),
+            pacers: Class::ALL.map(|_| Pacer::new(parts.clock, timeout_ms)),
             heard_ms: AtomicU64::new(0),
             updates: Arc::default(),
             writes: Arc::default(),
@@ -350,177 +350,6 @@ impl Shared {
     fn later(&self) -> MutexGuard<'_, Later> {
         self.later.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    /// Fetches a newer view in the background, and tells the operation that needs it.
-    fn refresh_for(self: &Arc<Self>, epoch: u64, target: Option<Arc<dyn Target>>) {
-        if target.is_none() && self.refreshing.try_lock().is_err() {
-            // Someone is at it already.
-            return;
-        }
-        let shared = Arc::clone(self);
-        self.runtime.spawn(async move {
-            // Few servers are asked at a time, and these may learn of it a moment later than the
-            // one that named it.
-            let tries = if target.is_some() { REFRESH_TRIES } else { 1 };
-            let mut again = REFRESH_AGAIN;
-            for left in (0..tries).rev() {
-                let Err(why) = shared.refresh(epoch).await else {
-                    break;
-                };
-                if left == 0 {
-                    tracing::warn!(%why, epoch = number_of(epoch), "failed to fetch a newer view");
-                } else {
-                    tokio::time::sleep(again).await;
-                    again = (again * 2).min(REFRESH_AGAIN_MAX);
-                }
-            }
-            if let Some(target) = target {
-                let mut out = Vec::new();
-                let (now, view) = (shared.clock.now(), shared.view());
-                target.view(&mut shared.core(), now, &view, &mut out);
-                shared.carry_out(out);
-            }
-        });
-    }
-
-    /// There is this bucket by now, whatever was found when it was looked for.
-    pub(crate) async fn look_again(&self, bucket: &str) {
-        self.missed.lock().await.forget(bucket);
-    }
-
-    /// Looks for a view that has this bucket, if the present one has not, and says whether there is
-    /// one. After a name that was not found it waits before it asks for that again, longer each
-    /// time: it may as well be wrong. Who comes while it is asked waits for what that finds.
-    ///
-    /// # Errors
-    /// If no bucket can have this name, or too few servers say which there are: it may be new.
-    pub(crate) async fn look_for_bucket(self: &Arc<Self>, name: &str) -> Result<bool> {
-        if self.core().has_bucket(name) {
-            // It came a moment ago, or never was what the caller lacks: trying again shows it.
-            return Ok(true);
-        }
-        check_name(name).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
-        let mut missed = Arc::clone(&self.missed).lock_owned().await;
-        if self.core().has_bucket(name) {
-            return Ok(true);
-        }
-        if let Some(told) = missed.told(name, self.clock.mono_ms()) {
-            return told.map(|()| false);
-        }
-        let (shared, wanted) = (Arc::clone(self), name.to_owned());
-        // It goes on when this caller's time is over, for the next one, who waits for it: else
-        // looks pile up where nobody answers, and newer views wait for all of them.
-        let look = self.runtime.spawn(async move {
-            let told = shared.refresh_from_keepers(&wanted).await;
-            if shared.core().has_bucket(&wanted) {
-                return Ok(true);
-            }
-            missed.note(wanted, told.clone(), shared.clock.mono_ms());
-            told.map(|()| false)
-        });
-        let lost = |_| Err(self.lost("a bucket lookup"));
-        look.await.unwrap_or_else(lost)
-    }
-
-    /// Takes the view of a keeper that has this bucket. A bucket is made when a majority of the
-    /// keepers have it: other servers may learn of it only after its maker was told.
-    ///
-    /// # Errors
-    /// If nobody has it, and fewer than a majority of the keepers say so: then it may be new.
-    async fn refresh_from_keepers(self: &Arc<Self>, bucket: &str) -> Result<()> {
-        let one_at_a_time = self.refreshing.lock().await;
-        let view = self.view();
-        let keepers = &view.tip.keepers;
-        let is_asked = |id: &NodeId| keepers.is_empty() || keepers.contains(id);
-        let asked = view.members.iter().filter(|member| is_asked(&member.id));
-        let asked: Vec<_> = asked.map(|member| member.address.clone()).collect();
-        let (told, newest) = (AtomicUsize::new(0), AtomicU64::new(0));
-        let has_it = |from: &str, found: &View| {
-            newest.fetch_max(found.ordinal(), Ordering::Relaxed);
-            // Where there are no keepers nobody makes buckets, and every server knows all.
-            let counts = keepers.is_empty() || asked.iter().any(|keeper| keeper == from);
-            told.fetch_add(usize::from(counts), Ordering::Relaxed);
-            found.bucket_named(bucket).is_some()
-        };
-        let first = if keepers.is_empty() { &[] } else { &asked[..] };
-        let fetched = self.fetch(first, asked.clone(), has_it).await;
-        drop(one_at_a_time);
-        let newest = newest.load(Ordering::Relaxed);
-        if newest > view.ordinal() {
-            // It may have other keepers: they are asked next time.
-            self.hear_of(newest, first);
-        }
-        match fetched {
-            Err(why) if told.load(Ordering::Relaxed) <= keepers.len() / 2 => {
-                let what = format!(
-                    "the bucket is not in this client's view, and too few nodes responded to tell \
-                     whether it is new; retry when more nodes are reachable: {}",
-                    why.message()
-                );
-                Err(Error::new(why.kind(), what))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
-
-    /// Makes sure that the view is of at least the epoch of this ordinal.
-    ///
-    /// # Errors
-    /// If no server has one.
-    pub(crate) async fn refresh(&self, epoch: u64) -> Result<()> {
-        let _one_at_a_time = self.refreshing.lock().await;
-        let view = self.view();
-        if view.ordinal() >= epoch {
-            return Ok(());
-        }
-        let addresses = view.members.iter().map(|m| m.address.clone()).collect();
-        let ahead = std::mem::take(&mut *self.ahead());
-        self.fetch(&ahead, addresses, |_, found| found.ordinal() >= epoch)
-            .await
-    }
-
-    /// Takes the first view that is wanted, of these servers and the seeds. After the `first`,
-    /// whose word it is about, come those that it is connected to: a new connection takes longer
-    /// than the answer, and all clients ask at the same time.
-    async fn fetch(
-        &self,
-        first: &[String],
-        mut addresses: Vec<String>,
-        wanted: impl Fn(&str, &View) -> bool,
-    ) -> Result<()> {
-        let view = self.view();
-        let turn = self.jitter(NodeId(view.ordinal())) % addresses.len().max(1) as u64;
-        addresses.rotate_left(turn as usize);
-        // Not last: these servers may all have gone, and only so many are asked.
-        let mut seeds = self.seeds.clone();
-        let seed = turn as usize % seeds.len().max(1);
-        seeds.rotate_left(seed);
-        addresses.retain(|address| !seeds.contains(address));
-        let late = seeds.split_off(seeds.len().min(SEEDS_EARLY));
-        let place = addresses.len().min(SERVERS_BEFORE_SEEDS);
-        addresses.splice(place..place, seeds);
-        addresses.extend(late);
-        let mut open = self.pool.connections();
-        let servers = addresses.into_iter().map(|address| {
-            let connection = open.remove(&address);
-            (address, connection)
-        });
-        let mut servers: Vec<views::Source> = servers.collect();
-        servers
-            .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
-        let view_cluster = view.cluster;
-        let wanted =
-            |from: &str, found: &View| found.cluster == view_cluster && wanted(from, found);
-        let told = views::fetch(servers, &self.dialer, REFRESH_MAX, Some(view), wanted).await?;
-        add(&self.counters.views, 1);
-        let found = Arc::new(told.view);
-        if self.core().install(Arc::clone(&found)) {
-            tracing::info!(epoch = found.epoch, "installed a new view");
-            self.view.store(found);
-            self.pool.keep_members(&self.view());
-        }
-        Ok(())
-    }
 }
 
 impl Host for Shared {
@@ -584,6 +413,10 @@ impl Host for Shared {
         }
     }
 
+    fn hear_long_reply(&self, class: Class, bytes: usize) {
+        self.pacers[class as usize].note_long_reply(bytes);
+    }
+
     fn hear_nothing(self: &Arc<Self>, asked_ms: u64) {
         let now_ms = self.clock.mono_ms();
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);
@@ -625,7 +458,7 @@ async fn reload_credentials(dialer: Weak<Dialer>) {
     loop {
         tokio::time::sleep(RELOAD_AGAIN).await;
         match dialer.upgrade() {
-            Some(dialer) => dialer.reload().await,
+            Some(dialer) => dialer.reload(dialer.renewals()).await,
             None => return,
         }
     }

@@ -410,6 +410,7 @@ impl NodeChannel {
         // Who sends much has not stopped, however long that takes.
         let arrives = |bytes: usize| {
             if bytes > AT_ONCE_BYTES_MAX {
+                host.hear_long_reply(self.class, bytes);
                 let now = host.clock().now();
                 for message in sent {
                     let from = (message.node, message.attempt);

@@ -165,6 +165,8 @@ impl Connection {
             .max_frame_size(frames.bytes_max())
             .max_header_list_size(HEAD_BYTES_MAX)
             .max_concurrent_reset_streams(GIVEN_UP_MAX)
+            // Each late answer to a cancelled read counts, for the whole life of the connection.
+            .max_local_error_reset_streams(None)
             .handshake(stream)
             .await?;
         let signs = Arc::new(Signs::default());
@@ -275,10 +277,14 @@ impl Connection {
         if !body.is_empty()
             && let Err(error) = upload.send_data(body, true)
         {
-            return Err(self.failure(false, &error).await);
+            // The node does nothing without the body.
+            return Err(self.failure(true, &error).await);
         }
         let (head, body) = match response.await {
             Ok(response) => response.into_parts(),
+            Err(error) if is_unprocessed(&error) => {
+                return Err(SendFailure::NotSent(describe(&error)));
+            }
             Err(error) => return Err(self.failure(false, &error).await),
         };
         let length = announced(&head);
@@ -327,6 +333,13 @@ impl Connection {
             SendFailure::Unanswered(why)
         }
     }
+}
+
+/// Whether HTTP/2 guarantees that the server has not processed a request (RFC 9113, section 8.7).
+/// h2 reports a GOAWAY only to the streams after the last one that it names.
+fn is_unprocessed(error: &h2::Error) -> bool {
+    let is_refused = error.is_reset() && error.reason() == Some(h2::Reason::REFUSED_STREAM);
+    error.is_remote() && (is_refused || error.is_go_away())
 }
 
 /// Connects to whichever address of `host:port` answers. The first one may say nothing: networks
@@ -538,6 +551,47 @@ mod tests {
         assert!(frames_of_an_answer(Frames::Short).await >= 4);
         // The window of the connection may be a byte short at first.
         assert!(frames_of_an_answer(Frames::Long).await <= 2);
+    }
+
+    /// How a request fails that a server answers with this frame before it closes the connection.
+    async fn failure_after(kind: u8, stream: u8, payload: &[u8]) -> SendFailure {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        const BODY: &[u8] = b"the whole body";
+        let (here, mut there) = tokio::io::duplex(1 << 16);
+        let connection = Connection::over(here, "server:1", Frames::Short, false).await;
+        let mut connection = connection.expect("a connection");
+        let server = async {
+            let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+            there.write_all(&settings).await.expect("it is open");
+            let mut heard = Vec::new();
+            while !heard.ends_with(BODY) {
+                heard.push(there.read_u8().await.expect("it is open"));
+            }
+            let head = [0, 0, payload.len() as u8, kind, 0, 0, 0, 0, stream];
+            let frame = [&head, payload].concat();
+            there.write_all(&frame).await.expect("it is open");
+            there.shutdown().await.expect("it is open");
+        };
+        let (posted, ()) = tokio::join!(connection.post("/", BODY.into()), server);
+        posted.expect_err("there is no answer")
+    }
+
+    #[tokio::test]
+    async fn only_requests_that_the_server_disclaims_count_as_not_sent() {
+        let (reset, go_away) = (3, 7);
+        for (kind, stream, payload, is_unsent) in [
+            // REFUSED_STREAM, and INTERNAL_ERROR.
+            (reset, 1, &[0, 0, 0, 7][..], true),
+            (reset, 1, &[0, 0, 0, 2], false),
+            // The last stream that may have been processed, and a reason.
+            (go_away, 0, &[0, 0, 0, 0, 0, 0, 0, 0], true),
+            (go_away, 0, &[0, 0, 0, 1, 0, 0, 0, 0], false),
+            (go_away, 0, &[0, 0, 0, 1, 0, 0, 0, 11], false),
+        ] {
+            let failure = failure_after(kind, stream, payload).await;
+            let found = matches!(failure, SendFailure::NotSent(_));
+            assert_eq!(found, is_unsent, "{payload:?}: {failure:?}");
+        }
     }
 
     #[test]

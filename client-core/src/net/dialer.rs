@@ -123,10 +123,14 @@ impl Dialer {
     }
 
     /// Reads the files again, and uses them if they have changed. Files that cannot be used, as in
-    /// the middle of a renewal, leave the present credentials in place.
-    pub(crate) async fn reload(self: &Arc<Self>) {
+    /// the middle of a renewal, leave the present credentials in place. `renewals` is the count
+    /// that the caller knows: if it is out of date, the files have just been read.
+    pub(crate) async fn reload(self: &Arc<Self>, renewals: u64) {
         // The thread holds the lock, so a disk that does not respond blocks only one thread.
         let mut last = Arc::clone(&self.credentials).lock_owned().await;
+        if self.renewals() != renewals {
+            return;
+        }
         let dialer = Arc::clone(self);
         let read = tokio::task::spawn_blocking(move || {
             if let Some(Err(why)) = last.as_mut().map(|last| dialer.renew(last)) {
@@ -161,5 +165,27 @@ impl std::fmt::Debug for Dialer {
         let mut fields = f.debug_struct("Dialer");
         fields.field("address_map", &self.address_map);
         fields.finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::IDENTITY;
+
+    #[tokio::test]
+    async fn files_are_used_once_they_have_changed_and_are_complete() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("all.pem");
+        std::fs::write(&path, IDENTITY).unwrap();
+        let pem = path.as_path().into();
+        let credentials = Credentials::read(&pem, &pem, &pem).unwrap();
+        let dialer = Arc::new(Dialer::new(credentials, Vec::new()).unwrap());
+        let renewed = format!("{IDENTITY}\n");
+        for (contents, renewals) in [(IDENTITY, 0), (&IDENTITY[..150], 0), (&renewed, 1)] {
+            std::fs::write(&path, contents).unwrap();
+            dialer.reload(0).await;
+            assert_eq!(dialer.renewals(), renewals);
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::statistics::Counters;
 use crate::system::Clock;
 use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
+use annulet_coordinator::policy::admission::Class;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::view::View;
 use std::sync::{Arc, MutexGuard};
@@ -44,6 +45,9 @@ pub(crate) trait Host: Send + Sync + 'static {
 
     /// Reports the epoch of the servers at `from`. A newer view is fetched in the background.
     fn hear_of(self: &Arc<Self>, epoch: u64, from: &[String]);
+
+    /// Reports that a long reply has begun to arrive.
+    fn hear_long_reply(&self, class: Class, bytes: usize);
 
     /// Reports that a request sent at `asked_ms` got no reply. If no server has replied since, all
     /// of them may have moved, so a newer view is looked for.

@@ -42,7 +42,13 @@ const MUCH: u32 = 3;
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
     peers: ByNode<Peer>,
+    /// Until when some peer may be busy, in monotonic milliseconds.
+    strained_ms: u64,
 }
+
+/// A queue this old is a sign of strain, which lasts longer than a throttle takes to recover.
+const STRAINED_WAIT_MS: u64 = 500;
+const STRAINED_MS: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
@@ -138,6 +144,9 @@ impl Peers {
     pub fn note_waiting(&mut self, node: NodeId, class: Class, waits_ms: u64, now_ms: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.waiting.note(class, waits_ms, now_ms);
+        if waits_ms > STRAINED_WAIT_MS {
+            self.strained_ms = now_ms + STRAINED_MS;
+        }
     }
 
     /// Up to when a read that came at this moment has waited for its turn at a peer that answers.
@@ -156,6 +165,14 @@ impl Peers {
     ) {
         let peer = self.peers.entry(node).or_default();
         peer.throttles[class as usize].note(taken, refused, now_ms);
+        if refused > 0 {
+            self.strained_ms = now_ms + STRAINED_MS;
+        }
+    }
+
+    /// Whether any peer has recently refused work or had a long queue.
+    pub fn is_strained(&self, now_ms: u64) -> bool {
+        now_ms < self.strained_ms
     }
 
     /// Whether what is sent to a peer now may be too late: so much waits for it, or it refuses so

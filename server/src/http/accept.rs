@@ -42,6 +42,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(20);
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 /// Concurrent requests of a connection whose holder may ask only how the server is.
 const STRANGER_STREAMS: u32 = 16;
+/// Requests that a client may have cancelled before the node has looked at them; more end the
+/// connection. Clients cancel hedged and timed-out reads, which pile up while a node is paused.
+/// Strangers keep h2's limit of 20.
+const CANCELLED_MAX: usize = 1_024;
 /// How long the other end of an idle connection has to agree that it ends, so that a request that
 /// is on its way is still answered.
 const IDLE_GRACE: Duration = Duration::from_secs(1);
@@ -170,7 +174,11 @@ fn converse(
         };
         let mut tasks = Tasks::default();
         let io = TokioIo::new(Coalescing::new(stream));
-        let connection = http2_settings(streams, tasks.begun()).serve_connection(io, service);
+        let mut settings = http2_settings(streams, tasks.begun());
+        if is_known || state.open_data {
+            settings.max_pending_accept_reset_streams(CANCELLED_MAX);
+        }
+        let connection = settings.serve_connection(io, service);
         Box::pin(async move {
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {

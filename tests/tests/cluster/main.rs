@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod buckets;
+mod burst;
 mod check;
 mod conformance;
+mod connecting;
 mod damage;
 #[cfg(target_os = "linux")]
 mod disk;
@@ -30,6 +32,7 @@ mod scan;
 mod sessions;
 mod siblings;
 mod space;
+mod stale_view;
 mod strong;
 mod torn;
 mod wire;

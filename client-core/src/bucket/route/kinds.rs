@@ -1,7 +1,8 @@
 //! Gets and writes as kinds of request.
 
 use super::Kind;
-use crate::bucket::{Bucket, RawEntry, written};
+use crate::bucket::pacing::Paced;
+use crate::bucket::{Bucket, RawEntry, Stamped, write_operation, written};
 use crate::driver::run::run_parts;
 use crate::net::host::Host;
 use crate::options::{ReadOptions, WriteOptions, Written};
@@ -15,13 +16,17 @@ use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::register::Condition;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::future::{self, Either};
+use futures_util::{Stream, StreamExt, stream};
+use std::pin::{Pin, pin};
 use std::time::Duration;
 use tracing::Span;
 
 impl Kind for ReadOptions {
     type Request = Bytes;
     type Output = Option<RawEntry>;
+
+    const SIDE: Side = Side::Read;
 
     fn timeout(&self) -> Option<Duration> {
         self.timeout
@@ -35,8 +40,24 @@ impl Kind for ReadOptions {
         !self.stale
     }
 
-    fn written_key(_: &Bytes) -> Option<&Bytes> {
-        None
+    fn key(key: &Bytes) -> &Bytes {
+        key
+    }
+
+    fn written_bytes(_: &Bytes) -> usize {
+        0
+    }
+
+    fn read_bytes(entry: &Self::Output) -> usize {
+        match entry {
+            Some(RawEntry::Plain { value, .. }) => value.len(),
+            Some(RawEntry::Whole(entry)) => entry.value.len(),
+            None => 0,
+        }
+    }
+
+    fn counted(bucket: &Bucket, result: Result<Self::Output>) -> Result<Self::Output> {
+        bucket.counted_read(result)
     }
 
     fn refuse(bucket: &Bucket, error: Error) -> Result<Self::Output> {
@@ -54,22 +75,26 @@ impl Kind for ReadOptions {
         keys: Vec<Bytes>,
         mut tell: Tell<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
-    ) {
-        let count = keys.len();
-        let start = match begin_reads(bucket, count, self) {
-            Ok(start) => start,
-            Err(error) => {
-                return (0..count).for_each(|i| tell(i, Self::refuse(bucket, error.clone())));
-            }
+    ) -> Paced {
+        let (count, mut cancelled) = (keys.len(), pin!(cancelled));
+        let begun = async {
+            let mut start = begin_reads(bucket, count, self)?;
+            // The batch is admitted by the replicas of its first key.
+            start.hash = start.view.hash(start.bucket().number, &keys[0]);
+            let paced = bucket.pace_read(&mut start, self.timeout, count).await?;
+            Ok::<_, Error>((start, paced))
         };
-        let counter = bucket.clone();
-        let tell = move |index, done: Result<ReadDone>| {
-            let entry = done.map(RawEntry::of);
-            tell(index, counted(entry, |entry| counter.counted_read(entry)));
+        let (begun, gone) = heeding(begun, cancelled.as_mut(), &mut tell).await;
+        let (start, paced) = match begun {
+            Ok(begun) => begun,
+            Err(error) => return fail(count, &error, tell),
         };
+        let tell = move |index, done: Result<ReadDone>| tell(index, done.map(RawEntry::of));
         let (shared, deadline_ms) = (bucket.client.shared(), start.deadline_ms);
         let batch = BatchRead::new(start, keys, Box::new(tell));
+        let cancelled = stream::iter(gone).chain(cancelled);
         run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
+        paced
     }
 }
 
@@ -77,6 +102,8 @@ impl Kind for WriteOptions {
     /// A key and its value; a delete has no value.
     type Request = (Bytes, Option<Bytes>);
     type Output = Written;
+
+    const SIDE: Side = Side::Write;
 
     fn timeout(&self) -> Option<Duration> {
         self.timeout
@@ -93,8 +120,20 @@ impl Kind for WriteOptions {
         self.context.is_none()
     }
 
-    fn written_key((key, _): &Self::Request) -> Option<&Bytes> {
-        Some(key)
+    fn key((key, _): &Self::Request) -> &Bytes {
+        key
+    }
+
+    fn written_bytes((_, value): &Self::Request) -> usize {
+        value.as_ref().map_or(0, Bytes::len)
+    }
+
+    fn read_bytes(_: &Written) -> usize {
+        0
+    }
+
+    fn counted(bucket: &Bucket, result: Result<Written>) -> Result<Written> {
+        bucket.counted_write(result)
     }
 
     fn refuse(bucket: &Bucket, error: Error) -> Result<Written> {
@@ -111,15 +150,63 @@ impl Kind for WriteOptions {
         requests: Vec<Self::Request>,
         mut tell: Tell<Written>,
         cancelled: impl Stream<Item = usize> + Send,
-    ) {
-        let (counter, span) = (bucket.clone(), span(bucket, requests.len()));
-        let tell = move |index, done: Result<WriteDone>| {
-            let write = done.map(|done| written(&done));
-            tell(index, counted(write, |write| counter.counted_write(write)));
+    ) -> Paced {
+        let (count, mut cancelled) = (requests.len(), pin!(cancelled));
+        let load = (count, requests.iter().map(Self::written_bytes).sum());
+        let (keys, values): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+        let mut begun = begin_writes(bucket, keys, self);
+        let starts = begun.iter_mut().flatten().map(|(start, _)| start);
+        let mut starts: Vec<_> = starts.collect();
+        let paced = bucket.pace_writes(&mut starts, self.timeout, load);
+        let (paced, gone) = heeding(paced, cancelled.as_mut(), &mut tell).await;
+        let paced = match paced {
+            Ok(paced) => paced,
+            Err(error) => return fail(count, &error, tell),
         };
-        let (batch, deadline_ms) = begin_writes(bucket, requests, self, Box::new(tell));
-        run_parts(span, bucket.client.shared(), batch, deadline_ms, cancelled).await;
+        for index in gone {
+            begun[index] = Err(Error::given_up());
+        }
+        let deadlines = begun.iter().flatten().map(|(start, _)| start.deadline_ms);
+        let deadline_ms = deadlines.max().unwrap_or(0);
+        let writes = begun.into_iter().zip(values).map(|(begun, value)| {
+            let (start, stamped) = begun?;
+            write_operation(start, value, stamped).map(Box::new)
+        });
+        let tell = move |index, done: Result<WriteDone>| tell(index, done.map(|d| written(&d)));
+        let (shared, batch) = (
+            bucket.client.shared(),
+            BatchWrite::new(writes, Box::new(tell)),
+        );
+        run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
+        paced
     }
+}
+
+/// Waits until a batch may start, and meanwhile answers the requests that are cancelled. Returns
+/// their indexes too. Only automatic batches have such requests, and their sink ignores a second
+/// result.
+async fn heeding<R, T>(
+    waiting: impl Future<Output = R>,
+    mut cancelled: Pin<&mut impl Stream<Item = usize>>,
+    tell: &mut Tell<T>,
+) -> (R, Vec<usize>) {
+    let (mut waiting, mut gone) = (pin!(waiting), Vec::new());
+    loop {
+        match future::select(waiting.as_mut(), cancelled.next()).await {
+            Either::Left((result, _)) => return (result, gone),
+            Either::Right((Some(index), _)) => {
+                tell(index, Err(Error::given_up()));
+                gone.push(index);
+            }
+            Either::Right((None, waiting)) => return (waiting.await, gone),
+        }
+    }
+}
+
+/// Fails all requests of a batch that has not started.
+fn fail<T>(count: usize, error: &Error, mut tell: Tell<T>) -> Paced {
+    (0..count).for_each(|index| tell(index, Err(error.clone())));
+    Paced::default()
 }
 
 /// The context that `count` reads share.
@@ -132,41 +219,31 @@ fn begin_reads(bucket: &Bucket, count: usize, options: &ReadOptions) -> Result<O
     core.begin_reads(now, (&bucket.name, count), level, timeout_ms)
 }
 
-/// The batch of these writes, with timestamps in list order, and its deadline.
+/// The contexts of writes of these keys, with timestamps in list order.
 fn begin_writes(
     bucket: &Bucket,
-    requests: Vec<(Bytes, Option<Bytes>)>,
+    keys: Vec<Bytes>,
     options: &WriteOptions,
-    tell: Tell<WriteDone>,
-) -> (BatchWrite, u64) {
+) -> Vec<Result<(OpContext, Stamped)>> {
     let shared = bucket.client.shared();
     let now = shared.clock.now();
     let mut core = shared.core();
-    let mut begin = |key| {
+    let begin = |key| {
         shared.check_open()?;
         let call = bucket.call(key, options.level, options.timeout);
         core.begin(now, Side::Write, call)
     };
-    let requests = requests.into_iter();
-    let starts: Vec<_> = requests.map(|(key, value)| (begin(key), value)).collect();
+    let starts: Vec<_> = keys.into_iter().map(begin).collect();
     drop(core);
-    let begun = starts.iter().filter_map(|(start, _)| start.as_ref().ok());
-    let deadline_ms = begun.map(|start| start.deadline_ms).max().unwrap_or(0);
-    let writes = starts.into_iter().map(|(start, value)| {
+    let stamp = |start: Result<OpContext>| {
         let start = start.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        bucket.write_operation(&start, value, options).map(Box::new)
-    });
-    (BatchWrite::new(writes, tell), deadline_ms)
+        bucket
+            .stamp(&start, options)
+            .map(|stamped| (start, stamped))
+    };
+    starts.into_iter().map(stamp).collect()
 }
 
 fn span(bucket: &Bucket, keys: usize) -> Span {
     tracing::debug_span!("annulet.many", bucket = %bucket.name, keys)
-}
-
-/// Counts a result, unless its request was cancelled: a cancelled call has not failed.
-fn counted<T>(result: Result<T>, count: impl FnOnce(Result<T>) -> Result<T>) -> Result<T> {
-    match result {
-        Err(error) if error == Error::given_up() => Err(error),
-        result => count(result),
-    }
 }

@@ -1,0 +1,126 @@
+//! Repeats a call that failed because of something that the client knew too late: a newer view,
+//! renewed certificates, or the size of the values that it was reading. Retries within one view
+//! belong to the coordinators.
+
+use super::Bucket;
+use crate::driver::pacer::Pacer;
+use crate::net::host::Host;
+use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_protocol::view::View;
+use annulet_ring::quorum::Side;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What the client knew when an attempt of a call began.
+pub(super) struct Attempt {
+    side: Side,
+    /// The call's own timeout, or what is left of it.
+    timeout: Option<Duration>,
+    began_us: u64,
+    view: Arc<View>,
+    renewals: u64,
+    /// `None` unless it is a paced read.
+    bulk_bytes: Option<u64>,
+}
+
+impl Bucket {
+    /// Runs a call, and again if [`Bucket::should_repeat`]. `run` gets the call's own timeout, or
+    /// what is left of it.
+    pub(super) async fn retrying<T, F: Future<Output = Result<T>>>(
+        &self,
+        side: Side,
+        mut timeout: Option<Duration>,
+        run: impl Fn(Option<Duration>) -> F,
+    ) -> Result<T> {
+        let mut repeats = 0;
+        loop {
+            let attempt = self.attempt(side, timeout);
+            let error = match run(timeout).await {
+                Ok(done) => return Ok(done),
+                Err(error) => error,
+            };
+            if repeats == REPEATS_MAX || !Box::pin(self.should_repeat(&attempt, &error)).await {
+                return Err(self.advised(error));
+            }
+            repeats += 1;
+            timeout = timeout.map(|_| self.left(&attempt).max(Duration::from_millis(1)));
+        }
+    }
+
+    pub(super) fn attempt(&self, side: Side, timeout: Option<Duration>) -> Attempt {
+        let shared = self.client.shared();
+        let is_paced_read = side == Side::Read && self.is_paced(timeout);
+        Attempt {
+            side,
+            timeout,
+            began_us: shared.clock.mono_us(),
+            view: shared.view(),
+            renewals: shared.dialer.renewals(),
+            bulk_bytes: is_paced_read.then(|| self.reads().bulk_bytes()),
+        }
+    }
+
+    /// Brings the client up to date if that may explain the error, and returns whether another
+    /// attempt is safe and may end differently.
+    pub(super) async fn should_repeat(&self, attempt: &Attempt, error: &Error) -> bool {
+        let shared = self.client.shared();
+        if shared.is_closed() {
+            return false;
+        }
+        let was_not_applied = error.outcome() != Some(Outcome::Unknown);
+        let limit = self.left(attempt);
+        let has_changed = match error.kind() {
+            ErrorKind::InvalidInput => {
+                // A write to a bucket that has been replaced has no effect left.
+                let is_newer = shared.has_newer_view(&attempt.view, attempt.began_us, limit);
+                let number = |view: &View| view.bucket_named(&self.name).map(|b| b.number);
+                let is_replaced = || number(&shared.view()) != number(&attempt.view);
+                is_newer.await
+                    && number(&shared.view()).is_some()
+                    && (was_not_applied || is_replaced())
+            }
+            ErrorKind::Unavailable => {
+                // A repeated write could overtake a later one, and this error allows the caller to
+                // retry.
+                let is_newer = shared.has_newer_view(&attempt.view, attempt.began_us, limit);
+                is_newer.await && attempt.side == Side::Read
+            }
+            ErrorKind::Unauthorized => {
+                let _ = tokio::time::timeout(limit, shared.dialer.reload(attempt.renewals)).await;
+                was_not_applied && shared.dialer.renewals() != attempt.renewals
+            }
+            ErrorKind::Timeout | ErrorKind::Overloaded => {
+                let is_crowded = |before| self.reads().was_crowded(before);
+                attempt.bulk_bytes.is_some_and(is_crowded)
+            }
+            _ => false,
+        };
+        has_changed && (self.is_paced(attempt.timeout) || !self.left(attempt).is_zero())
+    }
+
+    /// Adds the likely cause to the error of a client that has only ever reached a seed.
+    pub(super) fn advised(&self, error: Error) -> Error {
+        let is_silence = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Timeout);
+        match self.client.shared().dialer.advice() {
+            Some(advice) if is_silence && !error.message().contains(&advice) => {
+                error.with_advice(&advice)
+            }
+            Some(_) | None => error,
+        }
+    }
+
+    fn left(&self, attempt: &Attempt) -> Duration {
+        let shared = self.client.shared();
+        let taken = Duration::from_micros(shared.clock.mono_us() - attempt.began_us);
+        let timeout = attempt.timeout.unwrap_or(shared.config.timeout);
+        timeout.saturating_sub(taken)
+    }
+
+    fn reads(&self) -> &Pacer {
+        &self.client.shared().pacers[Class::Read as usize]
+    }
+}
+
+/// How often one call is repeated.
+const REPEATS_MAX: u32 = 2;

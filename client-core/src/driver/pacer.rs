@@ -1,0 +1,164 @@
+//! Makes calls wait for room in a [`Window`].
+
+use crate::system::Clock;
+use annulet_coordinator::policy::pacing::{Grant, Load, Window};
+use annulet_coordinator::{Error, ErrorKind, Result};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+/// The window of one class of calls.
+#[derive(Debug)]
+pub(crate) struct Pacer {
+    clock: Clock,
+    window: Mutex<Window<oneshot::Sender<Permit>>>,
+}
+
+/// Room for one call. Dropping it starts the next.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    pacer: Arc<Pacer>,
+    grant: Grant,
+    /// The bytes that the call has read, once the cluster has answered it.
+    answered: Option<u64>,
+}
+
+impl Pacer {
+    pub(crate) fn new(clock: Clock, timeout_ms: u64) -> Arc<Self> {
+        let window = Mutex::new(Window::new(timeout_ms));
+        Arc::new(Self { clock, window })
+    }
+
+    /// A permit, if there is room now.
+    pub(crate) fn try_acquire(self: &Arc<Self>, load: Load) -> Option<Permit> {
+        let grant = self.window().try_start(load, self.clock.mono_ms())?;
+        Some(self.permit(grant))
+    }
+
+    /// Waits for a permit, for as long as earlier calls are answered and at most `limit_ms`.
+    ///
+    /// # Errors
+    /// `Overloaded` if the queue is full or too slow, and `Timeout` if no call is answered.
+    pub(crate) async fn acquire(self: &Arc<Self>, load: Load, limit_ms: u64) -> Result<Permit> {
+        let (since_ms, (sender, mut granted)) = (self.clock.mono_ms(), oneshot::channel());
+        if !self.window().enqueue(load, sender, since_ms) {
+            return Err(overloaded());
+        }
+        // The last call in flight may have ended meanwhile.
+        self.start_waiting(self.window());
+        loop {
+            let (now_ms, stalled_ms) = (self.clock.mono_ms(), self.window().stalled_ms(since_ms));
+            if now_ms >= since_ms + limit_ms {
+                return Err(overloaded());
+            }
+            if now_ms >= stalled_ms {
+                let why = "the call timed out before it was sent, because the cluster is not \
+                           answering this client's earlier calls";
+                return Err(Error::new(ErrorKind::Timeout, why));
+            }
+            let until = self.clock.instant(stalled_ms.min(since_ms + limit_ms));
+            if let Ok(permit) = tokio::time::timeout_at(until, &mut granted).await {
+                // The window drops a sender only after its receiver has gone.
+                return permit.map_err(|_| overloaded());
+            }
+        }
+    }
+
+    /// See [`Window::bulk_bytes`].
+    pub(crate) fn bulk_bytes(&self) -> u64 {
+        self.window().bulk_bytes()
+    }
+
+    /// See [`Window::note_long_reply`].
+    pub(crate) fn note_long_reply(&self, bytes: usize) {
+        self.window()
+            .note_long_reply(bytes as u64, self.clock.mono_ms());
+    }
+
+    /// See [`Window::was_crowded`].
+    pub(crate) fn was_crowded(&self, bulk_bytes: u64) -> bool {
+        self.window().was_crowded(bulk_bytes)
+    }
+
+    fn start_waiting(
+        self: &Arc<Self>,
+        mut window: MutexGuard<'_, Window<oneshot::Sender<Permit>>>,
+    ) {
+        let now_ms = self.clock.mono_ms();
+        let next = || window.start_next(now_ms, oneshot::Sender::is_closed);
+        let started: Vec<_> = std::iter::from_fn(next).collect();
+        // A permit that nobody receives is dropped, which takes the lock.
+        drop(window);
+        for (waiter, grant) in started {
+            let _ = waiter.send(self.permit(grant));
+        }
+    }
+
+    fn permit(self: &Arc<Self>, grant: Grant) -> Permit {
+        Permit {
+            pacer: Arc::clone(self),
+            grant,
+            answered: None,
+        }
+    }
+
+    /// No method leaves the window torn, so a poisoned lock is still good.
+    fn window(&self) -> MutexGuard<'_, Window<oneshot::Sender<Permit>>> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Permit {
+    /// Ends a call that the cluster has answered with values of `read_bytes` in all.
+    pub(crate) fn answered(mut self, read_bytes: u64) {
+        self.answered = Some(read_bytes);
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut window = self.pacer.window();
+        if let Some(read_bytes) = self.answered {
+            window.note_answer(&self.grant, read_bytes, self.pacer.clock.mono_ms());
+        }
+        window.release(&self.grant);
+        self.pacer.start_waiting(window);
+    }
+}
+
+fn overloaded() -> Error {
+    let why = "this client starts calls faster than the cluster finishes them: reduce the request \
+               rate";
+    Error::new(ErrorKind::Overloaded, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    const WHOLE_WINDOW: Load = Load {
+        keys: 1,
+        bytes: Some(1 << 30),
+    };
+
+    #[tokio::test]
+    async fn a_waiting_call_fails_if_no_call_is_answered() {
+        let pacer = Pacer::new(Clock::start(), 8);
+        let _stuck = pacer.try_acquire(WHOLE_WINDOW).unwrap();
+        let waited = pacer.acquire(WHOLE_WINDOW, 60_000).await;
+        assert_eq!(waited.unwrap_err().kind(), ErrorKind::Timeout);
+    }
+
+    #[tokio::test]
+    async fn cancelled_calls_leave_no_share_behind() {
+        let pacer = Pacer::new(Clock::start(), 60_000);
+        let first = pacer.try_acquire(WHOLE_WINDOW).unwrap();
+        let mut waiting = [0; 3].map(|_| Box::pin(pacer.acquire(WHOLE_WINDOW, 60_000)));
+        assert!(waiting.iter_mut().all(|w| w.now_or_never().is_none()));
+        // One is cancelled while it waits, and one after it was granted its permit.
+        let [early, late, last] = waiting;
+        drop((early, first, late));
+        drop(last.await.unwrap());
+        assert!(pacer.try_acquire(WHOLE_WINDOW).is_some());
+    }
+}

@@ -1,0 +1,251 @@
+//! Fetches newer views: for an operation, for an unknown bucket, and before an error is returned.
+
+use super::Shared;
+use crate::net::host::Host;
+use crate::net::target::Target;
+use crate::net::views;
+use crate::statistics::add;
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::bucket::check_name;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::metadata::number_of;
+use annulet_protocol::view::View;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+impl Shared {
+    /// Whether there is a newer view than the one that a call saw at `called_us`. Unless the client
+    /// has one already, it asks the nodes and waits for at most `limit`.
+    pub(crate) async fn has_newer_view(
+        self: &Arc<Self>,
+        seen: &View,
+        called_us: u64,
+        limit: Duration,
+    ) -> bool {
+        let is_newer = || self.view().ordinal() > seen.ordinal();
+        let is_overdue = self.clock.mono_ms() >= self.check_end_ms.load(Ordering::Relaxed);
+        if self.is_connected() && !is_newer() && !is_overdue {
+            let _ = tokio::time::timeout(limit.min(CHECK_MAX), self.check_view(called_us)).await;
+        }
+        is_newer()
+    }
+
+    /// The check outlives a caller that stops waiting, so that the next call has its result.
+    async fn check_view(self: &Arc<Self>, called_us: u64) {
+        let mut checks = Arc::clone(&self.checks).lock_owned().await;
+        if !checks.start(called_us, self.clock.mono_us()) {
+            return;
+        }
+        let end_ms = self.clock.mono_ms() + CHECK_MAX.as_millis() as u64;
+        self.check_end_ms.store(end_ms, Ordering::Relaxed);
+        let shared = Arc::clone(self);
+        let check = self.runtime.spawn(async move {
+            let view = shared.view();
+            let addresses = view.members.iter().map(|m| m.address.clone()).collect();
+            let (enough, told) = (view.members.len().min(CHECKED), AtomicUsize::new(0));
+            let is_enough = |_: &str, found: &View| {
+                found.ordinal() > view.ordinal()
+                    || told.fetch_add(1, Ordering::Relaxed) + 1 >= enough
+            };
+            let one_at_a_time = shared.refreshing.lock().await;
+            if let Err(why) = shared.fetch(&[], addresses, is_enough).await {
+                tracing::debug!(%why, "failed to check that the view is current");
+                checks.note_failure(shared.clock.mono_us());
+            }
+            drop(one_at_a_time);
+            shared.check_end_ms.store(u64::MAX, Ordering::Relaxed);
+        });
+        // It fails only if the runtime shuts down.
+        let _ = check.await;
+    }
+
+    /// Fetches a newer view in the background, and tells the operation that needs it.
+    pub(super) fn refresh_for(self: &Arc<Self>, epoch: u64, target: Option<Arc<dyn Target>>) {
+        if target.is_none() && self.refreshing.try_lock().is_err() {
+            // Someone is at it already.
+            return;
+        }
+        let shared = Arc::clone(self);
+        self.runtime.spawn(async move {
+            // Few servers are asked at a time, and these may learn of it a moment later than the
+            // one that named it.
+            let tries = if target.is_some() { REFRESH_TRIES } else { 1 };
+            let mut again = REFRESH_AGAIN;
+            for left in (0..tries).rev() {
+                let Err(why) = shared.refresh(epoch).await else {
+                    break;
+                };
+                if left == 0 {
+                    tracing::warn!(%why, epoch = number_of(epoch), "failed to fetch a newer view");
+                } else {
+                    tokio::time::sleep(again).await;
+                    again = (again * 2).min(REFRESH_AGAIN_MAX);
+                }
+            }
+            if let Some(target) = target {
+                let mut out = Vec::new();
+                let (now, view) = (shared.clock.now(), shared.view());
+                target.view(&mut shared.core(), now, &view, &mut out);
+                shared.carry_out(out);
+            }
+        });
+    }
+
+    /// There is this bucket by now, whatever was found when it was looked for.
+    pub(crate) async fn look_again(&self, bucket: &str) {
+        self.missed.lock().await.forget(bucket);
+    }
+
+    /// Looks for a view that has this bucket, if the present one has not, and says whether there is
+    /// one. After a name that was not found it waits before it asks for that again, longer each
+    /// time: it may as well be wrong. Who comes while it is asked waits for what that finds.
+    ///
+    /// # Errors
+    /// If no bucket can have this name, or too few servers say which there are: it may be new.
+    pub(crate) async fn look_for_bucket(self: &Arc<Self>, name: &str) -> Result<bool> {
+        if self.core().has_bucket(name) {
+            // It came a moment ago, or never was what the caller lacks: trying again shows it.
+            return Ok(true);
+        }
+        check_name(name).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
+        let mut missed = Arc::clone(&self.missed).lock_owned().await;
+        if self.core().has_bucket(name) {
+            return Ok(true);
+        }
+        if let Some(told) = missed.told(name, self.clock.mono_ms()) {
+            return told.map(|()| false);
+        }
+        let (shared, wanted) = (Arc::clone(self), name.to_owned());
+        // It goes on when this caller's time is over, for the next one, who waits for it: else
+        // looks pile up where nobody answers, and newer views wait for all of them.
+        let look = self.runtime.spawn(async move {
+            let told = shared.refresh_from_keepers(&wanted).await;
+            if shared.core().has_bucket(&wanted) {
+                return Ok(true);
+            }
+            missed.note(wanted, told.clone(), shared.clock.mono_ms());
+            told.map(|()| false)
+        });
+        let lost = |_| Err(self.lost("a bucket lookup"));
+        look.await.unwrap_or_else(lost)
+    }
+
+    /// Takes the view of a keeper that has this bucket. A bucket is made when a majority of the
+    /// keepers have it: other servers may learn of it only after its maker was told.
+    ///
+    /// # Errors
+    /// If nobody has it, and fewer than a majority of the keepers say so: then it may be new.
+    async fn refresh_from_keepers(self: &Arc<Self>, bucket: &str) -> Result<()> {
+        let one_at_a_time = self.refreshing.lock().await;
+        let view = self.view();
+        let keepers = &view.tip.keepers;
+        let is_asked = |id: &NodeId| keepers.is_empty() || keepers.contains(id);
+        let asked = view.members.iter().filter(|member| is_asked(&member.id));
+        let asked: Vec<_> = asked.map(|member| member.address.clone()).collect();
+        let (told, newest) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let has_it = |from: &str, found: &View| {
+            newest.fetch_max(found.ordinal(), Ordering::Relaxed);
+            // Where there are no keepers nobody makes buckets, and every server knows all.
+            let counts = keepers.is_empty() || asked.iter().any(|keeper| keeper == from);
+            told.fetch_add(usize::from(counts), Ordering::Relaxed);
+            found.bucket_named(bucket).is_some()
+        };
+        let first = if keepers.is_empty() { &[] } else { &asked[..] };
+        let fetched = self.fetch(first, asked.clone(), has_it).await;
+        drop(one_at_a_time);
+        let newest = newest.load(Ordering::Relaxed);
+        if newest > view.ordinal() {
+            // It may have other keepers: they are asked next time.
+            self.hear_of(newest, first);
+        }
+        match fetched {
+            Err(why) if told.load(Ordering::Relaxed) <= keepers.len() / 2 => {
+                let what = format!(
+                    "the bucket is not in this client's view, and too few nodes responded to tell \
+                     whether it is new; retry when more nodes are reachable: {}",
+                    why.message()
+                );
+                Err(Error::new(why.kind(), what))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes sure that the view is of at least the epoch of this ordinal.
+    ///
+    /// # Errors
+    /// If no server has one.
+    pub(crate) async fn refresh(&self, epoch: u64) -> Result<()> {
+        let _one_at_a_time = self.refreshing.lock().await;
+        let view = self.view();
+        if view.ordinal() >= epoch {
+            return Ok(());
+        }
+        let addresses = view.members.iter().map(|m| m.address.clone()).collect();
+        let ahead = std::mem::take(&mut *self.ahead());
+        self.fetch(&ahead, addresses, |_, found| found.ordinal() >= epoch)
+            .await
+    }
+
+    /// Takes the first view that is wanted, of these servers and the seeds. After the `first`,
+    /// whose word it is about, come those that it is connected to: a new connection takes longer
+    /// than the answer, and all clients ask at the same time.
+    async fn fetch(
+        &self,
+        first: &[String],
+        mut addresses: Vec<String>,
+        wanted: impl Fn(&str, &View) -> bool,
+    ) -> Result<()> {
+        let view = self.view();
+        let turn = self.jitter(NodeId(view.ordinal())) % addresses.len().max(1) as u64;
+        addresses.rotate_left(turn as usize);
+        // Not last: these servers may all have gone, and only so many are asked.
+        let mut seeds = self.seeds.clone();
+        let seed = turn as usize % seeds.len().max(1);
+        seeds.rotate_left(seed);
+        addresses.retain(|address| !seeds.contains(address));
+        let late = seeds.split_off(seeds.len().min(SEEDS_EARLY));
+        let place = addresses.len().min(SERVERS_BEFORE_SEEDS);
+        addresses.splice(place..place, seeds);
+        addresses.extend(late);
+        let mut open = self.pool.connections();
+        let servers = addresses.into_iter().map(|address| {
+            let connection = open.remove(&address);
+            (address, connection)
+        });
+        let mut servers: Vec<views::Source> = servers.collect();
+        servers
+            .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
+        let (cluster, ordinal) = (view.cluster, view.ordinal());
+        let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
+        let told = views::fetch(servers, &self.dialer, REFRESH_MAX, Some(view), wanted).await?;
+        add(
+            &self.counters.views,
+            usize::from(told.view.ordinal() > ordinal),
+        );
+        let found = Arc::new(told.view);
+        if self.core().install(Arc::clone(&found)) {
+            tracing::info!(epoch = found.epoch, "installed a new view");
+            self.view.store(found);
+            self.pool.keep_members(&self.view());
+        }
+        Ok(())
+    }
+}
+
+/// Longest time that servers may say nothing while a newer view is looked for.
+const REFRESH_MAX: Duration = Duration::from_secs(2);
+
+/// How often a view is looked for that an operation waits for.
+const REFRESH_TRIES: u32 = 10;
+/// Time between the first two such looks, which doubles from look to look, and the longest.
+const REFRESH_AGAIN: Duration = Duration::from_millis(4);
+const REFRESH_AGAIN_MAX: Duration = Duration::from_millis(250);
+/// Seeds that are asked for a view before most servers, and how many servers come before them.
+const SEEDS_EARLY: usize = 4;
+const SERVERS_BEFORE_SEEDS: usize = 2;
+/// Longest time for which a check of the view delays an error.
+const CHECK_MAX: Duration = Duration::from_millis(500);
+/// Nodes that must know no newer view. Any nodes serve, which spreads the load of a large fleet.
+const CHECKED: usize = 2;
