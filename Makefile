@@ -113,7 +113,8 @@ test: ## The quick tier: what every change must pass
 test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
-	        test test-adapters-python test-doc test-swift test-semver test-openapi lint-doc || \
+	        test test-adapters-python test-adapters-node test-doc test-swift test-semver \
+	        test-openapi lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -164,6 +165,11 @@ test-node: node-module ## The Node package, against real servers
 	$(STAGE) $@-types scripts/node.sh run tsc
 	$(STAGE) $@ $(SCENE) scripts/node.sh run sh -c \
 	    'node --test --test-concurrency=1 --test-reporter=spec test/*.test.mjs'
+
+.PHONY: test-adapters-node
+test-adapters-node: node-module ## The Keyv and Express stores, with frameworks installed from npm
+	$(STAGE) $@-types scripts/node.sh adapters tsc
+	$(STAGE) $@ $(SCENE) scripts/node.sh adapters npm test
 
 .PHONY: test-compat
 test-compat: python-module node-module ## Compatibility with released data, names and programs

@@ -4,20 +4,21 @@
 #   scripts/node.sh install PROFILE  build the native module and put it where the package finds it
 #   scripts/node.sh copy PROFILE     the same with the module that cargo has already built
 #   scripts/node.sh run CMD...       run a command in the package's folder
+#   scripts/node.sh adapters CMD...  install the adapters' frameworks, and run a command beside them
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 package=$root/bindings/node
 
-prepare() {
+prepare() { # folder
     local wanted
-    wanted=$(cat "$package/package-lock.json" <(node --version))
-    [[ $(cat "$package/node_modules/.tools" 2>/dev/null) == "$wanted" ]] && return
-    (cd "$package" && npm ci --no-audit --no-fund --loglevel=error)
-    printf '%s\n' "$wanted" >"$package/node_modules/.tools"
+    wanted=$(cat "$1/package-lock.json" <(node --version))
+    [[ $(cat "$1/node_modules/.tools" 2>/dev/null) == "$wanted" ]] && return
+    (cd "$1" && npm ci --no-audit --no-fund --loglevel=error)
+    printf '%s\n' "$wanted" >"$1/node_modules/.tools"
 }
 
-prepare
+prepare "$package"
 export PATH=$package/node_modules/.bin:$PATH
 case "${1:-}" in
 install | copy)
@@ -37,8 +38,16 @@ run)
     cd "$package"
     exec "$@"
     ;;
+adapters)
+    shift
+    cd "$package/test/adapters"
+    prepare "$PWD"
+    # A link, as `npm install` makes from the sources. In the lock file it would need a version.
+    ln -sfn ../../.. node_modules/annulet
+    PATH=$PWD/node_modules/.bin:$PATH exec "$@"
+    ;;
 *)
-    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

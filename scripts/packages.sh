@@ -108,7 +108,7 @@ pack_node() {
     platform=${platform%.node}
     # The main package has no native module: users install the one of the platform beside it.
     mkdir -p "$work/npm/main" "$work/npm/platform"
-    (cd "$root/bindings/node" && cp -- *.cjs *.mjs index.d.*ts README.md package.json "$work/npm/main/")
+    (cd "$root/bindings/node" && cp -- *.cjs *.mjs *.d.*ts README.md package.json "$work/npm/main/")
     cp "$root/LICENSE" "$work/npm/main/"
     cp "$root/bindings/node/$name" "$work/npm/platform/"
     # Names of functions stay, for what a fault prints.
@@ -351,9 +351,15 @@ try_node() {
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { connect } from 'annulet'
+import { RateLimitStore } from 'annulet/express-rate-limit'
+import { sessionStore } from 'annulet/express-session'
+import { KeyvStore } from 'annulet/keyv'
 
 const require = createRequire(import.meta.url)
 assert.equal(require('annulet').connect, connect)
+assert.equal(require('annulet/express-rate-limit').RateLimitStore, RateLimitStore)
+assert.equal(require('annulet/express-session').sessionStore, sessionStore)
+assert.equal(require('annulet/keyv').KeyvStore, KeyvStore)
 // npm would look for these in the registry, which has none of ours.
 const { dependencies, optionalDependencies, ...peers } = require('annulet/package.json')
 assert.deepEqual({ ...dependencies, ...optionalDependencies }, {})

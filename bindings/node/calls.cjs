@@ -2,7 +2,7 @@
 // Operations of this thread that run, and their promises. Results come many with one wake-up.
 
 // Node's own: the global one may be a browser's, as with jsdom and in Electron, or a test's.
-const { setInterval } = require('node:timers')
+const { clearInterval, setImmediate, setInterval } = require('node:timers')
 const gets = require('./gets.cjs')
 const native = require('./native.cjs')
 const { Parcel } = require('./parcel.cjs')
@@ -12,11 +12,38 @@ const { AnnuletError } = require('./values.cjs')
 const pending = []
 /** Numbers of calls that are over. */
 const free = []
-const port = new native.Port(deliver)
-// The native side does not keep the process alive; operations under way do. The longest interval
-// there is, so that it fires every 24 days.
-const alive = setInterval(() => {}, 0x7fffffff)
-alive.unref()
+const port = new native.Port()
+/**
+ * The timer that keeps the process alive during calls, which the native side does not. It exists
+ * only while the port listens, so that an idle client has no handle for a test runner to report.
+ */
+let alive = null
+let isIdleCheckDue = false
+
+function listen() {
+  if (alive === null) {
+    port.listen(deliver)
+    // The longest interval there is, so that it fires every 24 days.
+    alive = setInterval(() => {}, 0x7fffffff)
+  }
+  alive.ref()
+}
+
+/** Frees the handles unless another call follows in this iteration of the event loop. */
+function idle() {
+  alive.unref()
+  if (isIdleCheckDue) return
+  isIdleCheckDue = true
+  setImmediate(unlistenIfIdle).unref()
+}
+
+function unlistenIfIdle() {
+  isIdleCheckDue = false
+  if (pending.length > free.length) return
+  clearInterval(alive)
+  alive = null
+  port.unlisten()
+}
 
 /** Whether what was begun is about to be let run: once for all that is begun in this turn. */
 let isGoing = false
@@ -69,15 +96,15 @@ function settle(call, tell, shown) {
 
 /** Gives a call its number. */
 function reserve(call) {
+  if (pending.length === free.length) listen()
   call.id = free.length > 0 ? free.pop() : pending.length
   pending[call.id] = call
-  if (pending.length === free.length + 1) alive.ref()
 }
 
 function release({ id }) {
   pending[id] = undefined
   free.push(id)
-  if (pending.length === free.length) alive.unref()
+  if (pending.length === free.length) idle()
 }
 
 function watch(call) {

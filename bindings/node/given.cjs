@@ -86,16 +86,29 @@ function write(bytes, at, text) {
   return text.length
 }
 
-/** A value: bytes. */
+/** A value: bytes, or a string, which stands for its UTF-8. */
 function value(given) {
   if (areBytes(given)) return given
-  const hint = typeof given === 'string' ? ': encode it first' : ''
-  throw new TypeError(`a value must be a Buffer or a Uint8Array, not ${kind(given)}${hint}`)
+  if (typeof given === 'string') return Buffer.from(wellFormed('a value', given, ', or pass bytes'))
+  throw wrong('a value must be a string, a Buffer or a Uint8Array', given)
 }
 
-/** A value, if there is one. */
+/** A value as JSON. */
+function json(given) {
+  const made = JSON.stringify(given)
+  if (made === undefined) throw wrong('a value must be representable as JSON', given)
+  return Buffer.from(made)
+}
+
+/** A value that Annulet encoded, which is never text. */
+function encoded(given) {
+  if (areBytes(given)) return given
+  throw wrong('a value must be a Buffer or a Uint8Array', given)
+}
+
+/** Such a value, if there is one. */
 function stored(given) {
-  return given === undefined || given === null ? undefined : value(given)
+  return given === undefined || given === null ? undefined : encoded(given)
 }
 
 /** Elements of a set, which are what keys are. */
@@ -110,6 +123,38 @@ function elements(given) {
 function amount(given) {
   if (given === undefined) throw wrong('an amount must be an integer', given)
   return whole('an amount', given)
+}
+
+/** The amount of an increment, as a `bigint` of 64 bits. */
+function amount64(given) {
+  if (typeof given !== 'bigint') return BigInt(amount(given))
+  if (BigInt.asIntN(64, given) === given) return given
+  throw new RangeError('an amount must be a signed 64-bit integer')
+}
+
+function duration(name, given) {
+  if (typeof given === 'number') return given
+  throw wrong(`${name} must be a number`, given)
+}
+
+function seeds(name, given) {
+  if (given === undefined) return undefined
+  if (!Array.isArray(given)) throw wrong(`${name} must be an array of strings`, given)
+  return Array.from(given, (seed) => words('a seed', seed))
+}
+
+/** Pairs of addresses, from a `Map`, an array of pairs or a plain object. */
+function addressMap(name, given) {
+  if (given === undefined) return undefined
+  if (given === null || typeof given !== 'object' || ArrayBuffer.isView(given)) {
+    throw wrong(`${name} must be an object, a Map or an array of pairs`, given)
+  }
+  return Array.from(Symbol.iterator in given ? given : Object.entries(given), (pair) => {
+    if (!Array.isArray(pair) || pair.length !== 2) {
+      throw wrong(`an entry of ${name} must be an [advertised, dial] pair`, pair)
+    }
+    return [words('an address', pair[0]), words('an address', pair[1])]
+  })
 }
 
 /** Keys and values in turn, of a `Map` or pairs. */
@@ -174,7 +219,11 @@ function called(name, given) {
 }
 
 const TAKERS = {
+  addressMap,
+  ca: text,
+  cert: text,
   checkOneIn: whole,
+  connectTimeoutMs: number,
   connectionsMax: whole,
   context: bytes,
   // As a scan tells it: `null` is the beginning.
@@ -183,18 +232,24 @@ const TAKERS = {
   expiresAtMs: moment,
   graceMs: number,
   idleAfterMs: number,
+  key: text,
+  lazy: flag,
   level: text,
   merge: text,
   mode: text,
+  mustExist: flag,
   pageEntries: whole,
+  prefix: (_, given) => (given === undefined ? undefined : key(given)),
   profile: text,
   readLevel: text,
   region: text,
   replicas: whole,
+  seeds,
   signal,
   stale: flag,
   timeoutMs: number,
   ttlMs: number,
+  url: text,
   writeLevel: text,
   zone: text,
 }
@@ -228,11 +283,38 @@ function options(...names) {
   }
 }
 
+/** The options of `connect`, which the adapters take too. */
+const connecting = options(
+  'profile',
+  'url',
+  'seeds',
+  'ca',
+  'cert',
+  'key',
+  'addressMap',
+  'lazy',
+  'connectTimeoutMs',
+  'timeoutMs',
+  'level',
+  'zone',
+  'region',
+  'connectionsMax',
+  'idleAfterMs',
+  'checkOneIn',
+  'signal',
+)
+
 module.exports = {
   amount,
+  amount64,
   called,
+  connecting,
+  duration,
   elements,
+  encoded,
   entries,
+  flag,
+  json,
   key,
   keys,
   options,

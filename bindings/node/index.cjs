@@ -5,7 +5,9 @@ const native = require('./native.cjs')
 const gets = require('./gets.cjs')
 const { awaited, given, join, port, run, shown } = require('./calls.cjs')
 const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
-const { called, entries, key, keys, options, value, words } = require('./given.cjs')
+const { called, connecting, entries, key, keys, options, value, words } = require('./given.cjs')
+const { amount64, duration, encoded, json } = require('./given.cjs')
+const { Lock, acquired } = require('./lock.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
 
 const reading = options('level', 'timeoutMs', 'stale', 'signal')
@@ -15,7 +17,7 @@ const deleting = options('context', 'level', 'timeoutMs', 'signal')
 const touching = options('ttlMs', 'expiresAtMs', 'level', 'timeoutMs', 'signal')
 const condition = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'signal')
 const plain = options('timeoutMs', 'signal')
-const scanning = options('pageEntries', 'cursor', 'level', 'timeoutMs', 'signal')
+const scanning = options('prefix', 'pageEntries', 'cursor', 'level', 'timeoutMs', 'signal')
 const aborting = options('signal')
 const creating = options(
   'mode',
@@ -29,17 +31,7 @@ const creating = options(
   'signal',
 )
 const setting = options('readLevel', 'writeLevel', 'ttlMs', 'graceMs', 'signal')
-const connecting = options(
-  'profile',
-  'timeoutMs',
-  'level',
-  'zone',
-  'region',
-  'connectionsMax',
-  'idleAfterMs',
-  'checkOneIn',
-  'signal',
-)
+const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
 
 /** Options that were read already. */
 const asRead = (options) => options
@@ -172,9 +164,54 @@ class Bucket {
     })
   }
 
+  async putJson(of, stored, given) {
+    return await this.put(of, json(stored), given)
+  }
+
   delete(of, given) {
     return run(deleting, given, read.written, (id, { context, level, timeoutMs }) =>
       this.#native.delete(id, key(of), context, level, timeoutMs),
+    )
+  }
+
+  remove(of, given) {
+    return run(leveled, given, read.flag, (id, { level, timeoutMs }) =>
+      this.#native.remove(id, key(of), level, timeoutMs),
+    )
+  }
+
+  deletePrefix(prefix, given) {
+    return run(leveled, given, read.number, (id, { level, timeoutMs }) =>
+      this.#native.deletePrefix(id, key(prefix), level, timeoutMs),
+    )
+  }
+
+  clear(given) {
+    return run(leveled, given, read.number, (id, { level, timeoutMs }) =>
+      this.#native.clear(id, level, timeoutMs),
+    )
+  }
+
+  increment(of, by, given) {
+    return this.#increment(of, by, given, read.counterValue)
+  }
+
+  incrementDetailed(of, by, given) {
+    return this.#increment(of, by, given, read.counter)
+  }
+
+  #increment(of, by, given, show) {
+    return run(counting, given, show, (id, { ttlMs, expiresAtMs, timeoutMs, mustExist }) => {
+      const [at, amount] = [key(of), amount64(by)]
+      this.#native.incrementDetailed(id, at, amount, ttlMs, expiresAtMs, timeoutMs, mustExist)
+    })
+  }
+
+  async lock(name, ttlMs, given) {
+    const options = plain(given)
+    const show = (parcel) => acquired(parcel.handle(), options.signal)
+    return await run(asRead, options, show, (id, { timeoutMs }) =>
+      this.#native.lock(id, key(name), duration('ttlMs', ttlMs), timeoutMs),
     )
   }
 
@@ -258,8 +295,8 @@ class Bucket {
   }
 
   #scan(keysOnly, options, show) {
-    const { pageEntries, cursor, level, timeoutMs } = options
-    const scan = this.#native.scan(keysOnly, pageEntries, cursor, level, timeoutMs)
+    const { prefix, pageEntries, cursor, level, timeoutMs } = options
+    const scan = this.#native.scan(keysOnly, prefix, pageEntries, cursor, level, timeoutMs)
     return new Scan(given(scan, read.handle), options, show)
   }
 }
@@ -291,12 +328,16 @@ class Client {
     return new Bucket(given(this.#native.bucket(port, words('a name', name)), read.handle), name)
   }
 
+  defaultBucket() {
+    return this.#native.defaultBucket()
+  }
+
   session() {
     return new Session(given(this.#native.session(), read.handle))
   }
 
   sessionFrom(token) {
-    return new Session(given(this.#native.sessionFrom(value(token)), read.handle))
+    return new Session(given(this.#native.sessionFrom(encoded(token)), read.handle))
   }
 
   createBucket(name, given) {
@@ -349,22 +390,9 @@ const connected = (parcel) => new Client(parcel.handle())
 
 function connect(given) {
   return run(connecting, given, connected, (id, options) => {
-    const { profile, timeoutMs, level, zone, region } = options
-    const { connectionsMax, idleAfterMs, checkOneIn } = options
     // A worker has a copy of the environment, as has Jest: the native module does not see it.
     const named = process.env.ANNULET_PROFILE || undefined
-    return native.connect(
-      port,
-      id,
-      profile ?? named,
-      timeoutMs,
-      level,
-      zone,
-      region,
-      connectionsMax,
-      idleAfterMs,
-      checkOneIn,
-    )
+    return native.connect(port, id, { ...options, profile: options.profile ?? named })
   })
 }
 
@@ -374,6 +402,7 @@ module.exports = {
   BucketPolicy,
   Client,
   Entry,
+  Lock,
   Scan,
   ScanEntry,
   Session,

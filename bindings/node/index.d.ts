@@ -6,7 +6,7 @@
  * ```js
  * const client = await connect()
  * const users = client.bucket('default')
- * await users.put('user:1', Buffer.from('Ada Lovelace'))
+ * await users.put('user:1', 'Ada Lovelace')
  * const entry = await users.get('user:1')
  * await client.close()
  * ```
@@ -17,6 +17,9 @@
  * a surrogate pair has no UTF-8, and is a `TypeError`.
  */
 export type Key = string | Uint8Array
+
+/** A value to store: bytes, or a string, which is stored as UTF-8. */
+export type Value = string | Uint8Array
 
 /** How many replicas must answer: a name, or explicit as `r=2,w=2`. */
 export type Level =
@@ -96,6 +99,35 @@ export declare class Entry {
   readonly version: string
   /** When it expires, in milliseconds since 1970; `null`: never. */
   readonly expiresAtMs: number | null
+  /** The value as text. Throws a `TypeError` if it is not UTF-8. */
+  text(): string
+  /** The value parsed as JSON. Throws as `text` and `JSON.parse` do. `T` is not checked. */
+  json<T = unknown>(): T
+}
+
+/** A counter after an increment. */
+export interface Count {
+  readonly value: bigint
+  /** When it expires, in milliseconds since 1970; `null`: never. */
+  readonly expiresAtMs: number | null
+}
+
+/**
+ * A held lock. The client renews it until it is released, also while the event loop is blocked. If
+ * the client is closed or the process exits first, the lock expires after its TTL.
+ */
+export declare class Lock implements AsyncDisposable {
+  private constructor()
+  /**
+   * The fencing token: every later holder of this lock gets a higher one. Pass it to the protected
+   * resource, so that it can reject a former holder.
+   */
+  readonly token: bigint
+  /** Whether the lock is neither released nor known to be lost. It contacts no server. */
+  readonly isHeld: boolean
+  /** Frees the lock, or rejects with `Conflict` if it was lost. Further calls do nothing. */
+  release(): Promise<void>
+  [Symbol.asyncDispose](): Promise<void>
 }
 
 /** A write that was done. */
@@ -122,6 +154,10 @@ export declare class ScanEntry {
   readonly isMerged: boolean
   readonly version: string
   readonly expiresAtMs: number | null
+  /** As `Entry.text`. */
+  text(): string
+  /** As `Entry.json`. */
+  json<T = unknown>(): T
 }
 
 /** A bucket of a cluster. */
@@ -181,7 +217,20 @@ export interface DeleteOptions extends LevelOptions {
 export interface TouchOptions extends LevelOptions, ExpiryOptions {}
 export interface ConditionOptions extends TimedOptions, ExpiryOptions {}
 
+/** The TTL or expiry time applies only if the key is new. */
+export interface IncrementOptions extends TimedOptions, ExpiryOptions {
+  /** Reject with `Conflict` if the key is absent, instead of counting from 0. */
+  mustExist?: boolean | undefined
+}
+
+export interface LockOptions extends CallOptions {
+  /** How long to wait for the lock. 0 makes one attempt, and `Infinity` waits without limit. */
+  timeoutMs?: number | undefined
+}
+
 export interface ScanOptions extends LevelOptions {
+  /** Only keys that start with this, of at most 4,096 bytes. The servers still read all keys. */
+  prefix?: Key | undefined
   /** Entries that are fetched at a time, at most 1,024. */
   pageEntries?: number | undefined
   /** Where to begin: the cursor of an earlier scan. */
@@ -214,6 +263,22 @@ export interface ConnectOptions extends CallOptions {
    * worker without this variable, also one that removes it, goes by that of the process.
    */
   profile?: string | undefined
+  /** `annulet://HOST:PORT,HOST:PORT/BUCKET?ca=..&cert=..&key=..`; else `$ANNULET_URL`. */
+  url?: string | undefined
+  /** Some nodes of the cluster, each `host:port`: 1 to 16,384. */
+  seeds?: readonly string[] | undefined
+  /** The cluster's CA certificate: a path, or PEM text of at most 1 MiB. */
+  ca?: string | undefined
+  /** The client's certificate: a path, or PEM text of at most 1 MiB. */
+  cert?: string | undefined
+  /** The client's unencrypted private key: a path, or PEM text of at most 1 MiB. */
+  key?: string | undefined
+  /** Maps the address that a node advertises to the address to dial, for NAT and tunnels. */
+  addressMap?: Readonly<Record<string, string>> | Iterable<readonly [string, string]> | undefined
+  /** Contact no node until the first call, which then connects within its own timeout. */
+  lazy?: boolean | undefined
+  /** Retry connecting for this long, 1 to 600,000. Without it there is one attempt. */
+  connectTimeoutMs?: number | undefined
   /** How long an operation may take that names no timeout, 1 to 600,000. */
   timeoutMs?: number | undefined
   /** The level of operations that name none. */
@@ -227,9 +292,9 @@ export interface ConnectOptions extends CallOptions {
 }
 
 /**
- * Connects to the cluster of a profile. Connect once in a program and keep the client. It is
- * rejected as `Timeout` if the profile's files cannot be read within five seconds, and as
- * `Unavailable` if no server answers within five more.
+ * Connects to the cluster that the options, the environment or a profile name. Connect once in a
+ * program and keep the client. It is rejected as `Timeout` if the files cannot be read within five
+ * seconds, and as `Unavailable` if no server answers within five more or `connectTimeoutMs`.
  */
 export declare function connect(options?: ConnectOptions): Promise<Client>
 
@@ -270,6 +335,8 @@ export declare class Client implements AsyncDisposable {
   private constructor()
   /** A bucket. Asks no server: one that does not exist is found out by the first call. */
   bucket(name: string): Bucket
+  /** The name of the bucket in the URL or profile, else `default`. */
+  defaultBucket(): string
   /** Somebody who is never shown anything older than what they have written or seen. */
   session(): Session
   /** A session that goes on from `toBytes` of another one. */
@@ -313,15 +380,41 @@ export declare class Bucket {
    */
   getMerged(
     key: Key,
-    resolve: (values: Buffer[]) => Uint8Array | Promise<Uint8Array>,
+    resolve: (values: Buffer[]) => Value | Promise<Value>,
     options?: LevelOptions,
   ): Promise<Entry | null>
   /** Whether a key has a value that has not expired. The value is not sent. */
   exists(key: Key, options?: ReadOptions): Promise<boolean>
   /** Stores a value under a key, in place of what was there. */
-  put(key: Key, value: Uint8Array, options?: WriteOptions): Promise<Written>
+  put(key: Key, value: Value, options?: WriteOptions): Promise<Written>
+  /** As `put`, with the value serialized by `JSON.stringify`. */
+  putJson(key: Key, value: unknown, options?: WriteOptions): Promise<Written>
   /** Removes what is under a key. Removing what is not there is no error. */
   delete(key: Key, options?: DeleteOptions): Promise<Written>
+  /**
+   * Deletes a key, and returns whether it had a value. The answer is exact in a strong bucket.
+   * Elsewhere it is approximate, because it comes from a read before the delete.
+   */
+  remove(key: Key, options?: LevelOptions): Promise<boolean>
+  /**
+   * Deletes every key that starts with a non-empty prefix, and returns how many it found. It is not
+   * atomic: keys written meanwhile may survive. The timeout applies to each page.
+   */
+  deletePrefix(prefix: Key, options?: LevelOptions): Promise<number>
+  /** As `deletePrefix`, for every key of the bucket. The role `client` is enough. */
+  clear(options?: LevelOptions): Promise<number>
+  /**
+   * Adds to a signed 64-bit counter in a strong bucket, and returns its new value. The counter is
+   * stored as decimal text and keeps its expiry. Overflow or another value is `InvalidInput`.
+   */
+  increment(key: Key, by: number | bigint, options?: IncrementOptions): Promise<bigint>
+  /** As `increment`, and also returns when the counter expires. */
+  incrementDetailed(key: Key, by: number | bigint, options?: IncrementOptions): Promise<Count>
+  /**
+   * Acquires the lock `name` in a strong bucket, or rejects with `Conflict` if it is still held
+   * after the timeout. If its holder dies, it is free again after `ttlMs`: 100 ms to 24 hours.
+   */
+  lock(name: Key, ttlMs: number, options?: LockOptions): Promise<Lock>
   /**
    * Gives a value a new time to live without sending it; `null` if there is no value. Without a
    * time it is that of the bucket, and `InvalidInput` if the bucket has none.
@@ -330,12 +423,12 @@ export declare class Bucket {
   /** Stores a value in place of one of this version, in a strong bucket. */
   putIfVersion(
     key: Key,
-    value: Uint8Array,
+    value: Value,
     version: string,
     options?: ConditionOptions,
   ): Promise<Written>
   /** Stores a value under a key that has none, in a strong bucket. */
-  putIfAbsent(key: Key, value: Uint8Array, options?: ConditionOptions): Promise<Written>
+  putIfAbsent(key: Key, value: Value, options?: ConditionOptions): Promise<Written>
   /** Removes a value of this version, in a strong bucket. */
   deleteIfVersion(key: Key, version: string, options?: TimedOptions): Promise<Written>
   /**
@@ -345,7 +438,7 @@ export declare class Bucket {
    */
   update(
     key: Key,
-    change: (value: Buffer | null) => Uint8Array | null | Promise<Uint8Array | null>,
+    change: (value: Buffer | null) => Value | null | Promise<Value | null>,
     options?: ConditionOptions,
   ): Promise<Written | null>
   /** What became of a write of unknown outcome in a strong bucket. */
@@ -358,7 +451,7 @@ export declare class Bucket {
   multiGet(keys: Iterable<Key>, options?: ReadOptions): Promise<(Entry | AnnuletError | null)[]>
   /** Puts many values: what was written or an error for each, in order. */
   multiPut(
-    entries: Iterable<readonly [Key, Uint8Array]>,
+    entries: Iterable<readonly [Key, Value]>,
     options?: TouchOptions,
   ): Promise<(Written | AnnuletError)[]>
   /** Deletes many keys: what was written or an error for each, in order. */

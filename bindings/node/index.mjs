@@ -11,6 +11,7 @@ export const {
   BucketPolicy,
   Client,
   Entry,
+  Lock,
   Scan,
   ScanEntry,
   Session,

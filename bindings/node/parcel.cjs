@@ -58,6 +58,11 @@ class Parcel {
     return this.#part.readDoubleLE(at)
   }
 
+  integer() {
+    const at = this.#pass(8)
+    return this.#part.readBigInt64LE(at)
+  }
+
   /** Short ones share their memory, as Node's own do, and begin where numbers of any kind may. */
   bytes() {
     const length = this.count()

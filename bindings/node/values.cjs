@@ -1,6 +1,15 @@
 'use strict'
 // What users get, read in the order in which the native side writes it (`src/values.rs`).
 
+const { isUtf8 } = require('node:buffer')
+
+/** Decodes a value as UTF-8, without replacing invalid bytes. */
+function decoded(value) {
+  if (value === null) throw new TypeError('the entry has no value: the scan was for keys only')
+  if (!isUtf8(value)) throw new TypeError('the value is not UTF-8 text: use `value` for its bytes')
+  return value.toString()
+}
+
 /** An operation that failed: `code` says what to do, the message is for people. */
 class AnnuletError extends Error {
   constructor(parcel) {
@@ -30,6 +39,14 @@ class Entry {
     this.siblings = count === 0 ? [this.value] : parcel.several(count, bytes)
     this.context = parcel.bytes()
   }
+
+  text() {
+    return decoded(this.value)
+  }
+
+  json() {
+    return JSON.parse(this.text())
+  }
 }
 
 /** A write that was done. */
@@ -51,6 +68,14 @@ class ScanEntry {
     this.version = parcel.ascii()
     this.expiresAtMs = parcel.maybe(number)
     this.isMerged = parcel.flag()
+  }
+
+  text() {
+    return decoded(this.value)
+  }
+
+  json() {
+    return JSON.parse(this.text())
   }
 }
 
@@ -82,6 +107,7 @@ const written = (parcel) => new Written(parcel)
 const policy = (parcel) => new BucketPolicy(parcel)
 const resolved = (parcel) => ({ outcome: parcel.text(), version: parcel.maybe(text) })
 const count = (parcel) => [parcel.text(), parcel.number()]
+const counter = (parcel) => ({ value: parcel.integer(), expiresAtMs: parcel.maybe(number) })
 const page = (parcel) => ({ entries: parcel.list(scanEntry), cursor: parcel.maybe(text) })
 const numberedPage = (parcel) => ({ number: parcel.count(), page: parcel.maybe(page) })
 
@@ -100,6 +126,8 @@ module.exports = {
   /** What reads a result, by what it gives. */
   read: {
     bytes,
+    counter,
+    counterValue: (parcel) => counter(parcel).value,
     counts: list(count),
     entries: each(maybe(entry)),
     entry: maybe(entry),

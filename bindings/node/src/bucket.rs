@@ -3,7 +3,9 @@
 use crate::parcel::Parcel;
 use crate::port::Port;
 use crate::values::{Show, shown};
-use annulet::facade::{self, Get, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions};
+use annulet::facade::{
+    self, Get, IncrementOptions, LockOptions, Put, RawEntry, ReadOptions, ScanOptions, WriteOptions,
+};
 use bytes::Bytes;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
@@ -207,6 +209,62 @@ impl Bucket {
     }
 
     #[napi]
+    pub fn remove(&self, id: u32, key: Key<'_>, level: Option<String>, timeout_ms: Option<f64>) {
+        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        self.port
+            .begin(id, self.bucket.remove(bytes_of(key), options));
+    }
+
+    #[napi]
+    pub fn delete_prefix(
+        &self,
+        id: u32,
+        prefix: Key<'_>,
+        level: Option<String>,
+        timeout_ms: Option<f64>,
+    ) {
+        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        self.port
+            .begin(id, self.bucket.delete_prefix(bytes_of(prefix), options));
+    }
+
+    #[napi]
+    pub fn clear(&self, id: u32, level: Option<String>, timeout_ms: Option<f64>) {
+        let options = writing(level.as_ref(), timeout_ms, (None, None));
+        self.port.begin(id, self.bucket.clear(options));
+    }
+
+    /// Serves `increment` too. `given.cjs` has checked that `by` fits into 64 bits.
+    #[napi]
+    pub fn increment_detailed(
+        &self,
+        id: u32,
+        key: Key<'_>,
+        by: BigInt,
+        ttl_ms: Option<f64>,
+        expires_at_ms: Option<f64>,
+        timeout_ms: Option<f64>,
+        must_exist: bool,
+    ) {
+        let options = IncrementOptions {
+            ttl_ms,
+            expires_at_ms,
+            timeout_ms,
+            must_exist,
+        };
+        let (key, (by, _)) = (bytes_of(key), by.get_i64());
+        self.port
+            .begin(id, self.bucket.increment_detailed(key, by, options));
+    }
+
+    #[napi]
+    pub fn lock(&self, id: u32, name: Key<'_>, ttl_ms: f64, timeout_ms: Option<f64>) {
+        let options = LockOptions { timeout_ms };
+        self.port
+            .begin(id, self.bucket.lock(bytes_of(name), ttl_ms, options));
+    }
+
+    #[napi]
     pub fn touch(
         &self,
         id: u32,
@@ -346,6 +404,7 @@ impl Bucket {
         &self,
         env: &'env Env,
         keys_only: bool,
+        prefix: Option<Key<'_>>,
         page_entries: Option<i64>,
         cursor: Option<String>,
         level: Option<String>,
@@ -357,7 +416,7 @@ impl Bucket {
             cursor,
             level: level.as_deref(),
             timeout_ms,
-            prefix: None,
+            prefix: prefix.map(bytes_of),
         };
         shown(env, self.bucket.scan(options))
     }

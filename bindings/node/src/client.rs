@@ -20,31 +20,47 @@ pub struct Session {
     session: facade::Session,
 }
 
+/// The options of `connect`, which `given.cjs` has checked for their types.
+#[napi(object, object_to_js = false)]
+pub(crate) struct Settings {
+    pub profile: Option<String>,
+    pub url: Option<String>,
+    pub seeds: Option<Vec<String>>,
+    pub ca: Option<String>,
+    pub cert: Option<String>,
+    pub key: Option<String>,
+    pub address_map: Option<Vec<(String, String)>>,
+    pub lazy: bool,
+    pub connect_timeout_ms: Option<f64>,
+    pub timeout_ms: Option<f64>,
+    pub level: Option<String>,
+    pub zone: Option<String>,
+    pub region: Option<String>,
+    pub connections_max: Option<i64>,
+    pub idle_after_ms: Option<f64>,
+    pub check_one_in: Option<i64>,
+}
+
 /// Connects; gives a client.
 #[napi]
-#[allow(clippy::too_many_arguments, reason = "each is an option in JavaScript")]
-pub(crate) fn connect(
-    port: &Port,
-    id: u32,
-    profile: Option<String>,
-    timeout_ms: Option<f64>,
-    level: Option<String>,
-    zone: Option<String>,
-    region: Option<String>,
-    connections_max: Option<i64>,
-    idle_after_ms: Option<f64>,
-    check_one_in: Option<i64>,
-) {
+pub(crate) fn connect(port: &Port, id: u32, settings: Settings) {
     let options = ConnectOptions {
-        profile: profile.map(Into::into),
-        timeout_ms,
-        level,
-        zone,
-        region,
-        connections_max,
-        idle_after_ms,
-        check_one_in,
-        ..ConnectOptions::default()
+        profile: settings.profile.map(Into::into),
+        url: settings.url,
+        seeds: settings.seeds,
+        ca: settings.ca,
+        cert: settings.cert,
+        key: settings.key,
+        address_map: settings.address_map,
+        lazy: settings.lazy,
+        connect_timeout_ms: settings.connect_timeout_ms,
+        timeout_ms: settings.timeout_ms,
+        level: settings.level,
+        zone: settings.zone,
+        region: settings.region,
+        connections_max: settings.connections_max,
+        idle_after_ms: settings.idle_after_ms,
+        check_one_in: settings.check_one_in,
     };
     port.begin(id, facade::Client::connect(options));
 }
@@ -72,6 +88,11 @@ impl Client {
     ) -> Result<Vec<Unknown<'env>>> {
         let bucket = self.client.bucket(&name);
         shown(env, bucket.map(|bucket| Bucket::new(bucket, port)))
+    }
+
+    #[napi]
+    pub fn default_bucket(&self) -> String {
+        self.client.default_bucket()
     }
 
     #[napi]

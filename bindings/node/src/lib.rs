@@ -5,7 +5,7 @@
 //! from here costs: the package around this module makes objects of them.
 //!
 //! # Layout
-//! - [`client`], [`bucket`]: handles, whose calls begin operations
+//! - [`client`], [`bucket`], [`lock`]: handles, whose calls begin operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`port`]: operations that run, and how results reach an event loop, many with one wake-up
 //! - [`values`]: what JavaScript gets, written to a [`parcel`]
@@ -16,6 +16,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod bucket;
 mod client;
+mod lock;
 mod merges;
 mod parcel;
 mod port;

@@ -72,6 +72,11 @@ impl Parcel {
         self.item().extend_from_slice(&number.to_le_bytes());
     }
 
+    /// An integer that JavaScript reads as a `bigint`.
+    pub(crate) fn integer(&mut self, integer: i64) {
+        self.item().extend_from_slice(&integer.to_le_bytes());
+    }
+
     pub(crate) fn bytes(&mut self, bytes: &Bytes) {
         self.count(bytes.len());
         if bytes.len() >= LONG {

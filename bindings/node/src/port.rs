@@ -17,6 +17,21 @@ pub struct Port {
     /// operation that is over to another one, so there are as many as ever ran at once.
     running: Arc<Running>,
     completions: Arc<Completions<Parcel>>,
+    listener: Arc<Listener>,
+}
+
+/// Wakes the event loop. Test runners report a thread-safe function as an open handle even if it is
+/// unreferenced, so there is none while no call is in flight.
+#[derive(Default)]
+struct Listener(Mutex<Option<Wake>>);
+
+type Wake = Box<dyn Fn() + Send>;
+
+impl Listener {
+    /// The function is replaced as a whole, so poisoning needs no handling.
+    fn lock(&self) -> MutexGuard<'_, Option<Wake>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[derive(Default)]
@@ -48,25 +63,41 @@ impl Drop for Running {
 
 #[napi]
 impl Port {
-    /// `deliver` is called, by the event loop, whenever there are results to be taken. It does not
-    /// keep the loop alive.
     #[napi(constructor)]
-    pub fn new(deliver: Function<(), ()>) -> Result<Self> {
+    #[expect(clippy::new_without_default, reason = "only JavaScript makes one")]
+    pub fn new() -> Self {
         // Node cannot fork itself.
         facade::count_forks();
+        let listener = Arc::<Listener>::default();
+        let current = Arc::clone(&listener);
+        let wake = move || current.lock().iter().for_each(|wake| wake());
+        Self {
+            running: Arc::default(),
+            completions: Arc::new(Completions::new(wake)),
+            listener,
+        }
+    }
+
+    /// From now on the event loop calls `deliver` whenever there are results to be taken. It does
+    /// not keep the loop alive. It must be called before an operation begins.
+    #[napi]
+    pub fn listen(&self, deliver: Function<(), ()>) -> Result<()> {
         let deliver = deliver
             .build_threadsafe_function::<()>()
             .callee_handled::<false>()
             .weak::<true>()
             .build()?;
-        let wake = move || {
+        *self.listener.lock() = Some(Box::new(move || {
             // If the loop has ended nobody waits.
             deliver.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        };
-        Ok(Self {
-            running: Arc::default(),
-            completions: Arc::new(Completions::new(wake)),
-        })
+        }));
+        Ok(())
+    }
+
+    /// Undoes `listen`. No operation may be in flight, since its result would wake nobody.
+    #[napi]
+    pub fn unlisten(&self) {
+        *self.listener.lock() = None;
     }
 
     /// Lets everything run that was begun.

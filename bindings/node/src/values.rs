@@ -177,6 +177,20 @@ impl Show for i64 {
     }
 }
 
+impl Show for u64 {
+    /// A number of keys, which stays far below 2^53.
+    fn show(self, parcel: &mut Parcel) {
+        parcel.number(self as f64);
+    }
+}
+
+impl Show for facade::Count {
+    fn show(self, parcel: &mut Parcel) {
+        parcel.integer(self.value);
+        parcel.maybe(self.expires_at_ms, milliseconds);
+    }
+}
+
 impl Show for bool {
     fn show(self, parcel: &mut Parcel) {
         parcel.flag(self);

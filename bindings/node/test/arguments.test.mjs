@@ -33,10 +33,20 @@ test('wrong types are type errors that say what is expected', async () => {
   const wrong = [
     [() => bucket.get(7), /a key must be a string or a Uint8Array, not number/],
     [() => bucket.get(), /not undefined/],
-    [
-      () => bucket.put('k', 'text'),
-      /a value must be a Buffer or a Uint8Array, not string: encode it/,
-    ],
+    [() => bucket.put('k', 7), /a value must be a string, a Buffer or a Uint8Array, not number/],
+    [() => bucket.putJson('k', undefined), /must be representable as JSON, not undefined/],
+    [() => bucket.putJson('k', 1n), /BigInt/],
+    [() => bucket.increment('k'), /an amount must be an integer, not undefined/],
+    [() => bucket.increment('k', '1'), /an amount must be an integer, not string/],
+    [() => bucket.increment('k', 2 ** 53), RangeError, /an amount must be an integer/],
+    [() => bucket.increment('k', 2n ** 63n), RangeError, /a signed 64-bit integer/],
+    [() => bucket.lock('k'), /ttlMs must be a number, not undefined/],
+    [() => bucket.deletePrefix(), /must be a string or a Uint8Array, not undefined/],
+    [() => bucket.clear('prefix'), /options must be an object, not string/],
+    [() => bucket.clear({ prefix: 'k' }), /unknown option `prefix`/],
+    [() => connect({ seeds: 'a:1' }), /seeds must be an array of strings, not string/],
+    [() => connect({ addressMap: ['a:1'] }), /must be an \[advertised, dial\] pair/],
+    [() => connect({ addressMap: { 'a:1': 2 } }), /an address must be a string, not number/],
     [() => bucket.put('k', null), /not null/],
     [() => bucket.put('k', [1, 2]), /not Array/],
     [
@@ -56,7 +66,7 @@ test('wrong types are type errors that say what is expected', async () => {
     [() => bucket.putIfVersion('k', Buffer.from('v')), /a version must be a string/],
     [() => bucket.update('k', 'v'), /change must be a function/],
     [() => bucket.multiGet('key'), /keys must be an array/],
-    [() => bucket.put('k', new Proxy(new Uint8Array(1), {})), /a value must be a Buffer/],
+    [() => bucket.put('k', new Proxy(new Uint8Array(1), {})), /a value must be a string/],
     [
       () => bucket.get(Object.setPrototypeOf(new Float64Array(1), Uint8Array.prototype)),
       /a key must be/,
@@ -160,6 +170,15 @@ test('text that has no UTF-8 is refused wherever text goes in', async () => {
     (half) => bucket.getMerged(half, () => stored),
     (half) => bucket.exists(half),
     (half) => bucket.put(half, stored),
+    (half) => bucket.put('k', half),
+    (half) => bucket.multiPut([['k', half]]),
+    (half) => bucket.remove(half),
+    (half) => bucket.deletePrefix(half),
+    (half) => bucket.increment(half, 1),
+    (half) => bucket.lock(half, 1_000),
+    async (half) => bucket.scan({ prefix: half }),
+    (half) => connect({ url: half }),
+    (half) => connect({ seeds: [half] }),
     (half) => bucket.delete(half),
     (half) => bucket.touch(half),
     (half) => bucket.putIfVersion(half, stored, 'v'),
@@ -230,11 +249,12 @@ const ODD = [
 ]
 const OPTIONS = [
   'level', 'timeoutMs', 'stale', 'ttlMs', 'expiresAtMs', 'context', 'pageEntries', 'cursor', 'mode',
-  'replicas', 'durability', 'readLevel', 'writeLevel', 'merge', 'signal', 'nothing',
+  'replicas', 'durability', 'readLevel', 'writeLevel', 'merge', 'signal', 'nothing', 'prefix',
+  'mustExist',
 ]
 const SETTINGS = [
   'profile', 'timeoutMs', 'level', 'zone', 'region', 'connectionsMax', 'idleAfterMs', 'checkOneIn',
-  'signal',
+  'signal', 'url', 'seeds', 'ca', 'cert', 'key', 'addressMap', 'lazy', 'connectTimeoutMs',
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',

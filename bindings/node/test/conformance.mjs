@@ -58,6 +58,7 @@ class Runner {
     this.clients = new Map()
     this.sessions = new Map()
     this.saved = new Map()
+    this.locks = new Map()
   }
 
   async step(step) {
@@ -140,7 +141,14 @@ class Runner {
 
   connect(step) {
     const names = ['timeout_ms', 'level', 'zone', 'region', 'connections_max', 'idle_after_ms']
-    const options = this.options(step, ...names, 'check_one_in')
+    const options = this.options(step, ...names, 'check_one_in', 'lazy', 'connect_timeout_ms')
+    const expand = (given) =>
+      Array.isArray(given)
+        ? given.map(expand)
+        : given?.replace(/{(\w+)}/g, (_, name) => this.scene.settings[name])
+    for (const name of ['url', 'seeds', 'ca', 'cert', 'key', 'address_map']) {
+      options[camel(name)] = expand(step[name])
+    }
     return connect({ ...options, profile: this.scene.profiles[step.profile] })
   }
 
@@ -155,6 +163,12 @@ class Runner {
         return client.close()
       case 'statistics':
         return client.statistics()
+      case 'default_bucket':
+        return { name: client.defaultBucket() }
+      case 'is_held':
+        return this.locks.get(step.lock).isHeld
+      case 'release':
+        return this.locks.get(step.lock).release()
       case 'signal':
         send(this.scene.servers[step.server], step.signal)
         return undefined
@@ -197,8 +211,10 @@ class Runner {
   async inBucket(step, bucket) {
     const names = ['level', 'timeout_ms', 'stale', 'ttl_ms', 'expires_at_ms', 'context']
     if (step.do === 'scan') return this.scan(step, bucket)
+    const options = this.options(step, ...names, 'must_exist')
+    const primitive = await this.primitive(step, bucket, options)
+    if (primitive !== undefined) return primitive
     const call = bucket[camel(step.do)].bind(bucket)
-    const options = this.options(step, ...names)
     if (step.do === 'multi_put') return call(this.entries(step), options)
     if (step.keys !== undefined) {
       return call(
@@ -221,8 +237,40 @@ class Runner {
     return call(...given, options)
   }
 
+  /** The steps for counters, locks, bulk deletes, text and JSON; `undefined` for any other. */
+  async primitive(step, bucket, options) {
+    const key = step.key === undefined ? undefined : this.key(step, step.key)
+    switch (step.do) {
+      case 'increment':
+        return { count: String(await bucket.increment(key, step.by, options)) }
+      case 'increment_detailed': {
+        const { value, expiresAtMs } = await bucket.incrementDetailed(key, step.by, options)
+        return { count: String(value), expiresAtMs }
+      }
+      case 'lock': {
+        const lock = await bucket.lock(key, step.ttl_ms, this.options(step, 'timeout_ms'))
+        const highestToken = [...this.locks.values()].every(({ token }) => token < lock.token)
+        this.locks.set(step.lock, lock)
+        return { highestToken }
+      }
+      case 'delete_prefix':
+        return { deleted: await bucket.deletePrefix(this.key(step, step.prefix), options) }
+      case 'clear':
+        return { deleted: await bucket.clear(options) }
+      case 'put_json':
+        return bucket.putJson(key, step.json, options)
+      case 'get_text':
+        return { text: (await bucket.get(key, options)).text() }
+      case 'get_json':
+        return { json: (await bucket.get(key, options)).json().map(written) }
+      default:
+        return undefined
+    }
+  }
+
   async scan(step, bucket) {
     const options = this.options(step, 'page_entries', 'cursor', 'level', 'timeout_ms')
+    if (step.prefix !== undefined) options.prefix = this.key(step, step.prefix)
     const scan = step.values ? bucket.scanEntries(options) : bucket.scan(options)
     const most = step.pages === undefined ? Infinity : step.count
     const found = []
@@ -255,6 +303,7 @@ export function testCases({ test, after }, scene, cases, run) {
       }
       runner.case = number
       runner.saved.clear()
+      runner.locks.clear()
       for (const step of steps) {
         try {
           await runner.step(step)

@@ -33,14 +33,19 @@ function declared(name) {
 /** What comes before the options. */
 const BEFORE = {
   buckets: [],
+  clear: [],
   deleteIfVersion: ['k', 'v'],
   getMerged: ['k', () => Buffer.alloc(0)],
+  increment: ['k', 1],
+  incrementDetailed: ['k', 1],
+  lock: ['k', 1_000],
   multiDelete: [[]],
   multiGet: [[]],
   multiPut: [[]],
   put: ['k', Buffer.alloc(0)],
   putIfAbsent: ['k', Buffer.alloc(0)],
   putIfVersion: ['k', Buffer.alloc(0), 'v'],
+  putJson: ['k', null],
   resolve: ['k', 'name'],
   scan: [],
   scanEntries: [],
@@ -89,7 +94,7 @@ test('options that are not given are left to the core', () => {
   const all = new Set([...interfaces.values()].flatMap((names) => [...names]))
   assert.ok(all.size > 15, `${all.size}`)
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
-  assert.deepEqual(made, [['stale', false]])
+  assert.deepEqual(Object.fromEntries(made), { lazy: false, mustExist: false, stale: false })
 })
 
 test('what the types need is named for whoever compiles, and asked of nobody else', () => {

@@ -38,8 +38,16 @@ export async function carts(signal: AbortSignal): Promise<void> {
     if (error instanceof AnnuletError && error.code === 'Unavailable' && error.retryable) return
     throw error
   }
-  // @ts-expect-error: a value is bytes
   await carts.put('k', 'text')
+  await carts.putJson('k', { items: 1 }, { ttlMs: 5 })
+  entry?.json<{ items: number }>().items.toFixed(entry.text().length)
+  const count: bigint = await carts.increment('n', 1, { mustExist: true })
+  await using lock = await carts.lock('job', 10_000, { timeoutMs: 0, signal })
+  if (lock.isHeld && lock.token > count) await carts.deletePrefix('user:')
+  await connect({ seeds: ['a:1'], addressMap: { 'a:1': 'b:2' }, lazy: true })
+  await connect({ url: 'annulet://a:1', addressMap: new Map([['a:1', 'b:2']]) })
+  // @ts-expect-error: a value is bytes or text
+  await carts.put('k', 7)
   // @ts-expect-error: a change that forgets to give the new value
   await carts.update('n', () => {})
   // @ts-expect-error: a misspelt level

@@ -1,0 +1,106 @@
+// @ts-check
+'use strict'
+// A store for express-rate-limit. express-rate-limit.d.ts documents it.
+
+const { flag } = require('./given.cjs')
+const { Connection, asObject, prefixOf, refuseSiblings } = require('./store.cjs')
+
+/** @import { AnnuletError, Bucket, Mode } from './index.js' */
+
+/** The window until `init` is called: express-rate-limit's default. */
+const WINDOW_MS_DEFAULT = 60_000
+
+class RateLimitStore {
+  #connection
+  #windowMs = WINDOW_MS_DEFAULT
+
+  /** @param {import('./express-rate-limit.js').RateLimitStoreOptions} [options] */
+  constructor(options = {}) {
+    const { namespace, approximate, ...rest } = asObject(options)
+    const refusal = flag('approximate', approximate) ? refuseSiblings : refuseInexact
+    this.#connection = new Connection(rest, refusal)
+    this.prefix = prefixOf('rate-limit', namespace)
+  }
+
+  /** @param {{ windowMs: number }} options */
+  init({ windowMs }) {
+    this.#windowMs = windowMs
+  }
+
+  /** @param {string} key */
+  async get(key) {
+    const entry = await (await this.#connection.bucket()).get(this.prefix + key)
+    return entry === null ? undefined : info(Number(entry.text()), entry.expiresAtMs)
+  }
+
+  /** @param {string} key */
+  async increment(key) {
+    const { bucket, mode } = await this.#connection.open()
+    const { value, expiresAtMs } =
+      mode === 'strong'
+        ? await bucket.incrementDetailed(this.prefix + key, 1, { ttlMs: this.#windowMs })
+        : await this.#addApproximately(bucket, key, 1)
+    // A decrement that arrives after a reset can take the count below zero.
+    return info(Math.max(1, Number(value)), expiresAtMs)
+  }
+
+  /** @param {string} key */
+  async decrement(key) {
+    const { bucket, mode } = await this.#connection.open()
+    try {
+      if (mode === 'strong') await bucket.increment(this.prefix + key, -1, { mustExist: true })
+      else await this.#addApproximately(bucket, key, -1)
+    } catch (error) {
+      // A conflict means that the window is over.
+      if (/** @type {AnnuletError} */ (error).code !== 'Conflict') throw error
+    }
+  }
+
+  /** @param {string} key */
+  async resetKey(key) {
+    await (await this.#connection.bucket()).delete(this.prefix + key)
+  }
+
+  async resetAll() {
+    await (await this.#connection.bucket()).deletePrefix(this.prefix)
+  }
+
+  shutdown() {
+    return this.#connection.close()
+  }
+
+  /**
+   * A read and a write, between which other requests' counts can be lost.
+   *
+   * @param {Bucket} bucket
+   * @param {string} key
+   * @param {number} by
+   */
+  async #addApproximately(bucket, key, by) {
+    const entry = await bucket.get(this.prefix + key)
+    const value = Number(entry?.text() ?? 0) + by
+    const expiresAtMs = entry?.expiresAtMs ?? Date.now() + this.#windowMs
+    if (value >= 0) await bucket.put(this.prefix + key, String(value), { expiresAtMs })
+    return { value, expiresAtMs }
+  }
+}
+
+/**
+ * @param {number} totalHits
+ * @param {number | null} expiresAtMs
+ */
+function info(totalHits, expiresAtMs) {
+  return { totalHits, resetTime: expiresAtMs === null ? undefined : new Date(expiresAtMs) }
+}
+
+/** @param {Mode} mode */
+function refuseInexact(mode) {
+  if (mode === 'strong') return undefined
+  return (
+    'in which concurrent requests cannot be counted exactly: create a bucket with ' +
+    '`annulet bucket create NAME --mode strong` and pass it as `bucket`, or pass ' +
+    '`approximate: true` with an lww bucket'
+  )
+}
+
+module.exports = { RateLimitStore }

@@ -1,0 +1,39 @@
+import type { StoreOptions } from './store.js'
+
+export interface RateLimitStoreOptions extends StoreOptions {
+  /** Separates the counters of limiters that share a bucket. */
+  namespace?: string | undefined
+  /**
+   * Allows an `lww` bucket. Concurrent requests then overwrite each other's counts, so a burst can
+   * exceed the limit. In a `strong` bucket counting stays exact.
+   */
+  approximate?: boolean | undefined
+}
+
+export interface RateLimitInfo {
+  totalHits: number
+  resetTime: Date | undefined
+}
+
+/**
+ * A store for express-rate-limit that counts exactly across processes, in a `strong` bucket.
+ *
+ * ```js
+ * app.use(rateLimit({ limit: 100, store: new RateLimitStore({ bucket: 'limits' }) }))
+ * ```
+ */
+export declare class RateLimitStore {
+  constructor(options?: RateLimitStoreOptions)
+  /** The start of this limiter's keys. */
+  readonly prefix: string
+  /** express-rate-limit calls this. */
+  init(options: { windowMs: number }): void
+  get(key: string): Promise<RateLimitInfo | undefined>
+  increment(key: string): Promise<RateLimitInfo>
+  decrement(key: string): Promise<void>
+  resetKey(key: string): Promise<void>
+  /** Deletes the counters of this namespace. It is not atomic. */
+  resetAll(): Promise<void>
+  /** Closes the client, unless it was passed in. */
+  shutdown(): Promise<void>
+}

@@ -1,0 +1,27 @@
+import type { StoreOptions } from './store.js'
+
+export interface SessionStoreOptions extends StoreOptions {
+  /** Separates the sessions of applications that share a bucket. */
+  namespace?: string | undefined
+  /** How long a session without a cookie expiry outlives its last request. The default is a day. */
+  ttlMs?: number | undefined
+}
+
+/** The optional methods of an express-session store, which this one has, and `close`. */
+export type SessionStore<Store> = Store &
+  Required<Pick<Store, keyof Store & ('touch' | 'all' | 'length' | 'clear')>> & {
+    /** Closes the client, unless it was passed in. */
+    close(): Promise<void>
+  }
+
+/**
+ * Creates a store for express-session, whose module is the first argument.
+ *
+ * ```js
+ * app.use(session({ store: sessionStore(session), secret }))
+ * ```
+ */
+export declare function sessionStore<Store>(
+  session: { Store: abstract new () => Store },
+  options?: SessionStoreOptions,
+): SessionStore<Store>

@@ -1,0 +1,38 @@
+//! A held lock.
+
+use crate::parcel::Parcel;
+use crate::port::Port;
+use crate::values::Show;
+use annulet::facade;
+use napi_derive::napi;
+
+/// A held lock. The garbage collector releases it, so `lock.cjs` keeps it reachable.
+#[napi]
+pub struct Lock {
+    lock: facade::Lock,
+}
+
+impl Show for facade::Lock {
+    fn show(self, parcel: &mut Parcel) {
+        parcel.handle(Lock { lock: self });
+    }
+}
+
+#[napi]
+impl Lock {
+    /// A `bigint` in JavaScript.
+    #[napi]
+    pub fn token(&self) -> u64 {
+        self.lock.token()
+    }
+
+    #[napi]
+    pub fn is_held(&self) -> bool {
+        self.lock.is_held()
+    }
+
+    #[napi]
+    pub fn release(&self, port: &Port, id: u32) {
+        port.begin(id, self.lock.release());
+    }
+}

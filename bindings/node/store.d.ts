@@ -1,0 +1,12 @@
+import type { Client, ConnectOptions } from './index.js'
+
+/**
+ * The options that all adapters share. Without `client`, an adapter connects a client of its own at
+ * its first call, with the options of `connect`.
+ */
+export interface StoreOptions extends Omit<ConnectOptions, 'lazy' | 'signal'> {
+  /** A client to share. The adapter does not close it, and takes no options of `connect`. */
+  client?: Client | undefined
+  /** An `lww` or `strong` bucket. The default is the client's `defaultBucket()`. */
+  bucket?: string | undefined
+}

@@ -1,0 +1,193 @@
+// The express-session and express-rate-limit stores, over HTTP.
+
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { after, before, test } from 'node:test'
+import { promisify } from 'node:util'
+import { connect } from 'annulet'
+import { RateLimitStore } from 'annulet/express-rate-limit'
+import { sessionStore } from 'annulet/express-session'
+import express from 'express'
+import { rateLimit } from 'express-rate-limit'
+import session from 'express-session'
+import { scene } from '../scene.mjs'
+import { here, serve, startExample, visitor, waitFor } from './site.mjs'
+
+const HOUR_MS = 3_600_000
+let client
+before(async () => {
+  client = await connect({ timeoutMs: 30_000 })
+  await client.createBucket('limits', { mode: 'strong' })
+})
+after(() => client.close())
+
+/** Serves a site that shows its errors. */
+function site(t, middleware) {
+  const app = express().use(middleware)
+  app.get('/', (request, response) => response.send(request.session?.name ?? 'nobody'))
+  app.get('/fail', (_request, response) => response.sendStatus(400))
+  app.post('/login', (request, response) => response.send((request.session.name = 'Zoë')))
+  app.post('/logout', (request, response) => request.session.destroy(() => response.send('bye')))
+  // eslint-disable-next-line no-unused-vars -- Express recognizes error handlers by their arity.
+  app.use((error, _request, response, _next) => response.status(500).send(error.message))
+  return serve(t, app)
+}
+
+async function sessionSite(t, options, cookie) {
+  const store = sessionStore(session, { client, ...options })
+  const settings = { store, cookie, secret: 'secret', resave: false, saveUninitialized: false }
+  const call = (name) => promisify(store[name])()
+  return { base: await site(t, session(settings)), call }
+}
+
+for (const bucket of ['plain', 'strong']) {
+  test(`a login in bucket ${bucket} is shared by sites until the logout`, async (t) => {
+    const options = { bucket, namespace: 'shared' }
+    const [one, two] = [await sessionSite(t, options), await sessionSite(t, options)]
+    const other = await sessionSite(t, { bucket, namespace: 'shared:other' })
+    const visit = visitor()
+    await visit(`${one.base}/login`, {})
+    assert.deepEqual(await visit(two.base), [200, 'Zoë'])
+    assert.deepEqual(await visitor()(two.base), [200, 'nobody'])
+    assert.deepEqual(await visitor(visit.cookie)(other.base), [200, 'nobody'])
+    await visit(`${two.base}/logout`, {})
+    assert.deepEqual(await visit(one.base), [200, 'nobody'])
+  })
+
+  for (const [name, options, cookie] of [
+    ['its cookie', {}, { maxAge: HOUR_MS }],
+    ['ttlMs', { ttlMs: HOUR_MS }, {}],
+  ]) {
+    test(`a session in bucket ${bucket} lasts as ${name} says from its last use`, async (t) => {
+      const namespace = `renewed-${name.length}`
+      const { base, call } = await sessionSite(t, { bucket, namespace, ...options }, cookie)
+      const visit = visitor()
+      await visit(`${base}/login`, {})
+      const [id] = Object.keys(await call('all'))
+      const read = () => client.bucket(bucket).get(`session:${namespace}:${id}`)
+      const first = await read()
+      assert.ok(Math.abs(first.expiresAtMs - Date.now() - HOUR_MS) < 60_000)
+      await waitFor('a renewal', async () => {
+        await visit(base)
+        return (await read()).expiresAtMs > first.expiresAtMs
+      })
+      assert.equal((await read()).text(), first.text())
+    })
+  }
+}
+
+test('the servers expire a session', async (t) => {
+  const options = { bucket: 'plain', namespace: 'short', ttlMs: 200 }
+  const { base, call } = await sessionSite(t, options)
+  const visit = visitor()
+  assert.deepEqual(await visit(`${base}/login`, {}), [200, 'Zoë'])
+  await waitFor('the expiry', async () => (await call('length')) === 0)
+  assert.deepEqual(await visit(base), [200, 'nobody'])
+})
+
+test('sessions are listed, counted and cleared', async (t) => {
+  const { base, call } = await sessionSite(t, { bucket: 'plain', namespace: 'listed' })
+  const visits = [visitor(), visitor()]
+  for (const visit of visits) await visit(`${base}/login`, {})
+  assert.deepEqual(Object.values(await call('all')).map(({ name }) => name), ['Zoë', 'Zoë'])
+  assert.equal(await call('length'), 2)
+  await call('clear')
+  assert.deepEqual(await visits[0](base), [200, 'nobody'])
+})
+
+test('an unreachable cluster is an error, not a logout', async (t) => {
+  const visit = visitor()
+  await visit(`${(await sessionSite(t, {})).base}/login`, {})
+  const options = { client: undefined, profile: scene.profiles.unreachable, timeoutMs: 200 }
+  const [status] = await visit((await sessionSite(t, options)).base)
+  assert.equal(status, 500)
+})
+
+function limitedSite(t, options, settings) {
+  const store = new RateLimitStore({ client, bucket: 'limits', ...options })
+  return site(t, rateLimit({ store, windowMs: HOUR_MS, ...settings }))
+}
+
+test('a burst on several sites gets exactly the limit', async (t) => {
+  const options = { client: undefined, namespace: 'burst', timeoutMs: 30_000 }
+  const bases = await Promise.all([0, 1, 2].map(() => limitedSite(t, options, { limit: 50 })))
+  const requests = Array.from({ length: 120 }, (_, index) => visitor()(bases[index % 3]))
+  const statuses = (await Promise.all(requests)).map(([status]) => status).sort()
+  assert.deepEqual(statuses, [...Array(50).fill(200), ...Array(70).fill(429)])
+})
+
+test('a refused visitor is told when to retry, and other limiters are unaffected', async (t) => {
+  const base = await limitedSite(t, { namespace: 'retry' }, { limit: 1 })
+  const other = await limitedSite(t, { namespace: 'retry:other' }, { limit: 1 })
+  const visit = visitor()
+  assert.deepEqual([(await visit(base))[0], (await visit(base))[0]], [200, 429])
+  assert.ok(Math.abs(visit.headers.get('retry-after') - HOUR_MS / 1000) < 60)
+  assert.equal((await visit(other))[0], 200)
+})
+
+test('refused requests do not extend the window', async (t) => {
+  const base = await limitedSite(t, { namespace: 'window' }, { limit: 1, windowMs: 1_000 })
+  const visit = visitor()
+  await waitFor('a refusal', async () => (await visit(base))[0] === 429)
+  await waitFor('the next window', async () => (await visit(base))[0] === 200)
+})
+
+test('a skipped request is taken off the count', async (t) => {
+  const base = await limitedSite(t, { namespace: 'skip' }, { limit: 1, skipFailedRequests: true })
+  const visit = visitor()
+  assert.equal((await visit(`${base}/fail`))[0], 400)
+  const count = async () => (await client.bucket('limits').get('rate-limit:skip:127.0.0.1')).text()
+  await waitFor('the decrement', async () => (await count()) === '0')
+  assert.equal((await visit(base))[0], 200)
+})
+
+test('an lww bucket fails requests with the fix, unless counts may be approximate', async (t) => {
+  const visit = visitor()
+  const [status, text] = await visit(await limitedSite(t, { bucket: 'plain' }, { limit: 1 }))
+  assert.equal(status, 500)
+  assert.match(text, /--mode strong.*approximate: true/)
+  const base = await limitedSite(t, { bucket: 'plain', approximate: true }, { limit: 1 })
+  assert.deepEqual([(await visit(base))[0], (await visit(base))[0]], [200, 429])
+})
+
+test('the example keeps a login across its restart, and exits by itself', async (t) => {
+  const visit = visitor()
+  const first = await startExample(t, { NODE_ENV: 'test' })
+  assert.deepEqual(await visit(first.base), [401, 'who are you?'])
+  assert.equal((await visit(`${first.base}/login`, {}))[0], 400)
+  assert.equal((await visit(`${first.base}/login`, { name: 'Ada'.repeat(5_000) }))[0], 413)
+  assert.deepEqual(await visit(`${first.base}/login`, { name: '<b>Ada' }), [200, 'welcome'])
+  assert.equal(await first.stop(), 0)
+  const { base } = await startExample(t)
+  assert.deepEqual(await visit(base), [200, 'hello <b>Ada'])
+  assert.match(visit.headers.get('content-type'), /^text\/plain/)
+  assert.deepEqual(await visit(`${base}/logout`, {}), [200, 'goodbye'])
+  assert.deepEqual(await visit(base), [401, 'who are you?'])
+})
+
+test("the README's adapter examples run", async () => {
+  const readme = readFileSync(new URL('../../README.md', here), 'utf8')
+  const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
+  const examples = blocks.filter((block) => block.includes("from 'annulet/"))
+  assert.equal(examples.length, 3)
+  for (const example of examples) {
+    const script = `
+      import express from 'express'
+      const app = express()
+      ${example}
+      app.get('/', (request, response) => {
+        if (request.session) request.session.seen = true
+        response.send('ok')
+      })
+      const server = app.listen(0, '127.0.0.1', async () => {
+        console.log(await (await fetch('http://127.0.0.1:' + server.address().port)).text())
+        server.close().closeAllConnections()
+      })
+    `
+    const options = { cwd: here, env: { ...process.env, SECRET: 'secret' }, timeout: 60_000 }
+    const args = ['--input-type=module', '--eval', script]
+    const printed = await promisify(execFile)(process.execPath, args, options)
+    assert.deepEqual({ ...printed }, { stdout: 'ok\n', stderr: '' })
+  }
+})

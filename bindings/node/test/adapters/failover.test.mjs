@@ -1,0 +1,102 @@
+// The example site, in several processes, while each server in turn is killed and restarted.
+
+import assert from 'node:assert/strict'
+import { appendFileSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { connect } from 'annulet'
+import { scene } from '../scene.mjs'
+import { start, startExample, visitor, waitFor } from './site.mjs'
+
+const [annulet] = scene.move
+const SITES = 3
+const VISITORS = 12
+/** Above what the visitors send during the failures, so that it is reached after them. */
+const LIMIT = 1_400
+/** Requests of each visitor while a server is killed, and again while it restarts. */
+const REQUESTS = 15
+
+const directory = mkdtempSync(join(tmpdir(), 'annulet-failover-'))
+after(() => rmSync(directory, { recursive: true }))
+
+/** Creates a cluster with `annulet dev`, and returns its servers as processes of this test. */
+async function startCluster(t) {
+  const dev = await start(t, [annulet, 'dev', '--port', '0', '--dir', directory], /^ready /)
+  const profile = join(directory, 'profile.toml')
+  // Far above what a busy machine needs, since no request may fail.
+  appendFileSync(profile, 'timeout_ms = 30000\n')
+  const client = await connect({ profile })
+  t.after(() => client.close())
+  await client.createBucket('limits', { mode: 'strong' })
+  await dev.stop()
+  const serve = (node) => {
+    const config = join(directory, `node-${node + 1}`, 'server.toml')
+    const stdio = ['ignore', 'pipe', 'ignore']
+    return start(t, [annulet, 'serve', '--config', config], /^listening/, { stdio })
+  }
+  const servers = await Promise.all([0, 1, 2].map(serve))
+  const write = () => client.bucket('default').put('probe', 'v', { level: 'all' })
+  const allUp = () => waitFor('all servers', () => write().then(Boolean, () => false))
+  await allUp()
+  return { profile, client, servers, serve, allUp }
+}
+
+test('logins and an exact rate limit survive killed servers', { timeout: 600_000 }, async (t) => {
+  const { profile, client, servers, serve, allUp } = await startCluster(t)
+  const variables = { ANNULET_PROFILE: profile, LIMIT: String(LIMIT) }
+  const sites = await Promise.all(Array.from({ length: SITES }, () => startExample(t, variables)))
+  const visits = Array.from({ length: VISITORS }, () => visitor())
+  let [sent, allowed] = [0, 0]
+
+  /** Sends a request to the next site. It must get this text, or be over the limit. */
+  async function request(visit, path, form, expected) {
+    const [status, text] = await visit(sites[sent++ % SITES].base + path, form)
+    if (status === 429) return
+    assert.deepEqual([status, text], [200, expected])
+    allowed += 1
+  }
+  const login = (visit, name) => request(visit, '/login', { name }, 'welcome')
+  const greet = (visit, name) => request(visit, '/', undefined, `hello ${name}`)
+
+  /** Runs `event` in the middle of traffic, which includes a new login. */
+  function during(event) {
+    return Promise.all(
+      visits.map(async (visit, index) => {
+        let running
+        for (let turn = 0; turn < REQUESTS; turn++) {
+          if (index === 0 && turn === 5) running = event()
+          await greet(visit, index)
+        }
+        const newcomer = visitor()
+        await login(newcomer, 'new')
+        await greet(newcomer, 'new')
+        await running
+      }),
+    )
+  }
+
+  await Promise.all(visits.map(login))
+  for (const node of servers.keys()) {
+    await during(() => servers[node].stop('SIGKILL'))
+    await during(async () => (servers[node] = await serve(node)))
+    await allUp()
+  }
+  assert.equal(allowed, sent, 'a request was refused below the limit')
+
+  await Promise.all(
+    visits.map(async (visit, index) => {
+      while (sent < LIMIT - 5 * VISITORS) await greet(visit, index)
+    }),
+  )
+  // The limit itself is reached as a server dies.
+  await Promise.all([
+    servers[0].stop('SIGKILL'),
+    ...visits.map(async (visit, index) => {
+      while (sent < LIMIT + 10 * VISITORS) await greet(visit, index)
+    }),
+  ])
+  assert.equal(allowed, LIMIT)
+  const counter = await client.bucket('limits').get('rate-limit::127.0.0.1')
+  assert.equal(Number(counter.text()), sent)
+})

@@ -1,0 +1,24 @@
+// The adapters fit their frameworks' types. `tsc` checks this file, and nothing runs it.
+
+import { connect } from 'annulet'
+import { RateLimitStore } from 'annulet/express-rate-limit'
+import { sessionStore } from 'annulet/express-session'
+import { KeyvStore } from 'annulet/keyv'
+import { rateLimit } from 'express-rate-limit'
+import session from 'express-session'
+import Keyv, { type KeyvStoreAdapter } from 'keyv'
+
+const adapter: KeyvStoreAdapter = new KeyvStore({ url: 'annulet://kv-1:7400/cache' })
+new Keyv<number>(adapter, { namespace: 'pages' })
+
+const store = sessionStore(session, { client: await connect(), ttlMs: 60_000 })
+session({ store, secret: 'secret' })
+store.length((_error, count) => count?.toFixed())
+await store.close()
+
+rateLimit({ store: new RateLimitStore({ bucket: 'limits', approximate: true }) })
+
+// @ts-expect-error: a misspelt option
+new RateLimitStore({ buckett: 'limits' })
+// @ts-expect-error: the module is missing
+sessionStore({ bucket: 'sessions' })

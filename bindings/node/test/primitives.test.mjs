@@ -1,0 +1,103 @@
+// What is particular to Node in counters, locks, text and JSON.
+
+import assert from 'node:assert/strict'
+import { createRequire } from 'node:module'
+import { after, before, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { connect } from 'annulet'
+import { profile, runScript } from './scene.mjs'
+
+const patient = { timeoutMs: 30_000 }
+let client, plain, strong
+before(async () => {
+  client = await connect({ profile, ...patient })
+  plain = client.bucket('plain')
+  strong = client.bucket('strong')
+})
+after(() => client.close())
+
+test('a counter keeps all 64 bits', async () => {
+  const [least, most] = [-(2n ** 63n), 2n ** 63n - 1n]
+  assert.equal(await strong.increment('wide', least), least)
+  assert.equal(await strong.increment('wide', most), -1n)
+  assert.equal(await strong.increment('wide', Number.MAX_SAFE_INTEGER), 2n ** 53n - 2n)
+  const count = await strong.incrementDetailed('wide', 3)
+  assert.deepEqual(count, { value: 2n ** 53n + 1n, expiresAtMs: null })
+  assert.equal((await strong.get('wide')).text(), '9007199254740993')
+})
+
+test('concurrent increments each get their own value', async () => {
+  const calls = Array.from({ length: 200 }, () => strong.increment('each', 1))
+  const values = (await Promise.all(calls)).map(Number).sort((a, b) => a - b)
+  assert.deepEqual(values, Array.from(calls.keys(), (index) => index + 1))
+})
+
+test('every call that takes a value takes text', async () => {
+  const text = async (bucket) => (await bucket.get('text')).text()
+  await plain.multiPut([['text', '\ufeffgrüße 😀']])
+  assert.equal(await text(plain), '\ufeffgrüße 😀')
+  const { version } = await strong.putIfAbsent('text', 'a')
+  await strong.putIfVersion('text', 'b', version)
+  await strong.update('text', (old) => `${old}c`)
+  assert.equal(await text(strong), 'bc')
+  await strong.update('text', () => '')
+  assert.equal(await text(strong), '')
+  const carts = client.bucket('carts')
+  for (const value of ['a', 'b']) await carts.put('text', value)
+  assert.equal((await carts.getMerged('text', (all) => all.sort().join('+'))).text(), 'a+b')
+})
+
+test('entries of reads and scans decode text and JSON, and never replace bytes', async () => {
+  await plain.putJson('decoded/json', { list: [1, null, '\ud800'] })
+  await plain.put('decoded/text', 'not JSON')
+  await plain.put('decoded/bytes', Uint8Array.of(0xff))
+  const scanned = async (prefix) => (await plain.scanEntries({ prefix }).next()).value
+  for (const read of [(key) => plain.get(key), scanned]) {
+    assert.deepEqual((await read('decoded/json')).json(), { list: [1, null, '\ud800'] })
+    const [text, bytes] = [await read('decoded/text'), await read('decoded/bytes')]
+    assert.throws(() => text.json(), SyntaxError)
+    assert.throws(() => bytes.text(), { name: 'TypeError', message: /not UTF-8/ })
+  }
+})
+
+test('await using releases a lock, whose token is a bigint', async () => {
+  const lock = await strong.lock('disposed', 60_000)
+  assert.equal(typeof lock.token, 'bigint')
+  await lock[Symbol.asyncDispose]()
+  assert.equal(lock.isHeld, false)
+  assert.equal(await strong.exists('disposed'), false)
+})
+
+test('a lock stays held when the program no longer refers to it', async () => {
+  await strong.lock('forgotten', 60_000)
+  setFlagsFromString('--expose-gc')
+  for (let round = 0; round < 3; round++) {
+    await setImmediate()
+    runInNewContext('gc')()
+  }
+  await assert.rejects(strong.lock('forgotten', 60_000, { timeoutMs: 200 }), { code: 'Conflict' })
+})
+
+test('a lock that is granted as its call is aborted is released', async (t) => {
+  const { Port } = createRequire(import.meta.url)('../native.cjs')
+  const [controller, { take }] = [new AbortController(), Port.prototype]
+  const abortFirst = function () {
+    controller.abort()
+    return take.call(this)
+  }
+  t.mock.method(Port.prototype, 'take', abortFirst, { times: 1 })
+  const { signal } = controller
+  await assert.rejects(strong.lock('aborted', 600_000, { signal }), { name: 'AbortError' })
+  await (await strong.lock('aborted', 60_000, patient)).release()
+})
+
+test('a held lock does not keep the process alive', async () => {
+  const script = `
+    import { connect } from 'annulet'
+    const client = await connect({ timeoutMs: 30_000 })
+    console.log((await client.bucket('strong').lock('exits', 60_000)).isHeld)
+  `
+  assert.equal(await runScript(script, profile), 'true\n')
+})

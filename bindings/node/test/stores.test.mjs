@@ -1,0 +1,145 @@
+// The adapters without their frameworks. test/adapters has the tests with them.
+
+import assert from 'node:assert/strict'
+import { EventEmitter } from 'node:events'
+import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { inspect } from 'node:util'
+import { connect } from 'annulet'
+import { RateLimitStore } from 'annulet/express-rate-limit'
+import { sessionStore } from 'annulet/express-session'
+import { KeyvStore } from 'annulet/keyv'
+import { profile, scene, whileStopped } from './scene.mjs'
+
+const session = { Store: EventEmitter }
+let client
+before(async () => {
+  client = await connect({ profile, timeoutMs: 30_000 })
+})
+after(() => client.close())
+
+test('require and import give the same adapters, and the package ships their files', () => {
+  const require = createRequire(import.meta.url)
+  assert.equal(require('annulet/keyv').KeyvStore, KeyvStore)
+  assert.equal(require('annulet/express-session').sessionStore, sessionStore)
+  assert.equal(require('annulet/express-rate-limit').RateLimitStore, RateLimitStore)
+  const { files } = require('annulet/package.json')
+  for (const file of files.filter((name) => !name.includes('*'))) {
+    const source = readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
+    for (const [, used] of source.matchAll(/'\.\/([\w-]+\.c?js)'/g)) {
+      assert.ok(files.includes(used.replace('.js', '.d.ts')), `${file} needs ${used}`)
+    }
+  }
+})
+
+test('clearing touches no other namespace, adapter or key', async () => {
+  const options = { client, bucket: 'strong' }
+  const stores = ['a', 'a:b', 'a%3Ab'].flatMap((namespace) => {
+    const cache = Object.assign(new KeyvStore(options), { namespace })
+    const sessions = sessionStore(session, { ...options, namespace })
+    const limits = new RateLimitStore({ ...options, namespace })
+    return [
+      { store: cache, write: () => cache.set('b:k', 'v'), clear: () => cache.clear() },
+      { store: sessions, write: () => sessions.set('b:k', {}), clear: () => sessions.clear() },
+      { store: limits, write: () => limits.increment('b:k'), clear: () => limits.resetAll() },
+    ]
+  })
+  await client.bucket('strong').put('not of an adapter', 'v')
+  await Promise.all(stores.map(({ write }) => write()))
+  for (const [index, { clear }] of stores.entries()) {
+    await clear()
+    const found = await Promise.all(stores.map(({ store }) => store.get('b:k')))
+    assert.deepEqual(found.map(Boolean), stores.map((_, other) => other > index))
+  }
+  assert.ok(await client.bucket('strong').exists('not of an adapter'))
+})
+
+test('counting in an lww bucket is refused unless it may be approximate', async () => {
+  const fix = /`plain` has mode lww.*--mode strong.*`approximate: true`/
+  await assert.rejects(new RateLimitStore({ client, bucket: 'plain' }).increment('k'), fix)
+  assert.equal(await client.bucket('plain').exists('rate-limit::k'), false)
+})
+
+for (const [bucket, approximate] of [['strong', false], ['plain', true]]) {
+  test(`a window in bucket ${bucket} starts with its first hit`, async () => {
+    const store = new RateLimitStore({ client, bucket, approximate, namespace: 'window' })
+    store.init({ windowMs: 600_000 })
+    await store.decrement('k')
+    assert.equal(await store.get('k'), undefined)
+    const { totalHits, resetTime } = await store.increment('k')
+    assert.equal(totalHits, 1)
+    assert.ok(Math.abs(resetTime - Date.now() - 600_000) < 60_000, `${resetTime}`)
+    assert.deepEqual(await store.increment('k'), { totalHits: 2, resetTime })
+    await store.decrement('k')
+    assert.deepEqual(await store.get('k'), { totalHits: 1, resetTime })
+    await store.resetKey('k')
+    assert.equal(await store.get('k'), undefined)
+  })
+}
+
+test('allowing approximate counts keeps a strong bucket exact', async () => {
+  const store = new RateLimitStore({ client, bucket: 'strong', approximate: true })
+  await Promise.all(Array.from({ length: 50 }, () => store.increment('exact')))
+  assert.equal((await store.get('exact')).totalHits, 50)
+})
+
+test('an unsuitable bucket is named, and the store works once it is replaced', async () => {
+  const store = new KeyvStore({ client, bucket: 'node-late' })
+  await assert.rejects(store.set('k', 'v'), /bucket `node-late` does not exist/)
+  await client.createBucket('node-late', { mode: 'siblings' })
+  await assert.rejects(store.set('k', 'v'), /has mode siblings.*use an lww or strong bucket/)
+  await client.deleteBucket('node-late')
+  await client.createBucket('node-late')
+  await store.set('k', 'v')
+  assert.equal(await store.get('k'), 'v')
+  await client.deleteBucket('node-late')
+})
+
+test('a store recovers from a missing profile and from servers that are down', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'annulet-store-'))
+  t.after(() => rmSync(directory, { recursive: true }))
+  const profile = join(directory, 'profile.toml')
+  const store = new KeyvStore({ profile, bucket: 'single', timeoutMs: 1_000 })
+  t.after(() => store.disconnect())
+  const emitted = []
+  store.on('error', ({ code }) => emitted.push(code))
+  await assert.rejects(store.get('k'), { code: 'InvalidInput' })
+  copyFileSync(scene.profiles.lonely, profile)
+  await whileStopped(() => assert.rejects(store.get('k'), { retryable: true }))
+  assert.equal(emitted.length, 2)
+  const deadline = Date.now() + 30_000
+  while (!(await store.set('k', 'v').then(() => true, () => false))) {
+    assert.ok(Date.now() < deadline, 'the store did not recover')
+  }
+})
+
+test('a store closes its own client but not a shared one', async () => {
+  const [own, shared] = [new KeyvStore({ profile }), new KeyvStore({ client })]
+  for (const store of [own, shared]) {
+    await store.has('k')
+    await store.disconnect()
+    await assert.rejects(store.has('k'), /the Annulet store is closed/)
+  }
+  assert.equal(await client.bucket('plain').exists('still open'), false)
+})
+
+test('wrong options are refused at once, and secrets are not shown', () => {
+  const wrong = [
+    [() => new KeyvStore('annulet://a:1?key=secret'), /^options must be an object[^?]*$/],
+    [() => new KeyvStore({ buckett: 'b' }), /unknown option `buckett`/],
+    [() => new KeyvStore({ client: Promise.resolve(client) }), /await connect/],
+    [() => new KeyvStore({ client, url: 'annulet://a:1' }), /`url` has no effect with `client`/],
+    [() => new RateLimitStore({ approximate: 'no' }), /approximate must be true or false/],
+    [() => new RateLimitStore({ namespace: 7 }), /namespace must be a string/],
+    [() => sessionStore({ client }), /must be the express-session module/],
+    [() => sessionStore(session, { ttlMs: 0 }), /ttlMs must be at least 1/],
+  ]
+  for (const [call, message] of wrong) assert.throws(call, { message })
+  const options = { url: 'annulet://a:1?key=secret' }
+  const stores = [new KeyvStore(options), new RateLimitStore(options)]
+  stores.push(sessionStore(session, options))
+  assert.doesNotMatch(inspect(stores, { depth: null, showHidden: true }), /secret/)
+})
