@@ -64,7 +64,6 @@ impl Drop for Running {
 #[napi]
 impl Port {
     #[napi(constructor)]
-    #[expect(clippy::new_without_default, reason = "only JavaScript makes one")]
     pub fn new() -> Self {
         // Node cannot fork itself.
         facade::count_forks();
