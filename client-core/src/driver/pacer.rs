@@ -76,7 +76,7 @@ impl Pacer {
 
     /// See [`Window::was_crowded`].
     pub(crate) fn was_crowded(&self, bulk_bytes: u64) -> bool {
-        self.window().was_crowded(bulk_bytes)
+        self.window().was_crowded(bulk_bytes, self.clock.mono_ms())
     }
 
     fn start_waiting(

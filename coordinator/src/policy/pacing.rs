@@ -42,6 +42,8 @@ pub struct Window<W> {
     /// The bytes of all long replies.
     bulk_bytes: u64,
     answered_ms: u64,
+    /// When a call was last answered within the target latency.
+    quick_ms: u64,
 }
 
 impl<W> Window<W> {
@@ -56,6 +58,7 @@ impl<W> Window<W> {
             read_bytes: 0,
             bulk_bytes: 0,
             answered_ms: 0,
+            quick_ms: 0,
         }
     }
 
@@ -116,6 +119,7 @@ impl<W> Window<W> {
         let limit = if took_ms > target_ms {
             self.limit.min(cleared)
         } else {
+            self.quick_ms = now_ms;
             // By at most its own cost, because this call may have overtaken the others.
             let wanted = cleared.min(2 * grant.in_flight);
             wanted.clamp(self.limit, self.limit + grant.cost)
@@ -147,10 +151,11 @@ impl<W> Window<W> {
 
     /// Whether a read that failed was probably started too early, because no read knows its size
     /// in advance. `bulk_bytes` is the total when it began. If so, the next reads start a few at a
-    /// time, until their size is known.
-    pub fn was_crowded(&mut self, bulk_bytes: u64) -> bool {
+    /// time until their size is known, unless others are still answered quickly: then a partition
+    /// may be down, and its reads must not hold up the rest.
+    pub fn was_crowded(&mut self, bulk_bytes: u64, now_ms: u64) -> bool {
         let was_crowded = self.bulk_bytes - bulk_bytes >= CROWDED_BYTES;
-        if was_crowded {
+        if was_crowded && now_ms >= self.quick_ms + self.timeout_ms / 2 {
             self.read_bytes = self.read_bytes.max(LIMIT_MIN);
             self.limit = LIMIT_MIN;
         }
@@ -284,9 +289,11 @@ mod tests {
         assert_eq!(started.len(), 3);
         started.iter().for_each(|grant| window.release(grant));
 
-        assert!(!window.was_crowded(0));
+        assert!(!window.was_crowded(0, TIMEOUT_MS));
         window.note_long_reply(16 << 20, 6);
-        assert!(window.was_crowded(0));
+        assert!(window.was_crowded(0, 6));
+        assert_eq!(window.limit, INITIAL, "other reads are quick");
+        assert!(window.was_crowded(0, TIMEOUT_MS));
         assert_eq!((0..9).filter_map(|_| window.try_start(get, 7)).count(), 1);
     }
 }
