@@ -420,7 +420,8 @@ impl Bucket {
         let written = match stamped {
             Some(stamped) => {
                 let (shared, deadline_ms) = (self.client.shared(), start.deadline_ms);
-                let span = tracing::debug_span!("annulet.write", bucket = %self.name, level = %start.level);
+                let (bucket, level) = (&self.name, start.level);
+                let span = tracing::debug_span!("annulet.write", %bucket, %level);
                 let operation = write_operation(start.clone(), value, stamped)?;
                 let done = run(span, shared, operation, deadline_ms).await;
                 done.map(|done| self.written(&start, done))
