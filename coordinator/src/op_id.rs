@@ -43,7 +43,8 @@ impl OpId {
     }
 
     /// The ballot of the first round in which the write may have been accepted.
-    pub(crate) fn since(&self) -> Ballot {
+    #[doc(hidden)]
+    pub fn since(&self) -> Ballot {
         Ballot {
             number: self.since,
             proposer: self.op.client,

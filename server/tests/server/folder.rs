@@ -138,7 +138,18 @@ async fn a_copy_is_refused_until_somebody_says_that_it_is_the_newest() {
         return;
     };
     let copy = folder.path().join("copy");
+    // File times advance in kernel ticks, so a prompt copy can have its original's time.
+    let created = |path| std::fs::metadata(path).unwrap().created().unwrap();
     std::fs::copy(&path, &copy).unwrap();
+    while created(&copy)
+        .duration_since(created(&path))
+        .unwrap()
+        .as_millis()
+        < 2
+    {
+        std::fs::remove_file(&copy).unwrap();
+        std::fs::copy(&path, &copy).unwrap();
+    }
     std::fs::rename(copy, path).unwrap();
     for _ in 0..2 {
         let error = refusal(&config).await;

@@ -13,6 +13,7 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
 use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::record::{Head, Kind};
 use annulet_replica::hints;
+use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::maintenance::{Maintained, Maintenance};
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::storage::{Change, Family};
@@ -254,7 +255,8 @@ impl World {
         })
     }
 
-    /// A recovery that is not over, or a record that has been dead since the quiet phase began.
+    /// A recovery or a drain that is not over, or a record that has been dead since the quiet phase
+    /// began. A drain pauses each time that it quarantines records.
     fn leftover(&self) -> Option<(&'static str, String)> {
         let servers = self.servers.iter().enumerate();
         let mut there = servers.filter(|(_, at)| at.state != State::Perished);
@@ -262,6 +264,10 @@ impl World {
             if at.is_recovering() {
                 let why = format!("s{server} does not recover: {:?}", at.marks);
                 return Some(("recovery", why));
+            }
+            let ranges = RangeOwnership::load(&at.store).ok()?;
+            if !ranges.lost.is_empty() {
+                return Some(("lists", format!("s{server} does not drain {ranges:?}")));
             }
             let mut keys = at.store.entries(Family::Records).into_iter();
             keys.find_map(|(key, _)| {

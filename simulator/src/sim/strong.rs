@@ -435,7 +435,11 @@ impl World {
 
     fn strong_failed(&mut self, at: (usize, u64), errand: Errand, ask: Ask, error: &Error) {
         let (client, op) = at;
-        self.note_error(op, error, errand.must_succeed);
+        // Simulated grace periods can be shorter than a round. A write that is older than the purge
+        // floor then has an unknown outcome, even in a quiet cluster.
+        let floor = self.oracle.floor(errand.bucket.number);
+        let is_purged = error.op_id().is_some_and(|id| id.since().number <= floor.0);
+        self.note_error(op, error, errand.must_succeed && !is_purged);
         let conflict = error.kind() == ErrorKind::Conflict;
         // Or somebody asked what had become of it.
         let not_held = conflict && error.message().contains("the condition does not hold");
