@@ -1,6 +1,7 @@
 //! A bucket.
 
-use crate::given::{Pair, ReadOptions, ScanOptions, WriteOptions};
+use crate::given::{IncrementOptions, Pair, ReadOptions, ScanOptions, WriteOptions};
+use crate::lock::Lock;
 use crate::steps::{Merging, Scan, Update};
 use crate::token::Token;
 use crate::values::{Entry, Failure, Read, Resolved, Write, Written};
@@ -22,6 +23,13 @@ impl Bucket {
     fn get_bucket(&self) -> Result<&facade::Bucket, Failure> {
         self.bucket.as_ref().map_err(|error| error.clone().into())
     }
+}
+
+/// See [`facade::Count`].
+#[derive(uniffi::Record)]
+pub(crate) struct Count {
+    value: i64,
+    expires_at_ms: Option<u64>,
 }
 
 fn all(keys: Vec<Vec<u8>>) -> Vec<Bytes> {
@@ -80,6 +88,60 @@ impl Bucket {
     ) -> Result<Written, Failure> {
         let delete = self.get_bucket()?.delete(key.into(), options.given());
         Ok(token.run(delete).await?.into())
+    }
+
+    async fn remove(
+        &self,
+        token: Arc<Token>,
+        key: Vec<u8>,
+        mut options: WriteOptions,
+    ) -> Result<bool, Failure> {
+        let remove = self.get_bucket()?.remove(key.into(), options.given());
+        token.run(remove).await
+    }
+
+    async fn delete_prefix(
+        &self,
+        token: Arc<Token>,
+        prefix: Vec<u8>,
+        mut options: WriteOptions,
+    ) -> Result<u64, Failure> {
+        let bucket = self.get_bucket()?;
+        let delete = bucket.delete_prefix(prefix.into(), options.given());
+        token.run(delete).await
+    }
+
+    async fn clear(&self, token: Arc<Token>, mut options: WriteOptions) -> Result<u64, Failure> {
+        let clear = self.get_bucket()?.clear(options.given());
+        token.run(clear).await
+    }
+
+    async fn increment(
+        &self,
+        token: Arc<Token>,
+        key: Vec<u8>,
+        by: i64,
+        options: IncrementOptions,
+    ) -> Result<Count, Failure> {
+        let bucket = self.get_bucket()?;
+        let increment = bucket.increment_detailed(key.into(), by, options.into());
+        let count = token.run(increment).await?;
+        Ok(Count {
+            value: count.value,
+            expires_at_ms: count.expires_at_ms,
+        })
+    }
+
+    async fn lock(
+        &self,
+        token: Arc<Token>,
+        name: Vec<u8>,
+        ttl_ms: f64,
+        timeout_ms: Option<f64>,
+    ) -> Result<Arc<Lock>, Failure> {
+        let options = facade::LockOptions { timeout_ms };
+        let lock = self.get_bucket()?.lock(name.into(), ttl_ms, options);
+        Ok(Arc::new(Lock(token.run(lock).await?)))
     }
 
     async fn touch(

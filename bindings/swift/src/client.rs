@@ -33,6 +33,10 @@ impl Client {
         Bucket::new(self.client.bucket(name))
     }
 
+    fn default_bucket(&self) -> String {
+        self.client.default_bucket()
+    }
+
     fn session(&self) -> Arc<Session> {
         Arc::new(Session {
             session: self.client.session(),

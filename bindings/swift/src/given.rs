@@ -2,6 +2,7 @@
 
 use annulet::facade;
 use bytes::Bytes;
+use std::collections::HashMap;
 
 /// See [`facade::ConnectOptions`].
 #[derive(uniffi::Record)]
@@ -14,6 +15,14 @@ pub(crate) struct ConnectOptions {
     connections_max: Option<i64>,
     idle_after_ms: Option<f64>,
     check_one_in: Option<i64>,
+    url: Option<String>,
+    seeds: Option<Vec<String>>,
+    ca: Option<String>,
+    cert: Option<String>,
+    key: Option<String>,
+    address_map: Option<HashMap<String, String>>,
+    is_lazy: bool,
+    connect_timeout_ms: Option<f64>,
 }
 
 /// See [`facade::ReadOptions`].
@@ -42,6 +51,27 @@ pub(crate) struct ScanOptions {
     cursor: Option<String>,
     level: Option<String>,
     timeout_ms: Option<f64>,
+    prefix: Option<Vec<u8>>,
+}
+
+/// See [`facade::IncrementOptions`].
+#[derive(uniffi::Record)]
+pub(crate) struct IncrementOptions {
+    ttl_ms: Option<f64>,
+    expires_at_ms: Option<f64>,
+    timeout_ms: Option<f64>,
+    must_exist: bool,
+}
+
+impl From<IncrementOptions> for facade::IncrementOptions {
+    fn from(given: IncrementOptions) -> Self {
+        Self {
+            ttl_ms: given.ttl_ms,
+            expires_at_ms: given.expires_at_ms,
+            timeout_ms: given.timeout_ms,
+            must_exist: given.must_exist,
+        }
+    }
 }
 
 /// See [`facade::BucketOptions`].
@@ -84,7 +114,14 @@ impl From<ConnectOptions> for facade::ConnectOptions {
             connections_max: given.connections_max,
             idle_after_ms: given.idle_after_ms,
             check_one_in: given.check_one_in,
-            ..Self::default()
+            url: given.url,
+            seeds: given.seeds,
+            ca: given.ca,
+            cert: given.cert,
+            key: given.key,
+            address_map: given.address_map.map(Vec::from_iter),
+            lazy: given.is_lazy,
+            connect_timeout_ms: given.connect_timeout_ms,
         }
     }
 }
@@ -119,7 +156,7 @@ impl ScanOptions {
             page_entries: self.page_entries,
             level: self.level.as_deref(),
             timeout_ms: self.timeout_ms,
-            prefix: None,
+            prefix: self.prefix.take().map(Bytes::from),
         }
     }
 }

@@ -6,7 +6,7 @@
 //! is cancelled, so each operation is given a [`token::Token`] that does.
 //!
 //! # Layout
-//! - [`client`], [`bucket`]: handles, whose calls begin operations
+//! - [`client`], [`bucket`], [`lock`]: handles, whose calls begin operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`steps`]: operations in steps
 //! - [`token`]: an operation that runs, and how it is given up
@@ -21,6 +21,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 mod bucket;
 mod client;
 mod given;
+mod lock;
 mod merges;
 mod steps;
 mod token;

@@ -1,6 +1,8 @@
 //! Counters, locks and bulk deletes over real server processes.
 
-use annulet::{Client, ErrorKind, IncrementOptions, LockOptions, Outcome, ScanOptions};
+use annulet::{
+    BucketOptions, Client, ErrorKind, IncrementOptions, LockOptions, Mode, Outcome, ScanOptions,
+};
 use annulet_tests::cluster::Cluster;
 use annulet_tests::cluster::calls::until;
 use std::collections::BTreeSet;
@@ -146,6 +148,8 @@ async fn a_client_role_deletes_by_prefix_in_every_mode_and_in_a_session() {
     let client = cluster
         .client_with(|config| config.timeout = PATIENCE)
         .await;
+    let (admin, siblings) = (cluster.admin().await, BucketOptions::new(Mode::Siblings));
+    admin.create_bucket("siblings", &siblings).await.unwrap();
     for name in ["default", "siblings", "strong"] {
         let bucket = client.session().bucket(name);
         let keys = (0..600).map(|n| (format!("{}:{n}", ["a", "b"][n % 2]), "v"));

@@ -110,6 +110,118 @@ public final class Bucket: Sendable {
         return Written(written)
     }
 
+    /// Deletes a key, and returns whether it had a value. The answer is exact in a strong bucket.
+    /// Elsewhere it is approximate, because it comes from a read before the delete.
+    @discardableResult
+    public func remove(
+        _ key: some Key, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Bool {
+        let (key, options) = (key.keyBytes, writing(level, timeout))
+        try checkFits([key.count], outcome: .notApplied)
+        return try await run {
+            try await self.native.remove(token: $0, key: key, options: options)
+        }
+    }
+
+    /// Deletes every key that starts with a non-empty prefix, and returns how many it found.
+    ///
+    /// This is not atomic: keys written meanwhile may survive. The timeout applies to each page.
+    @discardableResult
+    public func deletePrefix(
+        _ prefix: some Key, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Int {
+        let (prefix, options) = (prefix.keyBytes, writing(level, timeout))
+        try checkFits([prefix.count], outcome: .notApplied)
+        let deleted = try await run {
+            try await self.native.deletePrefix(token: $0, prefix: prefix, options: options)
+        }
+        return Int(clamping: deleted)
+    }
+
+    /// Deletes every key of the bucket, like ``deletePrefix(_:level:timeout:)``.
+    @discardableResult
+    public func clear(level: Level? = nil, timeout: Duration? = nil) async throws -> Int {
+        let options = writing(level, timeout)
+        let deleted = try await run { try await self.native.clear(token: $0, options: options) }
+        return Int(clamping: deleted)
+    }
+
+    /// Adds to a counter in a strong bucket, atomically, and returns the new value.
+    ///
+    /// - Parameters:
+    ///   - key: The key. Its value is a signed 64-bit integer in decimal text; none counts as 0.
+    ///   - amount: The amount to add.
+    ///   - ttl: How long a new counter lives. An existing counter keeps its expiry time.
+    ///   - expiresAt: When a new counter expires. Not together with `ttl`.
+    ///   - timeout: How long the call may take.
+    ///   - mustExist: Throw `conflict` if the key has no value.
+    /// - Throws: ``AnnuletError`` of kind `invalidInput` if the value is not such an integer or the
+    ///   result would overflow.
+    @discardableResult
+    public func increment(
+        _ key: some Key, by amount: Int64, ttl: Duration? = nil, expiresAt: Date? = nil,
+        timeout: Duration? = nil, mustExist: Bool = false
+    ) async throws -> Int64 {
+        try await incrementDetailed(
+            key, by: amount, ttl: ttl, expiresAt: expiresAt, timeout: timeout, mustExist: mustExist
+        ).value
+    }
+
+    /// As ``increment(_:by:ttl:expiresAt:timeout:mustExist:)``, and also returns the expiry time.
+    public func incrementDetailed(
+        _ key: some Key, by amount: Int64, ttl: Duration? = nil, expiresAt: Date? = nil,
+        timeout: Duration? = nil, mustExist: Bool = false
+    ) async throws -> Count {
+        let key = key.keyBytes
+        try checkFits([key.count], outcome: .notApplied)
+        let options = IncrementOptions(
+            ttlMs: ttl?.milliseconds, expiresAtMs: expiresAt?.milliseconds,
+            timeoutMs: timeout?.milliseconds, mustExist: mustExist)
+        let count = try await run {
+            try await self.native.increment(token: $0, key: key, by: amount, options: options)
+        }
+        return Count(value: count.value, expiresAt: count.expiresAtMs.map(Date.init(milliseconds:)))
+    }
+
+    /// Acquires a lock in a strong bucket. Locks are not reentrant.
+    ///
+    /// - Parameters:
+    ///   - name: The lock's key.
+    ///   - ttl: How long the lock outlives a dead holder, 100 ms to 24 hours.
+    ///   - timeout: How long to keep trying; `.zero` makes one attempt, `.forever` has no limit.
+    /// - Throws: ``AnnuletError`` of kind `conflict` if another holder still has it by then.
+    public func lock(
+        _ name: some Key, ttl: Duration, timeout: Duration? = nil
+    ) async throws -> Lock {
+        let name = name.keyBytes
+        try checkFits([name.count], outcome: .notApplied)
+        let held = try await run {
+            try await self.native.lock(
+                token: $0, name: name, ttlMs: ttl.milliseconds, timeoutMs: timeout?.milliseconds)
+        }
+        return Lock(held)
+    }
+
+    /// Runs `body` while holding a lock, and releases the lock however `body` ends.
+    ///
+    /// - Throws: The error of `body`, else those of ``lock(_:ttl:timeout:)`` and ``Lock/release()``.
+    public func lock<Value>(
+        _ name: some Key, ttl: Duration, timeout: Duration? = nil,
+        isolation: isolated (any Actor)? = #isolation,
+        body: (Lock) async throws -> Value
+    ) async throws -> Value {
+        let held: Lock = try await lock(name, ttl: ttl, timeout: timeout)
+        let value: Value
+        do {
+            value = try await body(held)
+        } catch {
+            try? await held.release()
+            throw error
+        }
+        try await held.release()
+        return value
+    }
+
     /// Gives a value a new time to live without sending it; `nil` if there is no value.
     ///
     /// - Throws: ``AnnuletError`` of kind `invalidInput` if neither the call nor the bucket has a
@@ -298,25 +410,26 @@ public final class Bucket: Sendable {
     /// Goes through all keys of the bucket.
     ///
     /// - Parameters:
+    ///   - prefix: Only keys that start with this.
     ///   - pageEntries: How many are fetched at a time, at most 1,024.
     ///   - cursor: Where to begin, see ``Scan/cursor``.
     ///   - level: How many replicas must answer; else the client's or the bucket's.
     ///   - timeout: How long each request for a part of a page may take.
     public func scan(
-        pageEntries: Int? = nil, cursor: String? = nil, level: Level? = nil,
-        timeout: Duration? = nil
+        prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
+        level: Level? = nil, timeout: Duration? = nil
     ) -> Scan<Data> {
-        let options = scanning(true, pageEntries, cursor, level, timeout)
+        let options = scanning(true, prefix, pageEntries, cursor, level, timeout)
         return Scan(native, options) { $0.key }
     }
 
     /// Goes through all keys of the bucket with their values, see
-    /// ``scan(pageEntries:cursor:level:timeout:)``.
+    /// ``scan(prefix:pageEntries:cursor:level:timeout:)``.
     public func scanEntries(
-        pageEntries: Int? = nil, cursor: String? = nil, level: Level? = nil,
-        timeout: Duration? = nil
+        prefix: (any Key)? = nil, pageEntries: Int? = nil, cursor: String? = nil,
+        level: Level? = nil, timeout: Duration? = nil
     ) -> Scan<ScanEntry> {
-        let options = scanning(false, pageEntries, cursor, level, timeout)
+        let options = scanning(false, prefix, pageEntries, cursor, level, timeout)
         return Scan(native, options) { ScanEntry($0) }
     }
 }
@@ -335,11 +448,14 @@ private func writing(
 }
 
 private func scanning(
-    _ keysOnly: Bool, _ pageEntries: Int?, _ cursor: String?, _ level: Level?, _ timeout: Duration?
+    _ keysOnly: Bool, _ prefix: (any Key)?, _ pageEntries: Int?, _ cursor: String?,
+    _ level: Level?, _ timeout: Duration?
 ) -> ScanOptions {
     ScanOptions(
         keysOnly: keysOnly, pageEntries: pageEntries.map(Int64.init), cursor: cursor,
-        level: level?.rawValue, timeoutMs: timeout?.milliseconds)
+        level: level?.rawValue, timeoutMs: timeout?.milliseconds,
+        // Too long for a key either way, and short enough to cross into the native library.
+        prefix: prefix?.keyBytes.prefix(1 << 30))
 }
 
 private func results(_ each: [Write]) -> [Result<Written, AnnuletError>] {

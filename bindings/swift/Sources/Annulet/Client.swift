@@ -21,18 +21,30 @@ import Foundation
 ///   - idleAfter: How long a connection stays open that nobody uses, at least a second.
 ///   - checkOneIn: One read at level ``Level/one`` in so many looks whether the other owners agree;
 ///     0: none.
+///   - url: An `annulet://` URL with seeds, a bucket and settings.
+///   - seeds: Some nodes, each `host:port`.
+///   - ca: The cluster's CA certificate: a path or PEM text.
+///   - cert: The client's certificate: a path or PEM text.
+///   - key: The client's private key: a path or PEM text.
+///   - addressMap: For each advertised address, the address to dial.
+///   - lazy: Contact no node until the first call.
+///   - connectTimeout: Retry for this long, at most 10 minutes; else make one attempt.
 /// - Throws: ``AnnuletError`` of kind `invalidInput` if an option or the profile cannot be used,
 ///   `timeout` if its files cannot be read within 5 seconds, `unavailable` if no server answers
 ///   within 5 more, `unauthorized` if they do not accept the profile.
 public func connect(
     profile: String? = nil, timeout: Duration? = nil, level: Level? = nil, zone: String? = nil,
     region: String? = nil, connectionsMax: Int? = nil, idleAfter: Duration? = nil,
-    checkOneIn: Int? = nil
+    checkOneIn: Int? = nil, url: String? = nil, seeds: [String]? = nil, ca: String? = nil,
+    cert: String? = nil, key: String? = nil, addressMap: [String: String]? = nil,
+    lazy: Bool = false, connectTimeout: Duration? = nil
 ) async throws -> Client {
     let options = ConnectOptions(
         profile: profile, timeoutMs: timeout?.milliseconds, level: level?.rawValue, zone: zone,
         region: region, connectionsMax: connectionsMax.map(Int64.init),
-        idleAfterMs: idleAfter?.milliseconds, checkOneIn: checkOneIn.map(Int64.init))
+        idleAfterMs: idleAfter?.milliseconds, checkOneIn: checkOneIn.map(Int64.init), url: url,
+        seeds: seeds, ca: ca, cert: cert, key: key, addressMap: addressMap, isLazy: lazy,
+        connectTimeoutMs: connectTimeout?.milliseconds)
     return Client(try await run { try await AnnuletCore.connect(token: $0, options: options) })
 }
 
@@ -47,6 +59,11 @@ public final class Client: Sendable {
     /// A bucket. Asks no server: one that does not exist is found out by the first call.
     public func bucket(_ name: String) -> Bucket {
         Bucket(native.bucket(name: name), name: name)
+    }
+
+    /// The name of the bucket that the URL or profile names, else `default`.
+    public func defaultBucket() -> String {
+        native.defaultBucket()
     }
 
     /// Somebody who is never shown anything older than what they have written or seen.

@@ -84,6 +84,14 @@ public struct ScanEntry: Hashable, Sendable {
     }
 }
 
+/// A counter after an increment.
+public struct Count: Hashable, Sendable {
+    /// The new value.
+    public let value: Int64
+    /// When the counter expires; `nil`: never.
+    public let expiresAt: Date?
+}
+
 /// What became of a write of unknown outcome.
 public enum Resolution: Hashable, Sendable {
     /// It was applied, as this version.

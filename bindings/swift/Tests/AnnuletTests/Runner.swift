@@ -6,6 +6,7 @@ actor Runner {
     private static let run = "swift"
     private var clients: [String: Client] = [:]
     private var sessions: [String: Session] = [:]
+    private var locks: [String: Lock] = [:]
     private var saved: [String: Part] = [:]
     private var number = 0
 
@@ -15,6 +16,7 @@ actor Runner {
         }
         self.number = number
         saved.removeAll()
+        locks.removeAll()
         for step in steps {
             do {
                 try await take(step)
@@ -170,11 +172,19 @@ actor Runner {
     // MARK: What steps do
 
     private func connect(_ step: Json) async throws -> Client {
-        try await Annulet.connect(
-            profile: Scene.profile(text(step["profile"])), timeout: duration(step, "timeout_ms"),
+        let setting = { (value: Json?) in value?.text.map(Scene.withSettings) }
+        let pairs = step["address_map"]?.list?.compactMap(\.list).map {
+            (setting($0[0]) ?? "", setting($0[1]) ?? "")
+        }
+        return try await Annulet.connect(
+            profile: step["profile"]?.text.map(Scene.profile), timeout: duration(step, "timeout_ms"),
             level: level(step), zone: step["zone"]?.text, region: step["region"]?.text,
             connectionsMax: whole(step, "connections_max"),
-            idleAfter: duration(step, "idle_after_ms"), checkOneIn: whole(step, "check_one_in"))
+            idleAfter: duration(step, "idle_after_ms"), checkOneIn: whole(step, "check_one_in"),
+            url: setting(step["url"]), seeds: step["seeds"]?.list?.compactMap(setting),
+            ca: setting(step["ca"]), cert: setting(step["cert"]), key: setting(step["key"]),
+            addressMap: pairs.map { Dictionary(uniqueKeysWithValues: $0) },
+            lazy: step["lazy"] == .flag(true), connectTimeout: duration(step, "connect_timeout_ms"))
     }
 
     private func act(_ step: Json) async throws -> Shown {
@@ -190,6 +200,13 @@ actor Runner {
         switch action {
         case "close":
             await client.shutdown()
+            return .nothing
+        case "default_bucket":
+            return .parts(["name": .text(client.defaultBucket())])
+        case "is_held", "release":
+            guard let lock = locks[try text(step["lock"])] else { throw Unexpected("no such lock") }
+            if action == "is_held" { return .flag(lock.isHeld) }
+            try await lock.release()
             return .nothing
         case "statistics":
             return .statistics(try client.statistics())
@@ -314,6 +331,52 @@ actor Runner {
         case "scan":
             return try await scan(step, bucket)
         default:
+            return try await actOnPrimitive(action, step, bucket)
+        }
+    }
+
+    /// Counters, locks, bulk deletes, text and JSON.
+    private func actOnPrimitive(
+        _ action: String, _ step: Json, _ bucket: Bucket
+    ) async throws -> Shown {
+        let (level, timeout) = (level(step), duration(step, "timeout_ms"))
+        let (ttl, expiresAt) = (duration(step, "ttl_ms"), instant(step, "expires_at_ms"))
+        let (amount, mustExist) = (Int64(whole(step, "by") ?? 0), step["must_exist"] == .flag(true))
+        switch action {
+        case "increment":
+            let count = try await bucket.increment(
+                key(step), by: amount, ttl: ttl, expiresAt: expiresAt, timeout: timeout,
+                mustExist: mustExist)
+            return .parts(["count": .text(String(count))])
+        case "increment_detailed":
+            let count = try await bucket.incrementDetailed(
+                key(step), by: amount, ttl: ttl, expiresAt: expiresAt, timeout: timeout,
+                mustExist: mustExist)
+            let end = count.expiresAt.map { Part.number($0.timeIntervalSince1970 * 1e3) }
+            return .parts(["count": .text(String(count.value)), "expires_at_ms": end ?? .null])
+        case "lock":
+            let lock = try await bucket.lock(key(step), ttl: ttl ?? .zero, timeout: timeout)
+            let isHighest = locks.values.allSatisfy { $0.token < lock.token }
+            locks[try text(step["lock"])] = lock
+            return .parts(["highest_token": .flag(isHighest)])
+        case "remove":
+            return .flag(try await bucket.remove(key(step), level: level, timeout: timeout))
+        case "delete_prefix":
+            let prefix = key(step, step["prefix"] ?? .null)
+            let deleted = try await bucket.deletePrefix(prefix, level: level, timeout: timeout)
+            return .parts(["deleted": .number(Double(deleted))])
+        case "clear":
+            let deleted = try await bucket.clear(level: level, timeout: timeout)
+            return .parts(["deleted": .number(Double(deleted))])
+        case "put_json":
+            let strings = (step["json"]?.list ?? []).compactMap(\.text)
+            return .written(try await bucket.putJson(key(step), strings, ttl: ttl))
+        case "get_text":
+            return .parts(["text": Part(try await bucket.get(key(step))?.text())])
+        case "get_json":
+            let strings = try await bucket.get(key(step))?.json(as: [String].self) ?? []
+            return .parts(["json": .values(strings.map { bytes($0) })])
+        default:
             throw Unexpected("no such step")
         }
     }
@@ -373,6 +436,7 @@ actor Runner {
 
     private func scan(_ step: Json, _ bucket: Bucket) async throws -> Shown {
         let pageEntries = whole(step, "page_entries")
+        let prefix = step["prefix"].map { key(step, $0) }
         let cursor: String? = step["cursor"] == nil ? nil : try word(step, "cursor")
         let (level, timeout) = (level(step), duration(step, "timeout_ms"))
         let most = step["pages"] == nil ? Int.max : whole(step, "count") ?? Int.max
@@ -381,7 +445,8 @@ actor Runner {
         let reached: String?
         if step["values"] == .flag(true) {
             let scan = bucket.scanEntries(
-                pageEntries: pageEntries, cursor: cursor, level: level, timeout: timeout)
+                prefix: prefix, pageEntries: pageEntries, cursor: cursor, level: level,
+                timeout: timeout)
             for try await entry in scan {
                 found.append((entry.key, entry.value))
                 unmerged += entry.isMerged ? 0 : 1
@@ -390,7 +455,8 @@ actor Runner {
             reached = scan.cursor
         } else {
             let scan = bucket.scan(
-                pageEntries: pageEntries, cursor: cursor, level: level, timeout: timeout)
+                prefix: prefix, pageEntries: pageEntries, cursor: cursor, level: level,
+                timeout: timeout)
             for try await key in scan {
                 found.append((key, Data()))
                 if found.count == most { break }

@@ -6,6 +6,7 @@ struct Scene: Decodable {
     let cases: String
     let profiles: [String: String]
     let servers: [String: Int32]
+    let settings: [String: String]
     let move: [String]
 
     static let current: Scene = {
@@ -22,6 +23,11 @@ struct Scene: Decodable {
     static func profile(_ name: String) -> String {
         guard let profile = current.profiles[name] else { fatalError("no profile \(name)") }
         return profile
+    }
+
+    /// Replaces each `{NAME}` by that connection setting.
+    static func withSettings(_ text: String) -> String {
+        current.settings.reduce(text) { $0.replacingOccurrences(of: "{\($1.key)}", with: $1.value) }
     }
 
     /// Changes the ring of cluster `moving`: the process ends when nothing moves there any more.

@@ -94,6 +94,20 @@ fn a_page_holds_an_arc_of_one_bucket_in_order() {
 }
 
 #[test]
+fn a_page_with_a_prefix_has_only_the_keys_that_start_with_it() {
+    let rig = filled(100);
+    let with_prefix = |partition| Scan {
+        prefix: "key 7".into(),
+        entries_max: 3,
+        ..whole(partition)
+    };
+    let keys = [0, 1].map(|partition| rig.pages(with_prefix(partition)).0);
+    let keys = keys.concat();
+    assert_eq!(keys.len(), 11);
+    assert!(keys.iter().all(|key| key.starts_with(b"key 7")));
+}
+
+#[test]
 fn heads_come_without_values_and_long_values_not_at_all() {
     let mut rig = Rig::new();
     rig.write(&put(GROUP, "long", NOW_MS, Some(vec![7; 5_000].into())));

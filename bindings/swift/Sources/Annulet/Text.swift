@@ -1,0 +1,58 @@
+import Foundation
+
+extension Bucket {
+    /// Stores text as UTF-8. The options are those of the `put` that takes `Data`.
+    @discardableResult
+    public func put(
+        _ key: some Key, _ text: String, ttl: Duration? = nil, expiresAt: Date? = nil,
+        context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        try await put(
+            key, Data(text.utf8), ttl: ttl, expiresAt: expiresAt, context: context, level: level,
+            timeout: timeout)
+    }
+
+    /// Stores a value as JSON, with the options of `put`.
+    ///
+    /// - Throws: Also `EncodingError`, if the value cannot be encoded.
+    @discardableResult
+    public func putJson(
+        _ key: some Key, _ value: some Encodable, ttl: Duration? = nil, expiresAt: Date? = nil,
+        context: Data? = nil, level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Written {
+        let encoder = JSONEncoder()
+        encoder.outputFormatting = .withoutEscapingSlashes
+        return try await put(
+            key, encoder.encode(value), ttl: ttl, expiresAt: expiresAt, context: context,
+            level: level, timeout: timeout)
+    }
+}
+
+extension Entry {
+    /// The value as text. Throws ``AnnuletError`` of kind `invalidInput` if it is not UTF-8.
+    public func text() throws -> String { try decodeText(value) }
+
+    /// The value, decoded from JSON. Throws `DecodingError` if it is not JSON of this type.
+    public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
+        try JSONDecoder().decode(type, from: value)
+    }
+}
+
+extension ScanEntry {
+    /// The value as text. Throws ``AnnuletError`` of kind `invalidInput` if it is not UTF-8.
+    public func text() throws -> String { try decodeText(value) }
+
+    /// The value, decoded from JSON. Throws `DecodingError` if it is not JSON of this type.
+    public func json<Value: Decodable>(as type: Value.Type = Value.self) throws -> Value {
+        try JSONDecoder().decode(type, from: value)
+    }
+}
+
+/// Unlike Foundation's decoding, this keeps a byte order mark.
+private func decodeText(_ value: Data) throws -> String {
+    let text = String(decoding: value, as: UTF8.self)
+    guard text.utf8.elementsEqual(value) else {
+        throw AnnuletError(.invalidInput, "the value is not UTF-8 text", outcome: nil)
+    }
+    return text
+}
