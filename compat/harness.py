@@ -31,6 +31,12 @@ disk_reserve_bytes = 16777216
 deliver_ms = 20
 """
 
+# Variables that would point a command at the user's own cluster, or change its output.
+USER_SETTINGS = {"RUST_LOG"} | {
+    f"ANNULET_{name}"
+    for name in ("URL", "SEEDS", "CA", "CERT", "KEY", "ADDRESS_MAP", "GATEWAY_TOKEN")
+}
+
 T = TypeVar("T")
 
 
@@ -103,7 +109,7 @@ class Build:
         return [str(self.binary), *map(str, args)]
 
     def env(self, profile: Path | None = None) -> dict[str, str]:
-        env = {name: value for name, value in os.environ.items() if name != "RUST_LOG"}
+        env = {name: value for name, value in os.environ.items() if name not in USER_SETTINGS}
         # Always set, so that no command can fall back to the user's own cluster.
         env["ANNULET_PROFILE"] = str(profile or os.devnull)
         if self.python:

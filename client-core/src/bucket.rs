@@ -159,6 +159,14 @@ impl Bucket {
         }
     }
 
+    /// The bucket's mode. It contacts a node only if the cached view lacks the bucket.
+    #[cfg(feature = "tower-sessions")]
+    pub(crate) async fn mode(&self) -> Result<Mode> {
+        let any_key = Bytes::from_static(b"mode");
+        let start = self.begin_write(any_key, &WriteOptions::default()).await?;
+        Ok(start.bucket().mode)
+    }
+
     fn call(&self, key: Bytes, level: Option<Level>, timeout: Option<Duration>) -> Call<'_> {
         Call {
             bucket: &self.name,

@@ -62,8 +62,8 @@
 //! ```
 //!
 //! # Features
-//! Applications need no Cargo features. `faults` injects deliberate bugs to check Annulet's own
-//! tests; never enable it in an application.
+//! `tower-sessions` adds the module `tower_sessions`, a session store for axum. `faults` injects
+//! deliberate bugs to check Annulet's own tests; never enable it in an application.
 //!
 //! # Versions
 //! **A program written against a release keeps working in every later release.** Releases add and
@@ -138,6 +138,8 @@ mod statistics;
 mod system;
 #[cfg(test)]
 mod testing;
+#[cfg(feature = "tower-sessions")]
+pub mod tower_sessions;
 
 pub use admin::buckets::{BucketChanges, BucketOptions};
 #[doc(hidden)]

@@ -321,11 +321,35 @@ impl Scan {
         if self.page.is_empty() {
             return Ok(None);
         }
+        Ok(self.partial_page())
+    }
+
+    /// The entries that a cancelled [`Scan::next_page`] had collected, with the cursor after them.
+    /// There may be none, for example with a rare prefix. `None`: the scan has no position yet.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let mut scan = client.bucket("plain").scan(Default::default())?;
+    /// let limit = std::time::Duration::from_secs(1);
+    /// let page = match tokio::time::timeout(limit, scan.next_page()).await {
+    ///     Ok(page) => page?,
+    ///     Err(_) => scan.partial_page(),
+    /// };
+    /// # Ok(()) }
+    /// ```
+    pub fn partial_page(&mut self) -> Option<ScanPage> {
+        let cursor = self.cursor();
+        if self.page.is_empty() && cursor.as_ref().is_some_and(Bytes::is_empty) {
+            return None;
+        }
         self.page_bytes = 0;
-        Ok(Some(ScanPage {
+        Some(ScanPage {
             entries: std::mem::take(&mut self.page),
-            cursor: self.cursor().map(|cursor| hexadecimal(&cursor)),
-        }))
+            cursor: cursor.map(|cursor| hexadecimal(&cursor)),
+        })
     }
 
     /// Sees to it that the session is shown no less than it has seen since the last page. If it has
@@ -583,6 +607,19 @@ mod tests {
         let entries = page.map(|page| page.entries).unwrap_or_default();
         let keys: Vec<_> = entries.iter().map(|entry| &entry.key[..]).collect();
         assert_eq!(keys, [b"lasting"]);
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_page_gives_its_entries_and_a_cursor() {
+        let silent = Silent::new().await;
+        let mut fresh = silent.bucket().scan(ScanOptions::default()).unwrap();
+        assert_eq!(fresh.partial_page(), None);
+        let mut scan = scan_with(&silent.bucket(), vec![scanned("k", None)]);
+        scan.position = Some(Bytes::from_static(&[1; 8]));
+        assert!(futures_util::FutureExt::now_or_never(scan.next_page()).is_none());
+        let page = scan.partial_page().unwrap();
+        assert_eq!(page.entries.len(), 1);
+        assert_eq!(page.cursor.as_deref(), Some("0101010101010101"));
     }
 
     #[test]

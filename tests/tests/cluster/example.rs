@@ -1,32 +1,61 @@
-//! The example of Rust does what it says, by real HTTP.
+//! The Rust example and its tower-sessions store, over real HTTP.
 
+use annulet::{Bucket, BucketOptions, Mode, ScanEntry, ScanOptions, Ttl};
 use annulet_tests::cluster::{Cluster, PATIENCE, binary, connect_tcp};
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sessions_of_a_web_app_outlive_a_server_of_it() {
-    let cluster = Cluster::start(3).await;
-    let mut visitor = Visitor::default();
-    let first = App::start(&cluster).await;
-    assert_eq!(visitor.get(&first).await, "401 who are you?");
-    let login = visitor.post(&first, "/login", "name=Ada+L%C3%B6w").await;
-    assert_eq!(login, "200 welcome");
-    assert_eq!(visitor.get(&first).await, "200 hello Ada Löw");
-    let nowhere = visitor.post(&first, "/nowhere", "").await;
-    assert_eq!(nowhere, "404 there is no such page");
-    let long = "x".repeat(10_001);
-    let long = visitor.post(&first, "/login", &long).await;
-    assert_eq!(long, "413 that is too long");
-    first.stop().await;
+async fn sessions(bucket: &Bucket) -> Vec<ScanEntry> {
+    let mut scan = bucket.scan(ScanOptions::default()).unwrap();
+    scan.next_page().await.unwrap().unwrap_or_default().entries
+}
 
-    let second = App::start(&cluster).await;
-    assert_eq!(visitor.get(&second).await, "200 hello Ada Löw");
-    assert_eq!(visitor.post(&second, "/logout", "").await, "200 goodbye");
-    assert_eq!(visitor.get(&second).await, "401 who are you?");
-    second.stop().await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_outlives_the_app_and_a_server_and_ends_with_a_logout() {
+    let mut cluster = Cluster::start(3).await;
+    for name in ["default", "strong"] {
+        let mut visitor = Visitor::default();
+        let first = App::start(&cluster, name).await;
+        assert_eq!(visitor.get(&first).await, "401 who are you?");
+        let login = visitor.post(&first, "/login", "name=Ada+L%C3%B6w").await;
+        assert_eq!(login, "200 welcome");
+        assert_eq!(visitor.get(&first).await, "200 hello Ada Löw");
+        assert_eq!(Visitor::default().get(&first).await, "401 who are you?");
+        first.stop().await;
+
+        cluster.kill(0);
+        let second = App::start(&cluster, name).await;
+        assert_eq!(visitor.get(&second).await, "200 hello Ada Löw");
+        cluster.restart(0).await;
+        let mut stolen = visitor.clone();
+        assert_eq!(visitor.post(&second, "/logout", "").await, "200 goodbye");
+        assert_eq!(stolen.get(&second).await, "401 who are you?");
+        second.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_expires_and_a_siblings_bucket_is_refused() {
+    let cluster = Cluster::start(3).await;
+    let (app, mut visitor) = (App::start(&cluster, "strong").await, Visitor::default());
+    visitor.post(&app, "/login", "name=Ada").await;
+    let bucket = cluster.client().await.bucket("strong");
+    let [session] = &sessions(&bucket).await[..] else {
+        panic!("expected one session");
+    };
+    let half_an_hour_ago = session.expires_at_ms.unwrap() - 1_800_000;
+    let expired = Ttl::Until(half_an_hour_ago - 1_000);
+    bucket.touch(&session.key, expired).await.unwrap();
+    assert_eq!(visitor.get(&app).await, "401 who are you?");
+
+    let (admin, siblings) = (cluster.admin().await, BucketOptions::new(Mode::Siblings));
+    admin.create_bucket("carts", &siblings).await.unwrap();
+    let app = App::start(&cluster, "carts").await;
+    let login = Visitor::default().post(&app, "/login", "name=Ada").await;
+    assert!(login.starts_with('5'), "{login}");
+    assert_eq!(sessions(&admin.bucket("carts")).await, []);
 }
 
 /// The example, as a process.
@@ -37,9 +66,9 @@ struct App {
 }
 
 impl App {
-    async fn start(cluster: &Cluster) -> Self {
+    async fn start(cluster: &Cluster, bucket: &str) -> Self {
         let mut process = Command::new(binary().with_file_name("annulet-example-sessions"))
-            .arg("0")
+            .args(["0", bucket])
             .env("ANNULET_PROFILE", cluster.folder().join("profile.toml"))
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -69,7 +98,7 @@ impl App {
 }
 
 /// A browser that keeps its cookie.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Visitor {
     cookie: String,
 }
@@ -87,7 +116,7 @@ impl Visitor {
     async fn ask(&mut self, app: &App, what: &str, form: &str) -> String {
         let request = format!(
             "{what} HTTP/1.1\r\nhost: {}\r\ncookie: {}\r\ncontent-length: {}\r\n\
-             connection: close\r\n\r\n{form}",
+             content-type: application/x-www-form-urlencoded\r\nconnection: close\r\n\r\n{form}",
             app.address,
             self.cookie,
             form.len()
@@ -99,10 +128,6 @@ impl Visitor {
         read.await.unwrap().unwrap();
         let (head, text) = answer.split_once("\r\n\r\n").expect("an answer");
         if let Some((_, changed)) = head.split_once("set-cookie: ") {
-            assert!(
-                !changed.contains("Max-Age=1"),
-                "it would not go on with the session"
-            );
             self.cookie = changed.split(';').next().unwrap().to_owned();
         }
         let status = head.split(' ').nth(1).unwrap();

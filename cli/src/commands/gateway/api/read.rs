@@ -71,11 +71,18 @@ impl Api {
             timeout: self.timeout,
         };
         let _admitted = self.capacity.admit(Read::Listing).await?;
+        let start = options.cursor.clone();
         let mut scan = bucket.scan(options)?;
         let page = tokio::time::timeout(self.request_timeout, scan.next_page()).await;
-        let why = "no page was filled within the gateway's --request-timeout: use a lower limit";
-        let page = page.map_err(|_| Error::new(ErrorKind::Timeout, why))?;
-        let page = page?.unwrap_or_default();
+        let page = match page {
+            Ok(page) => page?.unwrap_or_default(),
+            Err(_) => {
+                let why = "the listing made no progress within the gateway's --request-timeout";
+                let partial = scan.partial_page();
+                let partial = partial.filter(|page| page.cursor.is_none() || page.cursor != start);
+                partial.ok_or_else(|| Error::new(ErrorKind::Timeout, why))?
+            }
+        };
         let entries: Vec<Value> = page.entries.iter().map(listed).collect();
         let body = json_bytes(&json!({ "entries": entries, "cursor": page.cursor }));
         let body = self.capacity.hold(body).await?;

@@ -1,0 +1,89 @@
+//! A session store for [`tower-sessions`](https://docs.rs/tower-sessions), and so for axum.
+//!
+//! This module needs the Cargo feature `tower-sessions`.
+
+use crate::{Bucket, Error, ErrorKind, Mode, Ttl, WriteOptions};
+use async_trait::async_trait;
+use tower_sessions_core::session::{Id, Record};
+use tower_sessions_core::session_store::{self, SessionStore};
+
+/// Keeps each session as JSON under `session:ID`, with a TTL up to its expiry date.
+///
+/// The bucket must have mode `lww` or `strong`. Only a strong bucket detects a collision of two
+/// session ids, which are random 128-bit numbers.
+#[derive(Clone, Debug)]
+pub struct Store {
+    bucket: Bucket,
+}
+
+impl Store {
+    /// A store in this bucket.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
+    /// # Ok(()) }
+    /// ```
+    pub fn new(bucket: Bucket) -> Self {
+        Self { bucket }
+    }
+
+    /// Writes a session. `Conflict` if it is new, the bucket is strong, and the id is taken.
+    async fn write(&self, record: &Record, is_new: bool) -> crate::Result<()> {
+        let at_ms = record.expiry_date.unix_timestamp_nanos() / 1_000_000;
+        let options = WriteOptions {
+            ttl: Ttl::Until(u64::try_from(at_ms).unwrap_or(0)),
+            ..WriteOptions::default()
+        };
+        let key = key(&record.id);
+        let value = serde_json::to_vec(record)
+            .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        let written = match self.bucket.mode().await? {
+            Mode::Siblings => {
+                let why = "a siblings bucket would keep every version of a session: use a bucket \
+                           of mode lww or strong";
+                return Err(Error::new(ErrorKind::InvalidInput, why));
+            }
+            Mode::Strong if is_new => self.bucket.put_if_absent_with(key, value, &options).await,
+            Mode::Strong | Mode::Lww => self.bucket.put_with(key, value, &options).await,
+        };
+        written.map(drop)
+    }
+}
+
+#[async_trait]
+impl SessionStore for Store {
+    async fn create(&self, record: &mut Record) -> session_store::Result<()> {
+        loop {
+            match self.write(record, true).await {
+                Err(error) if error.kind() == ErrorKind::Conflict => record.id = Id::default(),
+                written => return written.map_err(backend),
+            }
+        }
+    }
+
+    async fn save(&self, record: &Record) -> session_store::Result<()> {
+        self.write(record, false).await.map_err(backend)
+    }
+
+    async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
+        let entry = self.bucket.get(key(id)).await.map_err(backend)?;
+        let record = entry.map(|entry| entry.json()).transpose();
+        record.map_err(|error| session_store::Error::Decode(error.to_string()))
+    }
+
+    async fn delete(&self, id: &Id) -> session_store::Result<()> {
+        self.bucket.delete(key(id)).await.map(drop).map_err(backend)
+    }
+}
+
+fn key(id: &Id) -> String {
+    format!("session:{id}")
+}
+
+fn backend(error: Error) -> session_store::Error {
+    session_store::Error::Backend(error.to_string())
+}
