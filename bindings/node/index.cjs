@@ -391,8 +391,10 @@ const connected = (parcel) => new Client(parcel.handle())
 function connect(given) {
   return run(connecting, given, connected, (id, options) => {
     // A worker has a copy of the environment, as has Jest: the native module does not see it.
-    const named = process.env.ANNULET_PROFILE || undefined
-    return native.connect(port, id, { ...options, profile: options.profile ?? named })
+    const variables = Object.keys(process.env)
+      .filter((name) => name.startsWith('ANNULET_') && process.env[name])
+      .map((name) => [name, String(process.env[name])])
+    return native.connect(port, id, options, variables)
   })
 }
 

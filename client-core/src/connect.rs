@@ -146,7 +146,12 @@ impl ConnectOptions {
     /// # Errors
     /// `InvalidInput` if a source is malformed, or none has the seeds or one of the credentials.
     pub fn resolve(&self) -> Result<Self> {
-        sources::resolve(self.clone(), &sources::Process)
+        self.resolve_with(&[])
+    }
+
+    /// [`resolve`](Self::resolve) with variables that override those of the process.
+    pub(crate) fn resolve_with(&self, variables: &[(String, String)]) -> Result<Self> {
+        sources::resolve(self.clone(), &sources::Process(variables))
     }
 
     /// Checks the settings and reads the files of options that are resolved.

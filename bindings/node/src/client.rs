@@ -43,7 +43,7 @@ pub(crate) struct Settings {
 
 /// Connects; gives a client.
 #[napi]
-pub(crate) fn connect(port: &Port, id: u32, settings: Settings) {
+pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(String, String)>) {
     let options = ConnectOptions {
         profile: settings.profile.map(Into::into),
         url: settings.url,
@@ -62,7 +62,7 @@ pub(crate) fn connect(port: &Port, id: u32, settings: Settings) {
         idle_after_ms: settings.idle_after_ms,
         check_one_in: settings.check_one_in,
     };
-    port.begin(id, facade::Client::connect(options));
+    port.begin(id, facade::connect_with(options, variables));
 }
 
 impl Show for facade::Client {

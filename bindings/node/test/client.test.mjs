@@ -497,6 +497,31 @@ test('a worker connects by the profile that its own environment names', async ()
   assert.match(said, /cannot read the profile of-a-worker\.toml/)
 })
 
+test('a worker connects by the URL and the key that its own environment names', async () => {
+  const { seed, ca, cert, key_pem } = scene.settings
+  const url = `annulet://${seed}/plain?${new URLSearchParams({ ca, cert })}`
+  const script = `
+    const { parentPort, workerData } = require('node:worker_threads')
+    require(workerData).connect().then((client) => parentPort.postMessage(client.defaultBucket()))
+  `
+  const said = await runScript(
+    `
+    import { once } from 'node:events'
+    import { createRequire } from 'node:module'
+    import { Worker } from 'node:worker_threads'
+    const worker = new Worker(${JSON.stringify(script)}, {
+      eval: true,
+      execArgv: [],
+      env: ${JSON.stringify({ ANNULET_URL: url, ANNULET_KEY: key_pem })},
+      workerData: createRequire(process.cwd() + '/').resolve('annulet'),
+    })
+    console.log(...(await once(worker, 'message')))
+    `,
+    '',
+  )
+  assert.equal(said, 'plain\n')
+})
+
 test('the process ends when nothing is under way, closed or not', async () => {
   const said = await runScript(
     `

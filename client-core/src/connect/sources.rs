@@ -17,12 +17,14 @@ pub(super) trait Environment {
     fn search(&self) -> Result<Option<Profile>>;
 }
 
-/// The environment of this process.
-pub(super) struct Process;
+/// The environment of this process, with the names and values that override its variables.
+pub(super) struct Process<'a>(pub(super) &'a [(String, String)]);
 
-impl Environment for Process {
+impl Environment for Process<'_> {
     fn variable(&self, name: &str) -> Option<OsString> {
-        std::env::var_os(name).filter(|value| !value.is_empty())
+        let own = self.0.iter().find(|(own, _)| own == name);
+        let value = own.map_or_else(|| std::env::var_os(name), |(_, value)| Some(value.into()));
+        value.filter(|value| !value.is_empty())
     }
 
     fn search(&self) -> Result<Option<Profile>> {

@@ -29,6 +29,24 @@ pub struct Session {
     owned: Arc<Owned<session::Session>>,
 }
 
+/// [`Client::connect`] with variables that override those of the process. It is for callers that
+/// have their own copy of the environment, as Node's workers do.
+///
+/// # Errors
+/// As there.
+pub async fn connect_with(
+    options: ConnectOptions,
+    variables: Vec<(String, String)>,
+) -> Result<Client> {
+    let prepared = read(options, variables, CONNECT_MAX).await?;
+    // Servers are asked here, and no more once this is given up.
+    let client = prepared.connect().await?;
+    Ok(Client {
+        default_bucket: client.default_bucket().into(),
+        owned: Arc::new(Owned::new(client)),
+    })
+}
+
 impl Client {
     /// Connects, see [`crate::ConnectOptions::connect`].
     ///
@@ -36,13 +54,7 @@ impl Client {
     /// `InvalidInput` if an option or the profile cannot be used, `Timeout` if its files cannot be
     /// read within 5 s; else as there.
     pub async fn connect(options: ConnectOptions) -> Result<Self> {
-        let prepared = read(options, CONNECT_MAX).await?;
-        // Servers are asked here, and no more once this is given up.
-        let client = prepared.connect().await?;
-        Ok(Self {
-            default_bucket: client.default_bucket().into(),
-            owned: Arc::new(Owned::new(client)),
-        })
+        connect_with(options, Vec::new()).await
     }
 
     /// The name of the URL's or profile's bucket, see [`crate::Client::default_bucket`].
@@ -186,12 +198,16 @@ impl Session {
 /// What connecting needs of files. They may be on a disk that does not answer: they are read on a
 /// thread of their own, since all clients of the process share the others, and nobody waits for
 /// them longer than this.
-async fn read(options: ConnectOptions, limit: Duration) -> Result<Prepared> {
+async fn read(
+    options: ConnectOptions,
+    variables: Vec<(String, String)>,
+    limit: Duration,
+) -> Result<Prepared> {
     let reader = Reader::new(&READERS)?;
     let (done, reading) = oneshot::channel();
     let thread = std::thread::Builder::new().name("annulet-profile".into());
     let begun = thread.spawn(move || {
-        let read = options.read();
+        let read = options.read(&variables);
         drop(reader);
         _ = done.send(read);
     });
@@ -321,7 +337,7 @@ mod tests {
             ..ConnectOptions::default()
         };
         // Nobody writes to it.
-        let read = wait(read(options, Duration::from_millis(1)), || true);
+        let read = wait(read(options, Vec::new(), Duration::from_millis(1)), || true);
         let error = read.expect("it is waited for").expect_err("nothing came");
         assert_eq!(error.kind(), ErrorKind::Timeout);
         assert!(error.message().contains("the profile's files"), "{error}");

@@ -8,8 +8,8 @@ use std::fmt;
 
 impl ConnectOptions {
     /// Reads the environment, the profile and the credentials.
-    pub(super) fn read(&self) -> Result<connect::Prepared> {
-        self.typed()?.resolve()?.prepare()
+    pub(super) fn read(&self, variables: &[(String, String)]) -> Result<connect::Prepared> {
+        self.typed()?.resolve_with(variables)?.prepare()
     }
 
     fn typed(&self) -> Result<connect::ConnectOptions> {

@@ -39,7 +39,7 @@ pub use crate::bucket::RawEntry;
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
 pub use auto_batch::{Get, Put};
 pub use bucket::Bucket;
-pub use client::{Client, Session};
+pub use client::{Client, Session, connect_with};
 pub use completions::Completions;
 pub use lock::Lock;
 pub use merges::{counter_add, counter_total, set_elements, set_of};
