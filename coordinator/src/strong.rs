@@ -26,6 +26,7 @@
 mod accept;
 mod backoff;
 mod fetch;
+mod hot_key;
 pub mod increment;
 pub mod lease;
 mod outcome;
@@ -118,6 +119,7 @@ pub struct StrongOperation {
     change: Change,
     /// Set for an increment, whose `change` is computed again in each round.
     combined: Option<Combined>,
+    waiting: hot_key::Waiting,
     /// See [`StrongOperation::fenced`].
     is_fenced: bool,
     /// When another client's round last got in the way, by the monotonic clock.
@@ -202,6 +204,7 @@ impl StrongOperation {
             floor: None,
             change,
             combined: None,
+            waiting: hot_key::Waiting::default(),
             is_fenced: false,
             contended_ms: None,
             phase: Phase::Pause { until_ms: 0 },
@@ -279,7 +282,7 @@ impl StrongOperation {
     /// first whether it was: that needs no turn, and too many others may come before its turn does.
     fn begin(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let is_open = std::mem::take(&mut self.is_open);
-        match self.is_read() || self.exposed && !is_open {
+        match self.is_read() || self.has_waited() || self.exposed && !is_open {
             true => self.begin_look(now, effects),
             false => self.begin_round(core, now, effects),
         }
@@ -308,6 +311,10 @@ impl StrongOperation {
         if let Some(reserved) = reserved {
             self.ballot = reserved.next;
             return self.propose(core, now, &Basis::reserved(&reserved), effects);
+        }
+        let is_hot = self.combined.is_some() && core.proposer.crowd(&self.slot()) > 0;
+        if is_hot && !self.has_waited() {
+            return self.wait_for_turn(core, now);
         }
         self.highest = self.highest.max(self.votes.promised());
         let above = self.highest.max(self.lead(now_ms));

@@ -101,7 +101,7 @@ mod tests {
         completions.add(|ready| ready.push(100));
         assert_eq!(woken.load(Ordering::Relaxed), 2);
         assert_eq!(completions.take(vec![]), [100]);
-        assert_eq!(completions.take(vec![]), []);
+        assert!(completions.take(vec![]).is_empty());
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl StrongOperation {
         let now_ms = core.clock.reached_ms(now.wall_ms);
         let result = self.outcome(proposal, now_ms);
         self.exposed = false;
-        if !self.is_read() {
+        if !self.is_read() && self.calms() {
             core.proposer.note_round(&self.slot(), false);
         }
         self.complete(result, effects);

@@ -18,7 +18,7 @@ impl StrongOperation {
     /// What a write that was outbid goes above, the higher the more often it was. Ballots come from
     /// the clock, so whoever comes last would always take the place of those who wait longest.
     pub(super) fn lead(&self, now_ms: u64) -> Ballot {
-        if self.is_read() || self.lost_rounds == 0 {
+        if self.is_read() || self.lost_rounds == 0 || self.combined.is_some() {
             return Ballot::default();
         }
         let lead_ms = LEAD_MS * u64::from(self.lost_rounds.min(LEADS));
@@ -41,6 +41,10 @@ impl StrongOperation {
             return self.pause(now, 1);
         }
         let slot = self.slot();
+        if self.combined.is_some() {
+            core.proposer.note_round(&slot, true);
+            return self.wait_for_turn(core, now);
+        }
         if self.lost_rounds > LEADS {
             // Those before it do not let it through, so there are many.
             core.proposer.note_round(&slot, true);

@@ -172,8 +172,9 @@ impl StrongOperation {
     /// The error at the deadline. A single preemption does not explain a round that then stalls.
     pub(super) fn timeout(&mut self, now_ms: u64) -> Error {
         let is_recent = |at_ms| now_ms <= at_ms + 2 * STOPPED_MS;
-        let is_repeated =
-            matches!(self.phase, Phase::Pause { .. }) || self.lost_rounds + self.open_looks > 1;
+        let is_repeated = matches!(self.phase, Phase::Pause { .. })
+            || self.lost_rounds + self.open_looks > 1
+            || self.has_waited();
         if !(self.contended_ms.is_some_and(is_recent) && is_repeated) {
             return self.owners.timeout(TOO_FEW);
         }

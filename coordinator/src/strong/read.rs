@@ -112,6 +112,7 @@ impl StrongOperation {
     /// What is agreed on says what became of a write that may have been accepted: it is in the log,
     /// or it came to nothing, and is as if it had not been tried. What is not clean says nothing.
     fn judge_fate(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        let was_exposed = self.exposed;
         if self.votes.are_clean(core, &self.quorum) {
             let at = (self.start.bucket().number, &self.start.key[..]);
             let basis = Basis::of(&self.votes, at);
@@ -133,6 +134,7 @@ impl StrongOperation {
             }
         }
         match self.exposed {
+            _ if self.combined.is_some() => self.take_turn(core, now, was_exposed, effects),
             true => self.begin_again(core, now, effects),
             false => self.begin_round(core, now, effects),
         }

@@ -152,7 +152,7 @@ async fn a_client_role_deletes_by_prefix_in_every_mode_and_in_a_session() {
     admin.create_bucket("siblings", &siblings).await.unwrap();
     for name in ["default", "siblings", "strong"] {
         let bucket = client.session().bucket(name);
-        let keys = (0..600).map(|n| (format!("{}:{n}", ["a", "b"][n % 2]), "v"));
+        let keys = (0..600).map(|n| (format!("{}:{n}", ["a", "b"][n % 2]).into(), "v".into()));
         assert!(bucket.multi_put(keys).await.iter().all(Result::is_ok));
         assert_eq!(bucket.delete_prefix("a:").await, Ok(300), "{name}");
         let options = ScanOptions {
