@@ -104,7 +104,7 @@ fi
 [[ ${1:-} != --rust ]] || exit 0
 
 python=$(python3 -c 'import platform; print(platform.python_version())')
-demand Python "$python" 3.10 https://www.python.org
+demand Python "$python" 3.11 https://www.python.org
 if [[ ${1:-} == --lint ]]; then
     # Unoptimised: it builds in a third of the time and still checks the workspace in seconds.
     cargo deny --version >/dev/null 2>&1 ||

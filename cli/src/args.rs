@@ -9,9 +9,9 @@ use std::time::Duration;
 /// What every command takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Common {
-    /// Profile with the cluster's seeds and your certificate. Defaults to $ANNULET_PROFILE, then
-    /// .annulet/profile.toml in this directory or a parent, then annulet/profile.toml in your
-    /// configuration directory
+    /// Profile with the cluster's seeds and your certificate, or an annulet:// URL. Defaults to
+    /// $ANNULET_PROFILE, then $ANNULET_SEEDS or $ANNULET_URL, then .annulet/profile.toml in this
+    /// directory or a parent, then annulet/profile.toml in your configuration directory
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) profile: Option<PathBuf>,
     /// Print results and errors as JSON

@@ -5,12 +5,14 @@
 //! - `basic`: one key; `multi`: many keys; `scanning`: all keys
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
-//! - `touch`: TTL renewal; `remove`: deletes that report what they removed; `json`: text and JSON
+//! - `touch`: TTL renewal; `remove`: deletes that report what they removed
+//! - `text`, `json`: encodings of values
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
 //! - this file: the steps that these share
 
 mod basic;
 pub(crate) mod increment;
+#[cfg(feature = "json")]
 mod json;
 mod lock;
 mod multi;
@@ -22,6 +24,7 @@ pub(crate) mod route;
 mod scanning;
 mod siblings;
 mod strong;
+mod text;
 mod touch;
 mod update;
 

@@ -25,7 +25,8 @@
 //! - Renew a TTL without resending the value: [`Bucket::touch`]
 //! - Work on many keys at once: [`Bucket::multi_get`], [`Bucket::multi_put`],
 //!   [`Bucket::multi_delete`]
-//! - Store text and JSON: [`Bucket::put_json`], [`Entry::text`], [`Entry::json`]
+//! - Store text and JSON: [`Entry::text`], and with the feature `json`, `Bucket::put_json` and
+//!   `Entry::json`
 //! - Iterate over keys, or delete them by prefix: [`Bucket::scan`], [`Bucket::delete_prefix`],
 //!   [`Bucket::clear`]
 //! - Count, lock or compare-and-set in a [`Mode::Strong`] bucket: [`Bucket::increment`],
@@ -62,8 +63,9 @@
 //! ```
 //!
 //! # Features
-//! `tower-sessions` adds the module `tower_sessions`, a session store for axum. `faults` injects
-//! deliberate bugs to check Annulet's own tests; never enable it in an application.
+//! `json` adds `Bucket::put_json` and `Entry::json`. `tower-sessions` adds the module
+//! `tower_sessions`, a session store for axum. `faults` injects deliberate bugs to check Annulet's
+//! own tests; never enable it in an application.
 //!
 //! # Versions
 //! **A program written against a release keeps working in every later release.** Releases add and

@@ -1,4 +1,4 @@
-//! Values as UTF-8 text and as JSON.
+//! Values as JSON, with the Cargo feature `json`.
 
 use super::Bucket;
 use crate::options::{Entry, WriteOptions, Written};
@@ -63,27 +63,6 @@ impl Bucket {
 }
 
 impl Entry {
-    /// The value as text.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// # let names = client.bucket("default");
-    /// names.put("name:text", "Ada").await?;
-    /// if let Some(entry) = names.get("name:text").await? {
-    ///     assert_eq!(entry.text()?, "Ada");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// `InvalidInput` if it is not UTF-8.
-    pub fn text(&self) -> Result<&str> {
-        text(&self.value)
-    }
-
     /// The value, parsed as JSON.
     ///
     /// ```
@@ -107,28 +86,6 @@ impl Entry {
 }
 
 impl ScanEntry {
-    /// The value as text.
-    ///
-    /// ```
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> annulet::Result<()> {
-    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
-    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
-    /// # let names = client.bucket("plain");
-    /// names.put("text:1", "Ada").await?;
-    /// let options = annulet::ScanOptions { prefix: "text:".into(), ..Default::default() };
-    /// if let Some(page) = names.scan(options)?.next_page().await? {
-    ///     assert_eq!(page.entries[0].text()?, "Ada");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// `InvalidInput` if it is not UTF-8, or the scan was for keys only.
-    pub fn text(&self) -> Result<&str> {
-        text(self.scanned_value()?)
-    }
-
     /// The value, parsed as JSON.
     ///
     /// ```
@@ -150,19 +107,6 @@ impl ScanEntry {
     pub fn json<'a, T: Deserialize<'a>>(&'a self) -> Result<T> {
         json(self.scanned_value()?)
     }
-
-    fn scanned_value(&self) -> Result<&[u8]> {
-        let why = "the entry has no value, because the scan was for keys only";
-        let value = self.value.as_deref();
-        value.ok_or_else(|| Error::new(ErrorKind::InvalidInput, why))
-    }
-}
-
-fn text(value: &[u8]) -> Result<&str> {
-    std::str::from_utf8(value).map_err(|error| {
-        let why = format!("the value is not UTF-8 text: {error}");
-        Error::new(ErrorKind::InvalidInput, why)
-    })
 }
 
 fn json<'a, T: Deserialize<'a>>(value: &'a [u8]) -> Result<T> {
