@@ -140,7 +140,9 @@ public final class Bucket: Sendable {
 
     /// Deletes every key of the bucket, like ``deletePrefix(_:level:timeout:)``.
     @discardableResult
-    public func clear(level: Level? = nil, timeout: Duration? = nil) async throws -> Int {
+    public func clear(
+        level: Level? = nil, timeout: Duration? = nil
+    ) async throws -> Int {
         let options = writing(level, timeout)
         let deleted = try await run { try await self.native.clear(token: $0, options: options) }
         return Int(clamping: deleted)
