@@ -133,9 +133,9 @@ impl<W> Window<W> {
     }
 
     /// When a call that has waited since `since_ms` gives up, unless another call is answered
-    /// before. It is later than the deadlines of the calls that were in flight then.
+    /// before. That is over two timeouts, so that one failed call does not fail the queue.
     pub fn stalled_ms(&self, since_ms: u64) -> u64 {
-        self.answered_ms.max(since_ms) + self.timeout_ms + self.timeout_ms / 2
+        self.answered_ms.max(since_ms) + self.timeout_ms * 5 / 2
     }
 
     /// Notes that a long reply to reads has begun to arrive.
