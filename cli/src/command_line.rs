@@ -1,6 +1,7 @@
 //! The top-level parser and the list of commands.
 
 use crate::args::Common;
+use crate::commands::backup::BackupArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::bucket::BucketCommand;
 use crate::commands::cert::CertCommand;
@@ -13,11 +14,15 @@ use crate::commands::data::{
 use crate::commands::dev::DevArgs;
 use crate::commands::export::ExportArgs;
 use crate::commands::gateway::GatewayArgs;
+use crate::commands::generate::GenerateCommand;
 use crate::commands::import::ImportArgs;
+use crate::commands::init::InitArgs;
 use crate::commands::many::{MgetArgs, MputArgs};
 use crate::commands::node::NodeCommand;
+use crate::commands::restore::RestoreArgs;
 use crate::commands::scan::ScanArgs;
 use crate::commands::serve::ServeArgs;
+use crate::commands::ui::UiArgs;
 use clap::{Parser, Subcommand};
 
 /// A distributed key-value store: thin servers, smart clients
@@ -34,10 +39,14 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Start a local development cluster, with certificates and a profile
     Dev(DevArgs),
+    /// Write a new cluster's CA, one bundle per server and an admin profile
+    Init(InitArgs),
     /// Run a node
     Serve(ServeArgs),
     /// Serve keys and values over HTTP, for curl and for languages without a client package
     Gateway(GatewayArgs),
+    /// Serve a web dashboard of the cluster on this machine
+    Ui(UiArgs),
     /// Store a value
     Put(PutArgs),
     /// Write a value's raw bytes to standard output
@@ -67,6 +76,10 @@ pub(crate) enum Command {
     Import(ImportArgs),
     /// Export a bucket to a file or a directory
     Export(ExportArgs),
+    /// Back up every bucket to a directory or to S3, or verify a backup
+    Backup(BackupArgs),
+    /// Restore buckets from a backup
+    Restore(RestoreArgs),
     /// Create a CA and issue certificates
     #[command(subcommand)]
     Cert(CertCommand),
@@ -83,6 +96,9 @@ pub(crate) enum Command {
     Bench(BenchArgs),
     /// Run a workload on a strong bucket and check that its history is linearizable
     Check(CheckArgs),
+    /// Generate shell completions or man pages
+    #[command(subcommand)]
+    Generate(GenerateCommand),
 }
 
 const AFTER_HELP: &str = "To get started, run `annulet dev` in one terminal. In a second terminal \

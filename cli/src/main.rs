@@ -68,6 +68,8 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
     let threads = threads(&command);
     let command = match command {
         Command::Cert(command) => return commands::cert::run(&command, &common),
+        Command::Init(args) => return commands::init::run(&args, &common),
+        Command::Generate(command) => return commands::generate::run(&command),
         Command::Serve(args) => {
             let supervisor = Supervisor::new(common.json)?;
             let outcome = run_server(args, &common, &supervisor, threads);
@@ -103,11 +105,14 @@ fn run_server(
 }
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
-    use commands::{bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{export, gateway, import, many, node, scan};
+    use commands::{backup, bench, bucket, cert, check, clear, cluster, data, dev};
+    use commands::{export, gateway, import, many, node, restore, scan, ui};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
-        Command::Serve(_) => unreachable!("`run` starts a server itself"),
+        Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {
+            unreachable!("`run` handles these commands itself")
+        }
+        Command::Ui(args) => ui::run(args, &common).await,
         Command::Gateway(args) => gateway::run(args, &common).await,
         Command::Put(args) => data::put(args, &common).await,
         Command::Get(args) => data::get(args, &common).await,
@@ -123,6 +128,8 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Scan(args) => scan::run(args, &common).await,
         Command::Import(args) => import::run(args, &common).await,
         Command::Export(args) => export::run(args, &common).await,
+        Command::Backup(args) => backup::run(args, &common).await,
+        Command::Restore(args) => restore::run(args, &common).await,
         Command::Cert(command) => cert::run(&command, &common),
         Command::Cluster(command) => cluster::run(command, &common).await,
         Command::Node(command) => node::run(command, &common).await,
@@ -132,13 +139,14 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     }
 }
 
-/// A server, a gateway, an import and an export get a thread for each core, the others one. `bench`
-/// too: one caller's operation then never waits for another thread to wake, and `--processes` takes
-/// more cores.
+/// Servers and bulk transfers get a thread for each core, the other commands one. `bench` too: one
+/// caller's operation then never waits for another thread to wake, and `--processes` takes more
+/// cores.
 fn threads(command: &Command) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     match command {
         Command::Serve(_) | Command::Gateway(_) | Command::Import(_) | Command::Export(_) => cores,
+        Command::Backup(_) | Command::Restore(_) => cores,
         _ => 1,
     }
 }

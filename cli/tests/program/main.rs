@@ -1,10 +1,14 @@
 //! The program as users run it.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod access;
+mod backup;
 mod cert;
 mod cluster;
 mod consistency;
 mod gateway;
+mod generate;
+mod init;
 mod members;
 mod plan;
 mod primitives;
@@ -12,4 +16,5 @@ mod saved_files;
 mod serve;
 mod support;
 mod transfer;
+mod ui;
 mod usage;
