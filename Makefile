@@ -114,7 +114,7 @@ test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
 	        test test-adapters-python test-adapters-node test-doc test-swift test-semver \
-	        test-openapi lint-doc || \
+	        test-openapi test-deploy lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -185,6 +185,10 @@ test-semver: setup-rust ## The Rust API against the released one
 test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
+.PHONY: test-deploy
+test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S3, with real tools
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest deploy
+
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers
 	$(STAGE) $@-build scripts/swift.sh install $(PROFILE)
@@ -232,7 +236,7 @@ lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := benchmarks bindings/python compat examples
+PYTHON := benchmarks bindings/python compat deploy examples
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
