@@ -80,7 +80,7 @@ pub(crate) enum Command {
     Backup(BackupArgs),
     /// Restore buckets from a backup
     Restore(RestoreArgs),
-    /// Create a CA and issue certificates
+    /// Create a CA, and issue and revoke certificates
     #[command(subcommand)]
     Cert(CertCommand),
     /// Show cluster status, plan and apply rebalances, repair replicas, and recover from lost nodes

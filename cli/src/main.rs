@@ -67,7 +67,6 @@ fn run(cli: Cli) -> Result<Exit, Failure> {
     let Cli { common, command } = cli;
     let threads = threads(&command);
     let command = match command {
-        Command::Cert(command) => return commands::cert::run(&command, &common),
         Command::Init(args) => return commands::init::run(&args, &common),
         Command::Generate(command) => return commands::generate::run(&command),
         Command::Serve(args) => {
@@ -130,7 +129,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Export(args) => export::run(args, &common).await,
         Command::Backup(args) => backup::run(args, &common).await,
         Command::Restore(args) => restore::run(args, &common).await,
-        Command::Cert(command) => cert::run(&command, &common),
+        Command::Cert(command) => cert::run(&command, &common).await,
         Command::Cluster(command) => cluster::run(command, &common).await,
         Command::Node(command) => node::run(command, &common).await,
         Command::Bucket(command) => bucket::run(command, &common).await,

@@ -1,9 +1,11 @@
 //! The cluster's certificate authority, and the certificates it issues. A certificate carries its
-//! holder's role as a URI name: `annulet://CLUSTER/peer|admin|client/NAME`.
+//! holder's role as a URI name: `annulet://CLUSTER/peer|admin|client/NAME`, or
+//! `annulet://CLUSTER/scoped/NAME?SCOPE` if it is limited to some buckets.
 
 use crate::clock;
 use crate::failure::Failure;
 use annulet_protocol::ids::ClusterId;
+use annulet_server::access::Scope;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, date_time_ymd,
@@ -97,6 +99,15 @@ impl Authority {
 
     /// A new certificate with a key of its own.
     pub(crate) fn issue(&self, request: &Request<'_>) -> Result<Issued, Failure> {
+        self.issue_within(request, None)
+    }
+
+    /// The same, limited to the buckets of a scope if there is one.
+    pub(crate) fn issue_within(
+        &self,
+        request: &Request<'_>,
+        scope: Option<&Scope>,
+    ) -> Result<Issued, Failure> {
         let Request {
             role,
             name,
@@ -107,7 +118,11 @@ impl Authority {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(name);
-        params.subject_alt_names = vec![uri(&format!("annulet://{}/{role}/{name}", self.cluster))?];
+        let path = match scope {
+            Some(scope) => format!("scoped/{name}?{}", scope.to_query()),
+            None => format!("{role}/{name}"),
+        };
+        params.subject_alt_names = vec![uri(&format!("annulet://{}/{path}", self.cluster))?];
         for host in hosts {
             params.subject_alt_names.push(host_name(host)?);
         }
@@ -138,6 +153,18 @@ impl fmt::Display for Role {
             Self::Client => "client",
         })
     }
+}
+
+/// Whether this PEM text starts with a certificate that is limited to some buckets.
+pub(crate) fn is_scoped(certificate: &str) -> bool {
+    let scoped = || {
+        let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).ok()?;
+        let certificate = pem.parse_x509().ok()?;
+        let names = certificate.subject_alternative_name().ok()??;
+        let is_scoped = |name: &GeneralName<'_>| matches!(name, GeneralName::URI(uri) if uri.split('/').nth(3) == Some("scoped"));
+        Some(names.value.general_names.iter().any(is_scoped))
+    };
+    scoped().unwrap_or(false)
 }
 
 /// The cluster that an authority's certificate names, and when it ends.

@@ -49,6 +49,7 @@ mod members;
 mod plan;
 mod recover;
 mod repair;
+mod revoke;
 
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
@@ -69,6 +70,8 @@ pub use annulet_protocol::placement::Joint;
 pub use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport,
 };
+#[doc(inline)]
+pub use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 #[doc(inline)]
 pub use annulet_protocol::status::{
     CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,

@@ -495,6 +495,8 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         | RefusalKind::Contradiction
         | RefusalKind::Closed
         | RefusalKind::Full
+        | RefusalKind::Forbidden
+        | RefusalKind::Unreachable
         | RefusalKind::Unsupported
         | RefusalKind::Other => Verdict::Lost,
     }
@@ -509,6 +511,7 @@ fn is_passing(kind: RefusalKind) -> bool {
         | RefusalKind::Overloaded
         | RefusalKind::Full
         | RefusalKind::TooLate
+        | RefusalKind::Unreachable
         | RefusalKind::Stopping => true,
         RefusalKind::StaleEpoch
         | RefusalKind::NotOwner
@@ -521,6 +524,7 @@ fn is_passing(kind: RefusalKind) -> bool {
         | RefusalKind::Contradiction
         | RefusalKind::Closed
         | RefusalKind::Unsupported
+        | RefusalKind::Forbidden
         | RefusalKind::Other => false,
     }
 }
@@ -559,7 +563,9 @@ pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::NotOwner
         | RefusalKind::SkewedClock
         | RefusalKind::Damaged
+        | RefusalKind::Unreachable
         | RefusalKind::Stopping => ErrorKind::Unavailable,
+        RefusalKind::Forbidden => ErrorKind::Unauthorized,
         RefusalKind::BadChecksum
         | RefusalKind::Contradiction
         | RefusalKind::Closed

@@ -23,7 +23,7 @@ use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{LevelError, Quorum, Side};
 use bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The current time on the monotonic clock and on the wall clock.
@@ -299,6 +299,8 @@ pub struct Core {
     /// Distance of each member, as [`Peers::rank`] takes it.
     distances: ByNode<u8>,
     home: Home,
+    /// The buckets that a node has reported as read-only for this client's certificate.
+    read_only: BTreeSet<u32>,
     /// Mints stamps and judges expiry.
     pub clock: ClientClock,
     /// What is known of the servers.
@@ -355,6 +357,7 @@ impl Core {
             buckets: HashMap::new(),
             distances: ByNode::default(),
             home,
+            read_only: BTreeSet::new(),
             clock: ClientClock::default(),
             peers: Peers::default(),
             retries: RetryBudget::default(),
@@ -416,6 +419,7 @@ impl Core {
         self.clock.retain(|node| distances.contains_key(&node));
         let exists = |bucket| view.bucket(bucket).is_some();
         self.batch_backoff.retain(exists);
+        self.read_only.retain(|bucket| exists(*bucket));
         self.view = view;
     }
 
@@ -433,6 +437,17 @@ impl Core {
         let server_ms = heard.time_ms.saturating_add(took_us / 2_000);
         self.clock.note_machine(now.wall_ms, now.mono_ms);
         self.clock.note_server(node, server_ms, now.wall_ms);
+    }
+
+    /// Notes the buckets that a reply reports as read-only. Reads there delegate their writes from
+    /// now on, which also works if a renewed certificate permits writing.
+    pub fn note_read_only(&mut self, buckets: &[u32]) {
+        self.read_only.extend(buckets);
+    }
+
+    /// Whether reads in this bucket must delegate their writes to a replica.
+    pub fn is_read_only(&self, bucket: u32) -> bool {
+        self.read_only.contains(&bucket)
     }
 
     /// Notes that a server could not be reached or did not answer.

@@ -10,6 +10,8 @@
 //! the background. The same applies at level `available`, where the read may also have asked
 //! fallback nodes.
 //!
+//! A read-only client has the stale replicas [`pull`] the record instead.
+//!
 //! | phase | outstanding requests |
 //! |---|---|
 //! | ask | reads at the replicas |
@@ -19,6 +21,7 @@
 mod ask;
 mod batched;
 mod lww;
+pub mod pull;
 pub mod replies;
 
 use super::attempts::{OwnerState, Owners};
@@ -110,6 +113,8 @@ struct Repair {
     stale: Nodes,
     /// How many must hold it before the read is over.
     hold: Quorum,
+    /// Whether the replicas pull it, because the client may not write.
+    pulls: bool,
 }
 
 impl<S: Replies> Reading<S> {
@@ -257,7 +262,7 @@ impl<S: Replies> Reading<S> {
                 Phase::Over => return,
             }
         }
-        if self.is_stuck() {
+        if self.is_stuck() && !self.retry_without_source(core, now, effects) {
             let error = self.owners.failure(match self.phase {
                 Phase::Ask if self.widened => NOT_AS_MUCH,
                 Phase::Ask => TOO_FEW,
@@ -353,6 +358,7 @@ impl<S: Replies> Reading<S> {
             holders,
             stale,
             hold,
+            pulls: core.is_read_only(self.start.bucket().number),
         }));
     }
 
@@ -367,6 +373,27 @@ impl<S: Replies> Reading<S> {
         let open = |state| !matches!(state, OwnerState::Done | OwnerState::Lost);
         let mut stale = self.repair.iter().flat_map(|repair| &repair.stale);
         stale.any(|node| self.owners.is(*node, open))
+    }
+
+    /// Forgets all answers, and asks the replicas again that are not barred.
+    fn start_over(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
+        self.phase = Phase::Ask;
+        self.seen = S::default();
+        if let Some(floor) = &self.floor {
+            self.seen.must_show(floor);
+        }
+        self.widened = false;
+        self.asked_whole.clear();
+        self.sources.clear();
+        self.repair = None;
+        self.fallbacks_wanted = 0;
+        self.owned = self.start.owners().all().collect();
+        self.order = self.owned.clone();
+        self.owners.restart(self.owned.iter().copied());
+        for node in &self.barred {
+            self.owners.set(*node, OwnerState::Lost);
+        }
+        self.ask_first(core, now, effects);
     }
 
     fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
@@ -388,7 +415,7 @@ impl<S: Replies> Reading<S> {
 
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<S::Done>) {
         let operation = match self.phase {
-            Phase::Repair => self.seen.repair(&self.start),
+            Phase::Repair => self.repair_of(node),
             Phase::Ask | Phase::Fetch | Phase::Over => Operation::Read(self.question(node)),
         };
         let attempt = self.owners.sent(node, now.mono_ms);
@@ -561,21 +588,8 @@ impl<S: Replies> Coordinator for Reading<S> {
             }
         }
         self.cancel_questions(&mut effects);
-        self.phase = Phase::Ask;
-        self.seen = S::default();
-        if let Some(floor) = &self.floor {
-            self.seen.must_show(floor);
-        }
-        self.widened = false;
-        self.asked_whole.clear();
-        self.sources.clear();
         self.barred.clear();
-        self.repair = None;
-        self.fallbacks_wanted = 0;
-        self.owned = owners.all().collect();
-        self.order = self.owned.clone();
-        self.owners.restart(owners.all());
-        self.ask_first(core, now, &mut effects);
+        self.start_over(core, now, &mut effects);
         effects
     }
 

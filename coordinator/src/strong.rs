@@ -21,10 +21,12 @@
 //! | prepare | promises from a quorum |
 //! | fetch | a value over 4 KiB, from a replica that accepted it |
 //! | accept | accepts at all replicas; continues after the result |
+//! | delegate | the whole read at one replica, in place of a read-only client's round |
 //! | pause | none: the round was preempted, and backs off so that the other round can finish |
 
 mod accept;
 mod backoff;
+mod delegate;
 mod fetch;
 mod hot_key;
 pub mod increment;
@@ -50,6 +52,7 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::op_id;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::delegate::Settle;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation};
@@ -105,6 +108,7 @@ enum Phase {
     Prepare,
     Fetch,
     Accept,
+    Delegate,
     Pause { until_ms: u64 },
     Over,
 }
@@ -296,6 +300,9 @@ impl StrongOperation {
         self.accepted.clear();
         self.outbid = false;
         self.began_ms = now.mono_ms;
+        if self.is_read() && core.is_read_only(self.start.bucket().number) {
+            return self.begin_delegation(now, effects);
+        }
         let epoch = self.start.lists_epoch();
         let first = self.tried.is_none() && self.lost_rounds == 0 && !self.is_read();
         let reserved = match first {
@@ -376,6 +383,11 @@ impl StrongOperation {
                 let accept = proposal.message((bucket, &key), node)?;
                 Some(Operation::Accept(Box::new(accept)))
             }
+            Phase::Delegate => Some(Operation::Settle(Settle {
+                bucket,
+                key,
+                head_only: !self.wants_value(),
+            })),
             Phase::Pause { .. } | Phase::Over => None,
         }
     }
@@ -429,7 +441,7 @@ impl StrongOperation {
         let possible = match self.phase {
             Phase::Look | Phase::Prepare | Phase::Accept => self.quorum.is_possible(lost),
             Phase::Fetch => self.owners.iter().any(|o| o.state != OwnerState::Lost),
-            Phase::Pause { .. } | Phase::Over => true,
+            Phase::Delegate | Phase::Pause { .. } | Phase::Over => true,
         };
         if possible {
             return;
@@ -492,6 +504,7 @@ impl StrongOperation {
             Phase::Prepare => self.judge_promises(core, now, effects),
             Phase::Fetch => self.fetch_further(core, now, effects),
             Phase::Accept => self.give_up_if_stuck(core, now, effects),
+            Phase::Delegate => self.delegate_further(now, effects),
             Phase::Pause { .. } | Phase::Over => {}
         }
     }
@@ -511,6 +524,9 @@ impl StrongOperation {
             (Answer::Promise(promise), Phase::Fetch) => self.take_value(node, *promise),
             (Answer::Accepted(_), Phase::Accept) => {
                 self.take_acceptance(core, now, node, effects);
+            }
+            (Answer::Settled(settled), Phase::Delegate) => {
+                self.take_settled(core, now, (node, *settled), effects);
             }
             (Answer::Outbid(outbid), Phase::Prepare | Phase::Accept) => {
                 self.outbid = true;
@@ -657,7 +673,9 @@ impl Coordinator for StrongOperation {
         for node in self.owners.due(now.mono_ms) {
             match self.phase {
                 // Idle again: it is asked if it is still wanted.
-                Phase::Look | Phase::Fetch => self.owners.set(node, OwnerState::Idle),
+                Phase::Look | Phase::Fetch | Phase::Delegate => {
+                    self.owners.set(node, OwnerState::Idle);
+                }
                 _ => self.send(node, now, &mut effects),
             }
         }

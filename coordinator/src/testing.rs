@@ -334,6 +334,8 @@ impl<C: Coordinator> Rig<C> {
             Operation::Accept(_) => "accept",
             Operation::Learn(_) => "learn",
             Operation::Repair(_) => "repair",
+            Operation::Pull(_) => "pull",
+            Operation::Settle(_) => "settle",
             Operation::Unknown => "unknown",
         };
         let since = self.sent[index..].iter();

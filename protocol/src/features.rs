@@ -9,7 +9,8 @@
 
 use crate::bounded;
 use crate::ids::NodeId;
-use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
+use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REVOKED_MAX};
+use crate::revocation::{self, Revoke, RevokedCertificate};
 use crate::view::{Member, View};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -18,6 +19,8 @@ use std::fmt;
 pub const BASE: u32 = 1;
 /// Adds anti-entropy, purging, and a grace period per bucket.
 pub const PURGE: u32 = 2;
+/// Adds revoked certificates, in the same release.
+pub const REVOCATION: u32 = PURGE;
 /// The highest level that this version supports.
 pub const SUPPORTED: u32 = PURGE;
 
@@ -32,6 +35,13 @@ pub struct Features {
         deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
     )]
     graces: Vec<Grace>,
+    /// Sorted by id.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<REVOKED_MAX, _, _>"
+    )]
+    revoked: Vec<RevokedCertificate>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +55,7 @@ impl Default for Features {
         Self {
             level: BASE,
             graces: Vec::new(),
+            revoked: Vec::new(),
         }
     }
 }
@@ -64,18 +75,31 @@ impl Features {
         }
     }
 
+    /// Revokes a certificate. Only epochs and tests call it.
+    pub fn revoke(&mut self, revoke: &Revoke) {
+        revoke.apply(&mut self.revoked);
+    }
+
     pub(crate) fn is_base(&self) -> bool {
         *self == Self::default()
     }
 
     pub(crate) fn validate(&self, view: &View) -> Result<(), String> {
-        let Self { level, graces } = self;
+        let Self {
+            level,
+            graces,
+            revoked,
+        } = self;
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
         }
         if *level < PURGE && !graces.is_empty() {
             return Err(format!("a grace period requires feature level {PURGE}"));
         }
+        if *level < REVOCATION && !revoked.is_empty() {
+            return Err(format!("revocation requires feature level {REVOCATION}"));
+        }
+        revocation::validate(revoked)?;
         if !graces.is_sorted_by(|a, b| a.bucket < b.bucket) {
             return Err("grace periods are not sorted by bucket number".into());
         }
@@ -100,6 +124,11 @@ impl View {
         let graces = &self.tip.features.graces;
         let at = graces.binary_search_by_key(&bucket, |grace| grace.bucket);
         at.map_or(GRACE_MS, |at| graces[at].ms)
+    }
+
+    /// The revoked certificates, sorted by id.
+    pub fn revoked(&self) -> &[RevokedCertificate] {
+        &self.tip.features.revoked
     }
 }
 

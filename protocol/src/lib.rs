@@ -19,6 +19,8 @@
 //! - [`placement`]: the partition table
 //! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
+//! - [`delegate`]: writes that a replica makes for a read-only client
+//! - [`revocation`]: revoked certificates
 //! - [`rebalance`]: streaming of token ranges
 //! - [`hints`], [`status`]: a node's reports on its hints and its status
 //! - [`codec`]: encoding and decoding
@@ -31,6 +33,7 @@ mod bounded;
 pub mod bucket;
 pub mod clock;
 pub mod codec;
+pub mod delegate;
 pub mod features;
 pub mod hash;
 pub mod hints;
@@ -47,6 +50,7 @@ pub mod rebalance;
 pub mod record;
 pub mod register;
 pub mod repair;
+pub mod revocation;
 pub mod scan;
 pub mod session;
 pub mod siblings;

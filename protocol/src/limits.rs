@@ -25,6 +25,10 @@ pub const BUCKETS_MAX: usize = 10_000;
 pub const REGIONS_MAX: usize = 64;
 /// Most owners of a key: in each region one list.
 pub const OWNERS_MAX: usize = REPLICAS_MAX * REGIONS_MAX;
+/// Most revoked certificates in a view.
+pub const REVOKED_MAX: usize = 1_024;
+/// Longest serial number of a revoked certificate, in bytes. RFC 5280 allows 20.
+pub const SERIAL_BYTES_MAX: usize = 64;
 /// Longest member address, zone or region name in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Longest encoded view in bytes, before compression.

@@ -2,6 +2,7 @@
 
 use crate::ids::{ChangeId, ClusterId, NodeId};
 use crate::names::tagged;
+use crate::revocation::Revoke;
 use crate::view::Member;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ tagged! {
         AcceptLoss(LeaveMember) = "accept_loss",
         /// It is no single member that changes, but how many of them own each partition.
         ListLength(SetListLength) = "list_length",
+        /// Revokes a certificate. Requires feature level
+        /// [`REVOCATION`](crate::features::REVOCATION).
+        Revoke(Revoke) = "revoke",
     }
 }
 

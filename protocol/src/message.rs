@@ -5,6 +5,7 @@
 
 use crate::batch::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::bounded;
+use crate::delegate::{Pull, Settle, Settled};
 use crate::features;
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
@@ -97,6 +98,10 @@ tagged! {
         CopyArc(CopyArc) = "copy_arc",
         /// An anti-entropy question: between servers only.
         Repair(RepairQuestion) = "repair",
+        /// Read repair for a read-only client.
+        Pull(Pull) = "pull",
+        /// A strong read for a read-only client.
+        Settle(Settle) = "settle",
     }
 }
 
@@ -125,6 +130,8 @@ impl Operation {
             | Self::Compare(Compare { bucket, .. })
             | Self::Spread(Spread { bucket, .. })
             | Self::ReadRegister(ReadRegister { bucket, .. })
+            | Self::Pull(Pull { bucket, .. })
+            | Self::Settle(Settle { bucket, .. })
             | Self::Prepare(Prepare { bucket, .. }) => Some(*bucket),
             Self::Accept(accept) => Some(accept.bucket),
             Self::Learn(learn) => Some(learn.bucket),
@@ -252,6 +259,13 @@ pub struct Reply {
     /// One for each operation, in order.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub results: Vec<Answer>,
+    /// The request's buckets that the sender's certificate cannot write to.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>"
+    )]
+    pub read_only: Vec<u32>,
 }
 
 /// How busy a server is, for the choice of replicas.
@@ -297,6 +311,8 @@ tagged! {
         Copied(Copied) = "copied",
         /// The answer to an anti-entropy question.
         Repair(RepairAnswer) = "repair",
+        /// The agreed state of a strong key.
+        Settled(Box<Settled>) = "settled",
         /// Nothing was done.
         Refused(Refusal) = "refused",
     }
@@ -383,6 +399,10 @@ named! {
         Stopping = "stopping",
         /// The server does not know such an operation: it is older.
         Unsupported = "unsupported",
+        /// The scope of the sender's certificate does not permit the operation.
+        Forbidden = "forbidden",
+        /// The nodes that a delegated operation needs did not answer: ask another replica.
+        Unreachable = "unreachable",
         /// A reason that this version does not know.
         Other = "other",
     }

@@ -21,6 +21,7 @@ use crate::limits::{
 };
 use crate::metadata::recovery::{Seal, Stands};
 use crate::names::tagged;
+use crate::revocation::Revoke;
 use crate::view::{Member, MemberState, View};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -115,6 +116,9 @@ pub struct EpochRecord {
     /// that admits a node must state it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u32>,
+    /// A certificate that is revoked from this epoch on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoke: Option<Revoke>,
 }
 
 tagged! {

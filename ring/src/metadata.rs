@@ -38,7 +38,7 @@ pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
-use annulet_protocol::features::PURGE;
+use annulet_protocol::features::{PURGE, REVOCATION};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
@@ -147,6 +147,10 @@ fn only_begins_anew(record: &EpochRecord) -> bool {
 
 fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), String> {
     features::change(view, record)?;
+    if let Some(revoke) = &record.revoke {
+        features::require(view, "revoking a certificate", REVOCATION)?;
+        view.tip.features.revoke(revoke);
+    }
     if record.doubles {
         preference_lists::double(view)?;
     }

@@ -6,10 +6,12 @@
 //! - this file: starting the tasks, the sweep, and access to the store
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: anti-entropy,
 //!   siblings and corruption
+//! - [`delegate`]: read repair and Paxos rounds for read-only clients
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
 
+pub(crate) mod delegate;
 mod deleted;
 mod health;
 pub(crate) mod hints;
@@ -96,6 +98,7 @@ pub(crate) struct Background {
     /// What was said last about a stop of this server.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) repair: repair::anti_entropy::Shared,
+    pub(crate) delegate: delegate::Delegate,
 }
 
 /// How many pages are written at a time.
@@ -129,6 +132,7 @@ impl Background {
             written: Written::default(),
             listing: Arc::default(),
             compacting: Arc::default(),
+            delegate: delegate::Delegate::new(),
             stop: safe_to_stop::Last::default(),
             repair: repair::anti_entropy::Shared::default(),
         }

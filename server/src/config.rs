@@ -1,7 +1,8 @@
 //! How one server is set up: the file of `annulet serve --config FILE`.
 
+use crate::access::{IDENTITIES_MAX, Identity};
 use crate::disk::Bounds;
-use annulet_protocol::ids::NodeId;
+use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use annulet_replica::rebalance::throttle::BYTES_PER_SECOND_MIN;
 use annulet_replica::repair::anti_entropy;
@@ -61,6 +62,12 @@ pub struct Config {
     pub cert: PathBuf,
     /// The private key of `cert`, PEM.
     pub key: PathBuf,
+    /// The cluster's id, for a node whose certificate is from another issuer and does not name it.
+    #[serde(default)]
+    pub cluster_id: Option<ClusterId>,
+    /// Roles for certificates without an `annulet://` name. The first entry that matches applies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub identity: Vec<Identity>,
     /// Memory for what was read or written lately, from 1 MiB. More memory, fewer reads from disk;
     /// it fills as data is used. `None`: an eighth of the memory of the machine, or of the
     /// container, and at least 64 MiB.
@@ -276,6 +283,8 @@ impl Config {
             ca: tls.ca,
             cert: tls.cert,
             key: tls.key,
+            cluster_id: None,
+            identity: Vec::new(),
             cache_bytes: None,
             write_buffer_bytes: default_write_buffer_bytes(),
             open_data: false,
@@ -348,7 +357,21 @@ impl Config {
                 });
             }
         }
+        self.validate_identities()?;
         self.validate_membership()
+    }
+
+    fn validate_identities(&self) -> Result<(), String> {
+        if self.identity.len() > IDENTITIES_MAX {
+            return Err(format!("`identity` has more than {IDENTITIES_MAX} entries"));
+        }
+        if self.cluster_id.is_some() && self.cluster.is_some() {
+            return Err("with a cluster file, omit `cluster_id`: the file has the id".into());
+        }
+        (1..).zip(&self.identity).try_for_each(|(number, entry)| {
+            let checked = entry.validate();
+            checked.map_err(|why| format!("`identity` entry {number}: {why}"))
+        })
     }
 
     /// What says which cluster it is of, and as what it joins it.

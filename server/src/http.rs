@@ -2,7 +2,7 @@
 //!
 //! | endpoint | who | answer |
 //! |---|---|---|
-//! | `POST /v1/ops` | client, admin, peer; anyone if data is open | a reply to a request |
+//! | `POST /v1/ops` | any role; anyone if data is open | a reply to a request |
 //! | `GET /v1/view` | the same | the view, compressed if the caller takes zstd |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
 //! | `POST /v1/buckets` | admin | a bucket that was made, changed or deleted |
@@ -16,7 +16,7 @@
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
-//! | `GET /metrics` | any role | the metrics as text |
+//! | `GET /metrics` | client, admin, peer | the metrics as text |
 //! | `GET /healthz`, `GET /readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
@@ -24,7 +24,7 @@
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `respond`: responses
+//! - `screen`: the operations that a scope permits; `respond`: responses
 
 pub(crate) mod accept;
 mod body;
@@ -35,6 +35,7 @@ mod ops;
 mod repair;
 mod respond;
 mod room;
+mod screen;
 mod status;
 mod tasks;
 mod unread;
@@ -228,7 +229,7 @@ impl Endpoint {
             Self::Ops | Self::View | Self::Chain if open_data => None,
             Self::Hints | Self::Status | Self::Stop if open_data => None,
             Self::Ops | Self::View | Self::Chain => Some(ANY_ROLE),
-            Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(ANY_ROLE),
+            Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(UNSCOPED_ROLES),
             Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
                 Some(&[Role::Admin])
             }
@@ -240,7 +241,9 @@ impl Endpoint {
     }
 }
 
-const ANY_ROLE: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
+const ANY_ROLE: &[Role] = &[Role::Client, Role::Scoped, Role::Admin, Role::Peer];
+/// Reports name keys and sizes of all buckets.
+const UNSCOPED_ROLES: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
 /// Longest time that a question about the chain waits for a server that has just started.
 const INTRODUCED: Duration = Duration::from_secs(2);
 
@@ -320,7 +323,7 @@ async fn answer(
         return Err(refusal(status, kind, why));
     }
     match endpoint {
-        Endpoint::Ops => ops::answer(state, request, is_peer(caller)).await,
+        Endpoint::Ops => ops::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Status => status::status(state).await,
@@ -338,6 +341,7 @@ async fn answer(
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
             state.metrics.repair.note(&state.upkeep.repair.report());
+            state.metrics.about.note(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, room);
             Ok(respond::of(
                 StatusCode::OK,

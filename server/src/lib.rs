@@ -12,7 +12,7 @@
 //! - `pipeline`: executes operations; `budget`: limits on work in flight
 //! - `http`: connections and endpoints
 //! - `metadata`: the first view, the metadata log, and the view in effect
-//! - `tls`: certificates and their roles
+//! - `tls`: certificates and their roles; [`access`]: scopes, and roles for other certificates
 //! - `peers`: heartbeats and connections between nodes
 //! - `background`: hinted handoff, rebalancing, repair and the sweep
 //! - `metrics`: counters, gauges and histograms; [`log`]: the queue in front of standard error
@@ -30,6 +30,7 @@ extern crate self as annulet_server;
 #[allow(clippy::unwrap_used, dead_code)] // The tests outside use all of it.
 mod support;
 
+pub mod access;
 mod background;
 mod budget;
 mod clock;

@@ -117,6 +117,11 @@ impl Metadata {
         self.current.load()
     }
 
+    /// Signals each new view.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.current.changes()
+    }
+
     /// The number of the epoch that the chain begins with.
     pub(crate) fn first(&self) -> u64 {
         self.first

@@ -1,5 +1,6 @@
 //! What the server counts, in Prometheus' text format.
 
+mod about;
 mod repair;
 
 use crate::disk::Room;
@@ -73,6 +74,7 @@ pub(crate) struct Metrics {
     pub(crate) restored: Counter,
     pub(crate) damaged_waiting: Gauge,
     pub(crate) repair: repair::RepairMetrics,
+    pub(crate) about: about::About,
     hints: Hints,
     levels: Levels,
     store: StoreHealth,
@@ -156,6 +158,7 @@ impl Metrics {
             restored: Counter::default(),
             damaged_waiting: Gauge::default(),
             repair: repair::RepairMetrics::default(),
+            about: about::About::default(),
             hints: Hints::default(),
             levels: Levels::default(),
             store: StoreHealth::default(),
@@ -166,6 +169,7 @@ impl Metrics {
         metrics.register_upkeep();
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
+        metrics.about.add_to(&mut metrics.registry);
         metrics.register_health();
         metrics
     }
@@ -280,7 +284,8 @@ impl Metrics {
             self.sync_seconds.clone(),
         );
         r.register("connections", "Open connections", self.connections.clone());
-        let help = "Connections closed for being idle, not reading replies, or to free a slot";
+        let help =
+            "Connections closed because they were idle, stalled or revoked, or to free a slot";
         r.register("connections_closed", help, self.closed.clone());
         r.register(
             "handshakes_failed",
@@ -376,7 +381,7 @@ impl Metrics {
         }
     }
 
-    fn count_refusal(&self, kind: RefusalKind) {
+    pub(crate) fn count_refusal(&self, kind: RefusalKind) {
         let kind = kind.as_str();
         self.refusals.get_or_create(&RefusalLabels { kind }).inc();
     }

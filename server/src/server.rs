@@ -109,8 +109,7 @@ impl Server {
             check_memory(&config, view)?;
         }
         let (cluster, level) = (first.cluster(), first.feature_level());
-        let tls = Tls::load(config.tls_files(), cluster, config.advertised());
-        let tls = tls.map_err(ServerError::Tls)?;
+        let tls = Tls::load(&config, cluster).map_err(ServerError::Tls)?;
         let owner = Owner {
             cluster,
             claim: first.claim()?,
@@ -126,6 +125,7 @@ impl Server {
         let view = Arc::clone(chain.view());
         let membership = Membership::of(&config, folder.identity(), &view);
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
+        tls.set_revoked(view.revoked());
         let tls = Arc::new(tls);
         let listener = listener.map_or_else(|| listen(&config.listen), Ok)?;
         let ranges = open_ranges(&mut folder, &*engine, &view)?;
@@ -488,8 +488,25 @@ fn first_served(engine: &dyn Engine, view: Arc<View>) -> Result<Arc<ServedView>,
     Ok(served.with_unready(noted.unready))
 }
 
-/// Takes over changed certificates, at times and whenever told to by SIGHUP.
 async fn watch_certificates(state: Arc<State>, tls: Arc<Tls>) {
+    tokio::select! {
+        () = reload_certificates(&state, &tls) => {}
+        () = follow_revocations(&state, &tls) => {}
+    }
+}
+
+async fn follow_revocations(state: &State, tls: &Tls) {
+    let mut changes = state.epochs.changes();
+    loop {
+        tls.set_revoked(state.view().revoked());
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Takes over changed certificates, at times and whenever told to by SIGHUP.
+async fn reload_certificates(state: &State, tls: &Arc<Tls>) {
     let mut hangup = Hangup::new();
     let every = Duration::from_millis(state.limits.certificates_ms);
     loop {

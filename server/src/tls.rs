@@ -6,11 +6,13 @@
 
 pub(crate) mod role;
 
-use crate::config::TlsFiles;
+use crate::access::Identity;
+use crate::config::{Config, TlsFiles};
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 use arc_swap::ArcSwap;
 use role::{Caller, Role};
-use rustls::client::verify_server_name;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, ServerSessionMemoryCache, WebPkiClientVerifier};
@@ -22,6 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// HTTP/2, as negotiated.
@@ -33,11 +36,15 @@ const SESSIONS_MAX: usize = 2048;
 /// Longest certificate or key file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The cluster that the certificate of these files is for.
+/// The cluster of a node without a cluster file: its `cluster_id`, or else its certificate's.
 ///
 /// # Errors
 /// Names the file that cannot be used, and why.
-pub(crate) fn cluster_of(files: &TlsFiles) -> Result<ClusterId, String> {
+pub(crate) fn cluster_of(config: &Config) -> Result<ClusterId, String> {
+    if let Some(cluster) = config.cluster_id {
+        return Ok(cluster);
+    }
+    let files = config.tls_files();
     let chain = certificates(&files.cert, &read(&files.cert)?)?;
     // There is at least one.
     let leaf = chain
@@ -60,13 +67,32 @@ pub(crate) fn name_at(address: &str) -> Result<ServerName<'static>, String> {
 /// not resumed, so that a certificate of a former authority ends with it.
 #[derive(Debug)]
 pub(crate) struct Tls {
+    settings: Settings,
+    server: ArcSwap<ServerConfig>,
+    client: ArcSwap<ClientConfig>,
+    expiry: ArcSwap<Expiry>,
+    /// The revoked certificates of the view in effect, sorted.
+    revoked: watch::Sender<Vec<CertificateId>>,
+    /// Of the files when they were last looked at, usable or not.
+    digest: AtomicU64,
+}
+
+/// The node's settings for its certificates.
+#[derive(Debug)]
+struct Settings {
     files: TlsFiles,
     cluster: ClusterId,
     name: ServerName<'static>,
-    server: ArcSwap<ServerConfig>,
-    client: ArcSwap<ClientConfig>,
-    /// Of the files when they were last looked at, usable or not.
-    digest: AtomicU64,
+    identities: Vec<Identity>,
+}
+
+/// When the certificates in use expire, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expiry {
+    /// The node's certificate, or an intermediate one in its chain if that is earlier.
+    pub(crate) node_ms: u64,
+    /// The first of the trusted CAs.
+    pub(crate) ca_ms: u64,
 }
 
 /// What a look at the files found.
@@ -81,25 +107,62 @@ pub(crate) enum Reload {
 }
 
 impl Tls {
-    /// Reads the files of a server that others know by this address.
+    /// Reads the files of a server of this cluster.
     ///
     /// # Errors
     /// Names the file that cannot be used, and why.
-    pub(crate) fn load(
-        files: TlsFiles,
-        cluster: ClusterId,
-        advertised: &str,
-    ) -> Result<Self, String> {
-        let name = name_at(advertised).map_err(|why| format!("`{advertised}`: {why}"))?;
-        let content = Content::read(&files, cluster, &name)?;
+    pub(crate) fn load(config: &Config, cluster: ClusterId) -> Result<Self, String> {
+        let advertised = config.advertised();
+        let settings = Settings {
+            files: config.tls_files(),
+            cluster,
+            name: name_at(advertised).map_err(|why| format!("`{advertised}`: {why}"))?,
+            identities: config.identity.clone(),
+        };
+        let content = Content::read(&settings)?;
         Ok(Self {
             server: ArcSwap::from_pointee(content.server()?),
             client: ArcSwap::from_pointee(content.client()?),
+            expiry: ArcSwap::from_pointee(content.expiry()),
             digest: AtomicU64::new(content.digest()),
-            name,
-            cluster,
-            files,
+            revoked: watch::Sender::default(),
+            settings,
         })
+    }
+
+    /// Who presented this verified chain to a node of `cluster`.
+    pub(crate) fn identify(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        cluster: ClusterId,
+    ) -> Caller {
+        match Caller::of(chain, cluster, &self.settings.identities) {
+            Caller::Known { id, name, .. } if self.revoked.borrow().binary_search(&id).is_ok() => {
+                Caller::Unusable(format!("the certificate of `{name}` was revoked"))
+            }
+            caller => caller,
+        }
+    }
+
+    /// Takes the list of a new view. Connections are woken only if it has changed.
+    pub(crate) fn set_revoked(&self, revoked: &[RevokedCertificate]) {
+        let ids: Vec<_> = revoked.iter().map(|entry| entry.id.clone()).collect();
+        self.revoked
+            .send_if_modified(|known| std::mem::replace(known, ids) != *known);
+    }
+
+    /// Returns once this caller's certificate is revoked.
+    pub(crate) async fn revocation_of(&self, caller: &Caller) {
+        let Caller::Known { id, .. } = caller else {
+            return std::future::pending().await;
+        };
+        let mut revoked = self.revoked.subscribe();
+        // The sender is in `self`, so this cannot fail.
+        let _ = revoked.wait_for(|all| all.binary_search(id).is_ok()).await;
+    }
+
+    pub(crate) fn expiry(&self) -> Expiry {
+        **self.expiry.load()
     }
 
     /// For accepting connections.
@@ -114,7 +177,7 @@ impl Tls {
 
     /// Takes the files over if they changed. Reads files: not for a thread that serves.
     pub(crate) fn reload(&self) -> Reload {
-        let content = match Content::read(&self.files, self.cluster, &self.name) {
+        let content = match Content::read(&self.settings) {
             Ok(content) => content,
             // A file may be missing for the moment of its replacement: the next look tells.
             Err(why) => return self.failed(0, why),
@@ -130,6 +193,7 @@ impl Tls {
             Ok((server, client)) => {
                 self.server.store(Arc::new(server));
                 self.client.store(Arc::new(client));
+                self.expiry.store(Arc::new(content.expiry()));
                 self.digest.store(digest, Ordering::Relaxed);
                 Reload::Done
             }
@@ -148,25 +212,20 @@ impl Tls {
 }
 
 /// The files' bytes, read at one time.
-struct Content {
-    files: TlsFiles,
-    cluster: ClusterId,
-    name: ServerName<'static>,
+struct Content<'a> {
+    settings: &'a Settings,
+    files: &'a TlsFiles,
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
 }
 
-impl Content {
-    fn read(
-        files: &TlsFiles,
-        cluster: ClusterId,
-        name: &ServerName<'static>,
-    ) -> Result<Self, String> {
+impl<'a> Content<'a> {
+    fn read(settings: &'a Settings) -> Result<Self, String> {
+        let files = &settings.files;
         Ok(Self {
-            files: files.clone(),
-            cluster,
-            name: name.clone(),
+            settings,
+            files,
             ca: read(&files.ca)?,
             cert: read(&files.cert)?,
             key: read(&files.key)?,
@@ -180,6 +239,15 @@ impl Content {
             .flat_map(|p| xxh3_64(p).to_be_bytes())
             .collect();
         xxh3_64(&digests)
+    }
+
+    fn expiry(&self) -> Expiry {
+        let first_ms =
+            |path, pem| role::first_expiry_ms(&certificates(path, pem).unwrap_or_default());
+        Expiry {
+            node_ms: first_ms(&self.files.cert, &self.cert),
+            ca_ms: first_ms(&self.files.ca, &self.ca),
+        }
     }
 
     fn roots(&self) -> Result<Arc<RootCertStore>, String> {
@@ -197,7 +265,11 @@ impl Content {
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|error| named(&self.files.key, format!("no private key: {error:?}")))?;
         let chain = certificates(&self.files.cert, &self.cert)?;
-        match Caller::of(Some(&chain), self.cluster) {
+        match Caller::of(
+            Some(&chain),
+            self.settings.cluster,
+            &self.settings.identities,
+        ) {
             Caller::Known {
                 role: Role::Peer, ..
             } => Ok((chain, key)),
@@ -219,10 +291,14 @@ impl Content {
             return Ok(());
         };
         let now = Duration::from_millis(crate::clock::now_ms());
-        let checked = verifier.verify_client_cert(own, others, UnixTime::since_unix_epoch(now));
-        checked
-            .map(drop)
-            .map_err(|error| named(&self.files.cert, error))
+        let (now, roots) = (UnixTime::since_unix_epoch(now), self.roots()?);
+        let algorithms = provider().signature_verification_algorithms.all;
+        // A node is the server of some connections and the client of others.
+        let checked = verifier.verify_client_cert(own, others, now).and_then(|_| {
+            let own = ParsedCertificate::try_from(own)?;
+            verify_server_cert_signed_by_trust_anchor(&own, &roots, others, now, algorithms)
+        });
+        checked.map_err(|error| named(&self.files.cert, error))
     }
 
     /// Whoever connects to this server refuses a certificate that does not name its host.
@@ -231,9 +307,9 @@ impl Content {
             return Ok(());
         };
         let own = ParsedCertificate::try_from(own);
-        let named_right = own.and_then(|own| verify_server_name(&own, &self.name));
+        let named_right = own.and_then(|own| verify_server_name(&own, &self.settings.name));
         named_right.map_err(|_| {
-            let host = self.name.to_str();
+            let host = self.settings.name.to_str();
             let why = format!(
                 "the certificate is not valid for `{host}`, this node's advertised host: issue one \
                  with `annulet cert peer NAME --host {host}`, or set `advertise` to a host that it \

@@ -152,7 +152,7 @@ impl Client {
         self.change_member(set).await.map(drop)
     }
 
-    async fn change_member(&self, command: MemberCommand) -> Result<Option<Member>> {
+    pub(super) async fn change_member(&self, command: MemberCommand) -> Result<Option<Member>> {
         let shared = self.shared();
         shared.ready().await?;
         let request = MemberRequest {

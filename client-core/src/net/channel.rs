@@ -300,6 +300,7 @@ impl NodeChannel {
                 host.deliver(answers, |core, now| {
                     core.peers.note_over(self.node, reads);
                     core.note_reply(self.node, now, heard);
+                    core.note_read_only(&reply.read_only);
                     core.peers.note_epoch(self.node, epoch);
                     let (channel, now_ms) = ((self.node, self.class), now.mono_ms);
                     let taken = count as u64 - refused;
@@ -553,6 +554,7 @@ fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Bytes, u32) {
         .collect();
     let repairs = operations.iter().filter(|operation| match operation {
         Operation::Write(write) => write.source == Source::Repair,
+        Operation::Pull(_) => true,
         _ => false,
     });
     let repairs = repairs.count();
@@ -643,6 +645,7 @@ mod tests {
                 time_ms: 0,
                 load: Load::default(),
                 results: Vec::new(),
+                read_only: Vec::new(),
             };
             let checked = channel.check(shared, codec::encode(&reply).into(), &[]);
             assert_eq!(checked.is_ok(), node == channel.node);

@@ -39,6 +39,8 @@ impl Class {
             Operation::Accept(accept) => Self::of_value(accept.value.len()),
             Operation::Learn(learn) => Self::of_value(learn.value.len()),
             Operation::WriteMany(_) => Self::Write,
+            // They wait for disks and other nodes, and must not hold up reads.
+            Operation::Pull(_) | Operation::Settle(_) => Self::Write,
             // Who tells that a value is everywhere has just written, and mostly writes on.
             Operation::Touch(_)
             | Operation::Compare(_)

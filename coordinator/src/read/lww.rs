@@ -176,6 +176,10 @@ impl Replies for LwwReplies {
         self.holders()
     }
 
+    fn origins(&self) -> Nodes {
+        self.holders().into_iter().take(1).collect()
+    }
+
     fn is_whole(&self, core: &Core) -> bool {
         let any = core.trusts_digests() && self.record.is_some();
         !self.is_doubtful() && (self.newest().is_none() || self.record().is_some() || any)

@@ -61,6 +61,9 @@ pub trait Replies: Debug + Default {
     /// Who can send what the reader lacks of it.
     fn sources(&self) -> Nodes;
 
+    /// Nodes whose records together contain all that was shown, for a replica to pull from.
+    fn origins(&self) -> Nodes;
+
     /// Whether the reader has all of it, values too.
     fn is_whole(&self, core: &Core) -> bool;
 

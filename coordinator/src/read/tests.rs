@@ -8,6 +8,7 @@ use annulet_protocol::placement::RegionTable;
 use annulet_ring::placement::replicas::Nodes;
 
 mod anywhere;
+mod read_only;
 mod tails;
 
 fn read_by(mut core: Core, level: Level, head_only: bool) -> Rig<ReadOperation> {

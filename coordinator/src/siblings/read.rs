@@ -179,6 +179,14 @@ impl Replies for Records {
             .collect()
     }
 
+    fn origins(&self) -> Nodes {
+        let (holder, nothing) = (self.holders().first().copied(), Siblings::default());
+        let is_needed =
+            |one: &&One| one.record != nothing && holder.is_none_or(|holder| one.node == holder);
+        let needed = self.shown.iter().filter(is_needed);
+        needed.map(|one| one.node).collect()
+    }
+
     fn is_whole(&self, _core: &Core) -> bool {
         let together = self.together();
         together.iter().all(|sibling| self.has_value(sibling))

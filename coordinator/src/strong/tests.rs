@@ -5,6 +5,7 @@ mod hints;
 mod increment;
 mod outcome;
 mod prepare;
+mod read_only;
 mod sessions;
 mod touch;
 

@@ -28,6 +28,7 @@ fn reply(page: Copied) -> Reply {
         time_ms: 9,
         load: Load::default(),
         results: vec![Answer::Copied(page)],
+        read_only: Vec::new(),
     }
 }
 

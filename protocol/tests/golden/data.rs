@@ -150,6 +150,7 @@ fn reply(results: Vec<Answer>) -> Reply {
             service_us: 150,
         },
         results,
+        read_only: Vec::new(),
     }
 }
 

@@ -112,6 +112,7 @@ fn answers_about_many_keys_never_change() {
         time_ms: 9,
         load: Load::default(),
         results: vec![Answer::FoundMany(found)],
+        read_only: Vec::new(),
     };
     let bytes = encode(&reply);
     assert_eq!(decode_reply(&bytes), Ok(reply));

@@ -198,6 +198,7 @@ fn answers_about_concurrent_values_never_change() {
                 record: "record".into(),
             }),
         ],
+        read_only: Vec::new(),
     };
     let bytes = codec::encode(&reply);
     assert_eq!(codec::decode_reply(&bytes), Ok(reply));

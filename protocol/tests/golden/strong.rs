@@ -71,6 +71,7 @@ fn check_reply(answer: Answer, golden: &str) {
         time_ms: 1,
         load: Load::default(),
         results: vec![answer],
+        read_only: Vec::new(),
     };
     let bytes = encode(&reply);
     let start = bytes.windows(8).position(|word| word == b"\xa7results");

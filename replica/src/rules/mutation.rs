@@ -220,6 +220,8 @@ impl From<Operation> for Demand {
             Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
                 return Self::Unknown;
             }
+            // The server turns these into reads and writes before they come here.
+            Operation::Pull(_) | Operation::Settle(_) => return Self::Unknown,
             Operation::Spread(spread) => return Self::Spread(spread),
             Operation::Write(write) => Mutation::Write(write),
             Operation::Touch(touch) => Mutation::Touch(touch),

@@ -234,6 +234,10 @@ fn member_record(
                 ..record
             });
         }
+        MemberCommand::Revoke(revoke) => {
+            let revoke = Some(revoke.clone());
+            return Ok(EpochRecord { revoke, ..record });
+        }
         MemberCommand::Unknown => return Err(unknown()),
     };
     Ok(EpochRecord {

@@ -16,19 +16,40 @@ pub(super) async fn ask(
     state: &State,
     owner: NodeId,
     operations: Vec<Operation>,
+    limits: (Duration, usize),
+) -> Result<Vec<Answer>, String> {
+    let epoch = state.view().ordinal();
+    ask_under(state, owner, (epoch, operations), limits).await
+}
+
+/// Sends one operation, whose replicas were chosen in this epoch.
+pub(super) async fn ask_one(
+    state: &State,
+    owner: NodeId,
+    (epoch, operation): (u64, Operation),
+    limits: (Duration, usize),
+) -> Result<Answer, String> {
+    let mut answers = ask_under(state, owner, (epoch, vec![operation]), limits).await?;
+    answers.pop().ok_or_else(|| "no answer".into())
+}
+
+async fn ask_under(
+    state: &State,
+    owner: NodeId,
+    (epoch, operations): (u64, Vec<Operation>),
     (time, answer_bytes_max): (Duration, usize),
 ) -> Result<Vec<Answer>, String> {
     if operations.is_empty() {
         return Ok(Vec::new());
     }
     if owner == state.node {
-        return answer(state, operations, time).await;
+        return answer(state, epoch, operations, time).await;
     }
     let count = operations.len();
     let view = &state.view();
     let request = Request {
         cluster: view.cluster,
-        epoch: view.ordinal(),
+        epoch,
         budget_ms: time.as_millis() as u32,
         operations,
     };
@@ -49,10 +70,11 @@ pub(super) async fn ask(
 /// What this server itself answers. Others may know it by an address that it cannot reach.
 async fn answer(
     state: &State,
+    epoch: u64,
     operations: Vec<Operation>,
     time: Duration,
 ) -> Result<Vec<Answer>, String> {
-    let (epoch, now) = (state.view().ordinal(), clock::now());
+    let now = clock::now();
     let answered = state.pipeline.answer(epoch, operations, now, now + time);
     match answered.await {
         Ok(answered) => Ok(answered.answers),

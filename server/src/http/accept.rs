@@ -150,7 +150,12 @@ fn converse(
 ) -> Part<()> {
     let (_, session) = stream.get_ref();
     let cluster = state.view().cluster;
-    let caller = Arc::new(Caller::of(session.peer_certificates(), cluster));
+    let caller = Arc::new(
+        state
+            .links
+            .tls
+            .identify(session.peer_certificates(), cluster),
+    );
     let is_known = matches!(*caller, Caller::Known { .. });
     if is_known {
         seat.note_known();
@@ -159,7 +164,7 @@ fn converse(
     let (requests, unread) = (seat.requests(), Arc::new(Unread::default()));
     let memory = state.memory.for_one();
     let service = {
-        let (state, unread) = (state.clone(), unread.clone());
+        let (state, caller, unread) = (state.clone(), caller.clone(), unread.clone());
         service_fn(move |request: Request<Incoming>| {
             let (state, caller, unread) = (state.clone(), caller.clone(), unread.clone());
             let memory = memory.clone();
@@ -183,7 +188,7 @@ fn converse(
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
                 ended = tasks.drive(connection.as_mut()) => ended,
-                grace = end(&seat, &unread, &state, stop) => {
+                grace = end((&seat, &caller), &unread, &state, stop) => {
                     connection.as_mut().graceful_shutdown();
                     within(grace, tasks.drive(connection)).await
                 }
@@ -196,7 +201,7 @@ fn converse(
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
                 ended = &mut connection => ended,
-                grace = end(&seat, &unread, &state, stop) => {
+                grace = end((&seat, &caller), &unread, &state, stop) => {
                     connection.as_mut().graceful_shutdown();
                     within(grace, connection).await
                 }
@@ -215,7 +220,7 @@ fn note(ended: hyper::Result<()>) {
 /// Waits until a connection must end, and gives the time that it has for that. `None`: all that
 /// it takes until its requests are answered.
 async fn end(
-    seat: &Seat,
+    (seat, caller): (&Seat, &Caller),
     unread: &Unread,
     state: &State,
     mut stop: watch::Receiver<bool>,
@@ -226,10 +231,11 @@ async fn end(
         () = told(&mut stop) => return None,
         why = seat.closing(idle) => why,
         () = unread.stalled(stalled) => Closing::Stalled,
+        () = state.links.tls.revocation_of(caller) => Closing::Revoked,
     };
     seat.count(why);
     match why {
-        Closing::Idle => Some(IDLE_GRACE),
+        Closing::Idle | Closing::Revoked => Some(IDLE_GRACE),
         // It is told, if it takes that at once; somebody waits for its place, or for its memory.
         Closing::Room | Closing::Stalled => Some(Duration::ZERO),
     }

@@ -3,10 +3,14 @@
 use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, held, overloaded, refusal};
+use super::screen;
+use crate::access::Scope;
+use crate::background::delegate;
 use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
+use crate::tls::role::Caller;
 use annulet_protocol::batch;
 use annulet_protocol::codec;
 use annulet_protocol::limits::{BUDGET_MS_MAX, REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
@@ -79,6 +83,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             let values = page.entries.iter().filter_map(|entry| entry.value.as_ref());
             HEAD_BYTES + values.map(bytes).sum::<usize>()
         }
+        Answer::Settled(settled) => HEAD_BYTES + settled.value.as_ref().map_or(0, Bytes::len),
         Answer::Copied(page) => HEAD_BYTES + page.bytes(),
         Answer::Repair(answer) => HEAD_BYTES + answer.bytes(),
         Answer::Written(_) | Answer::Absent(_) | Answer::Accepted(_) => NAMES_BYTES,
@@ -90,7 +95,7 @@ fn answer_bytes(answer: &Answer) -> usize {
 /// come short values only.
 fn is_read(answer: &Answer) -> bool {
     match answer {
-        Answer::Found(_) | Answer::Siblings(_) | Answer::Page(_) => true,
+        Answer::Found(_) | Answer::Siblings(_) | Answer::Page(_) | Answer::Settled(_) => true,
         Answer::Promise(promise) => shown_bytes(promise) > INLINE_VALUE_BYTES_MAX,
         _ => false,
     }
@@ -149,9 +154,9 @@ impl Drop for Timed<'_> {
 pub(super) async fn answer(
     state: &Arc<State>,
     request: Request<Arriving>,
-    is_peer: bool,
+    caller: &Caller,
 ) -> Result<Response, Refused> {
-    let arrived = clock::now();
+    let (arrived, is_peer) = (clock::now(), super::is_peer(caller));
     let view = state.view();
     let value_bytes_max = view.value_bytes_max as usize;
     let most = codec::request_bytes_max(value_bytes_max);
@@ -173,20 +178,10 @@ pub(super) async fn answer(
         is_page: is_between_nodes(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
-    let deadline = arrived + budget;
-    if state.epochs.is_recovering() {
-        let why = "this node is recovering its metadata after a torn write-ahead log";
-        return Err(overloaded(why));
-    }
-    if !state.epochs.begun(deadline).await {
-        let why = "this node has just started and is still fetching the newest epoch";
-        return Err(overloaded(why));
-    }
-    // Another view may have taken effect since the request began.
-    if request.is_ahead_of(&state.view()) {
-        follow::catch_up(state, &request, deadline).await;
-    }
-    let answered = work(state, request, (arrived, budget), is_peer).await;
+    await_epoch(state, &request, arrived + budget).await?;
+    let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
+    let read_only = caller.scope().map(read_only).unwrap_or_default();
+    let answered = run(state, request, (arrived, budget), (caller.scope(), is_peer)).await;
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
         refusal(
@@ -205,6 +200,7 @@ pub(super) async fn answer(
         time_ms: clock::now_ms(),
         load: state.pipeline.load(),
         results: folds.fold(answered.answers),
+        read_only,
     };
     let bytes = codec::encode_about(&reply, about);
     drop((reply, answered.shares));
@@ -218,6 +214,50 @@ pub(super) async fn answer(
     };
     state.metrics.sent_bytes.inc_by(bytes.len() as u64);
     Ok(held(bytes, share))
+}
+
+/// Waits until this node can serve the request's epoch, or has looked for it.
+async fn await_epoch(
+    state: &Arc<State>,
+    request: &message::Request,
+    deadline: Instant,
+) -> Result<(), Refused> {
+    if state.epochs.is_recovering() {
+        let why = "this node is recovering its metadata after a torn write-ahead log";
+        return Err(overloaded(why));
+    }
+    if !state.epochs.begun(deadline).await {
+        let why = "this node has just started and is still fetching the newest epoch";
+        return Err(overloaded(why));
+    }
+    // Another view may have taken effect since the request began.
+    if request.is_ahead_of(&state.view()) {
+        follow::catch_up(state, request, deadline).await;
+    }
+    Ok(())
+}
+
+/// Runs the operations that the caller's scope permits, and refuses the others.
+async fn run(
+    state: &Arc<State>,
+    mut request: message::Request,
+    (arrived, budget): (Instant, Duration),
+    (scope, is_peer): (Option<&Scope>, bool),
+) -> Result<Answered, Failed> {
+    let (routes, delegated) = screen::divide(&state.view(), scope, &mut request.operations);
+    for refusal in routes.refusals() {
+        state.metrics.count_refusal(refusal.kind);
+    }
+    let epoch = request.epoch;
+    let mut answered = work(state, request, (arrived, budget), is_peer).await?;
+    let mut answers = Vec::new();
+    if !delegated.is_empty() {
+        // The client needs time to try elsewhere. The box keeps all other requests small.
+        let deadline = arrived + budget / 2;
+        answers = Box::pin(delegate::answer(state, epoch, delegated, deadline)).await;
+    }
+    answered.answers = routes.join(answered.answers, answers);
+    Ok(answered)
 }
 
 /// Lets the lanes work. Pages for other servers wait until they may move; for how long clients wait
@@ -328,6 +368,7 @@ mod tests {
                     service_us: u32::MAX,
                 },
                 results,
+                read_only: Vec::new(),
             };
             let length = codec::encode(&reply).len();
             assert!(length <= about, "{length} bytes in {about}");

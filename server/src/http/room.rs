@@ -71,6 +71,8 @@ pub(super) enum Closing {
     Room,
     /// It left an answer for too long.
     Stalled,
+    /// Its certificate was revoked.
+    Revoked,
 }
 
 impl Closing {
@@ -79,6 +81,7 @@ impl Closing {
             Self::Idle => "idle",
             Self::Room => "room",
             Self::Stalled => "stalled",
+            Self::Revoked => "revoked",
         }
     }
 }

@@ -80,7 +80,16 @@ pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Resu
         | BucketCommand::Delete(_)
         | BucketCommand::Unknown => return Ok(()),
     };
-    if state.view().feature_level() >= PURGE {
+    reach(state, PURGE, is_required.then_some("a grace period")).await
+}
+
+/// Tries to raise the cluster to `level`. It is an error if that fails and a `setting` requires it.
+pub(super) async fn reach(
+    state: &Arc<State>,
+    level: u32,
+    setting: Option<&str>,
+) -> Result<(), NotMade> {
+    if state.view().feature_level() >= level {
         return Ok(());
     }
     // The cluster may be further than this node knows.
@@ -88,8 +97,8 @@ pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Resu
     let _ = timeout(ASKING_MAX, asking).await;
     raise(state).await?;
     let view = state.view();
-    if is_required && view.feature_level() < PURGE {
-        let rejection = reports(state, &view).rejection(&view, "a grace period", PURGE);
+    if let Some(setting) = setting.filter(|_| view.feature_level() < level) {
+        let rejection = reports(state, &view).rejection(&view, setting, level);
         return Err(NotMade::Rejection(rejection));
     }
     Ok(())

@@ -51,7 +51,7 @@ impl FirstView {
         if config.cluster.is_some() {
             return of_file(config);
         }
-        let cluster = tls::cluster_of(&config.tls_files()).map_err(ServerError::Tls)?;
+        let cluster = tls::cluster_of(config).map_err(ServerError::Tls)?;
         Ok(match config.bootstrap {
             true => Self::Bootstrap(cluster),
             false => Self::Join(cluster),

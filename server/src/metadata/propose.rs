@@ -10,6 +10,7 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
+use annulet_protocol::features::REVOCATION;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -112,6 +113,9 @@ pub(crate) async fn change_member(
     if let MemberCommand::AcceptLoss(LeaveMember { id }) = command {
         check_silent(state, *id).await?;
     }
+    if let MemberCommand::Revoke(_) = command {
+        features::reach(state, REVOCATION, Some("revoking a certificate")).await?;
+    }
     let absent = absent(state, &state.view());
     let own = |view: &View| {
         let record = metadata::propose_member(view, *change, command, &absent);
@@ -124,7 +128,7 @@ pub(crate) async fn change_member(
         MemberCommand::Join(member) => Some(member.id),
         MemberCommand::Set(set) => Some(set.id),
         MemberCommand::Leave(leave) | MemberCommand::AcceptLoss(leave) => Some(leave.id),
-        MemberCommand::ListLength(_) => None,
+        MemberCommand::ListLength(_) | MemberCommand::Revoke(_) => None,
         MemberCommand::Unknown => return Err(NotMade::Failed),
     };
     Ok(MemberReply {

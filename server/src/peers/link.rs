@@ -137,10 +137,11 @@ impl Link {
             .map_err(|error| error.to_string())?;
         let stream = TlsConnector::from(tls.client()).connect(name, stream).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        match Caller::of(stream.get_ref().1.peer_certificates(), cluster) {
+        match tls.identify(stream.get_ref().1.peer_certificates(), cluster) {
             Caller::Known {
                 role: Role::Peer, ..
             } => {}
+            Caller::Unusable(why) => return Err(why),
             other => {
                 return Err(format!(
                     "the remote certificate does not have role peer: {other:?}"
@@ -280,7 +281,7 @@ mod tests {
     async fn opened(status: StatusCode, most: usize) -> [usize; 3] {
         let folder = tempfile::tempdir().unwrap();
         let config = alone(folder.path(), &Authority::new());
-        let tls = Tls::load(config.tls_files(), CLUSTER, config.advertised());
+        let tls = Tls::load(&config, CLUSTER);
         let tls = Arc::new(tls.unwrap());
         let listener = listener();
         let address = format!("localhost:{}", listener.local_addr().unwrap().port());

@@ -1,8 +1,15 @@
-//! Who a certificate says its holder is: a URI name `annulet://CLUSTER/ROLE/NAME`.
+//! Who holds a certificate. Either it has a URI name `annulet://CLUSTER/ROLE/NAME`, or an
+//! [`Identity`] setting matches its other names.
+//!
+//! A certificate that is limited to some buckets has the role `scoped` and its [`Scope`] as the
+//! URI's query. Nodes of 0.1.0 refuse that role, whereas they would take a query after `client` for
+//! a part of the name.
 
+use crate::access::{Identity, Names, Scope};
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 use rustls_pki_types::CertificateDer;
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, GeneralName, X509Certificate};
 
 const SCHEME: &str = "annulet://";
 
@@ -15,6 +22,22 @@ pub(crate) enum Role {
     Admin,
     /// Who may use the data.
     Client,
+    /// A client that is limited to some buckets.
+    Scoped,
+}
+
+impl Role {
+    pub(crate) fn parse(word: &str) -> Result<Self, String> {
+        match word {
+            "peer" => Ok(Self::Peer),
+            "admin" => Ok(Self::Admin),
+            "client" => Ok(Self::Client),
+            "scoped" => Ok(Self::Scoped),
+            other => Err(format!(
+                "unknown role `{other}`: the roles are peer, admin, client and scoped"
+            )),
+        }
+    }
 }
 
 /// The other end of a connection.
@@ -26,24 +49,58 @@ pub(crate) enum Caller {
     Known {
         /// What it may do.
         role: Role,
+        /// Its buckets, exactly if the role is `scoped`.
+        scope: Option<Scope>,
         /// What it is called.
         name: String,
+        /// Its certificate.
+        id: CertificateId,
         /// When its certificate ends, in milliseconds since the Unix epoch. A connection may be
         /// older than that.
         until_ms: u64,
     },
-    /// It presented one of the cluster's authority that does not say what it may do here.
+    /// It presented one of a trusted CA that has no role here, or is revoked.
     Unusable(String),
 }
 
 impl Caller {
     /// Who presented this chain to a server of `cluster`. The chain was verified already.
-    pub(crate) fn of(chain: Option<&[CertificateDer<'_>]>, cluster: ClusterId) -> Self {
+    pub(crate) fn of(
+        chain: Option<&[CertificateDer<'_>]>,
+        cluster: ClusterId,
+        identities: &[Identity],
+    ) -> Self {
         match chain.and_then(|chain| chain.first()) {
             None => Self::Unknown,
-            Some(leaf) => read(leaf, cluster).unwrap_or_else(Self::Unusable),
+            Some(leaf) => read(leaf, cluster, identities).unwrap_or_else(Self::Unusable),
         }
     }
+
+    /// The buckets to which it is limited, if it is.
+    pub(crate) fn scope(&self) -> Option<&Scope> {
+        match self {
+            Self::Known { scope, .. } => scope.as_ref(),
+            Self::Unknown | Self::Unusable(_) => None,
+        }
+    }
+}
+
+/// The entry with which a certificate, given as DER, is revoked.
+///
+/// # Errors
+/// If it is malformed, a CA's, or for another cluster.
+pub fn revocation_entry(der: &[u8], cluster: ClusterId) -> Result<RevokedCertificate, String> {
+    let certificate = decode(der)?;
+    if certificate.is_ca() {
+        return Err("it is a CA certificate, which cannot be revoked: rotate the CA".into());
+    }
+    let names = names(&certificate)?;
+    let name = match own_uri(&names)? {
+        Some(uri) => parse(uri, cluster)?.2,
+        None => names.display(),
+    };
+    let entry = RevokedCertificate::new(id(&certificate), name, until_ms(&certificate));
+    Ok(entry)
 }
 
 /// The cluster that a certificate is for.
@@ -51,55 +108,108 @@ impl Caller {
 /// # Errors
 /// If it does not say.
 pub(crate) fn cluster_of(leaf: &CertificateDer<'_>) -> Result<ClusterId, String> {
-    let (uri, _) = name(leaf)?;
+    let certificate = decode(leaf)?;
+    let uri = own_uri(&names(&certificate)?)?.ok_or(
+        "the certificate has no name of the form `annulet://CLUSTER/ROLE/NAME`: if it is from \
+         another issuer, set `cluster_id` and add an `[[identity]]` with role `peer`",
+    )?;
     let cluster = uri.split('/').next().unwrap_or_default();
     cluster.parse().map_err(|error| {
         format!("the certificate's name `{SCHEME}{uri}` does not start with a cluster id: {error}")
     })
 }
 
-fn read(leaf: &CertificateDer<'_>, cluster: ClusterId) -> Result<Caller, String> {
-    let (uri, until_ms) = name(leaf)?;
-    let (role, name) = parse(&uri, cluster)?;
+/// When the first of these certificates expires, in milliseconds since the Unix epoch.
+pub(crate) fn first_expiry_ms(certificates: &[CertificateDer<'_>]) -> u64 {
+    let decoded = certificates.iter().filter_map(|der| decode(der).ok());
+    decoded.map(|one| until_ms(&one)).min().unwrap_or(0)
+}
+
+fn read(
+    leaf: &CertificateDer<'_>,
+    cluster: ClusterId,
+    identities: &[Identity],
+) -> Result<Caller, String> {
+    let certificate = decode(leaf)?;
+    let names = names(&certificate)?;
+    let (role, scope, name) = match own_uri(&names)? {
+        Some(uri) => parse(uri, cluster)?,
+        None => {
+            let name = names.display();
+            let identity = identities.iter().find(|one| one.matches(&names));
+            let identity = identity.ok_or_else(|| {
+                format!(
+                    "the certificate of `{name}` has no role: it has no name of the form \
+                     `{SCHEME}CLUSTER/ROLE/NAME`, and matches no `[[identity]]` of this node"
+                )
+            })?;
+            let (role, scope) = identity.grant()?;
+            (role, scope, name)
+        }
+    };
     Ok(Caller::Known {
         role,
+        scope,
         name: name.to_owned(),
-        until_ms,
+        id: id(&certificate),
+        until_ms: until_ms(&certificate),
     })
 }
 
-/// What stands behind the scheme in the name of a certificate, and when it ends, in milliseconds
-/// since the Unix epoch.
-fn name(leaf: &CertificateDer<'_>) -> Result<(String, u64), String> {
+fn decode(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     let (_, certificate) =
-        X509Certificate::from_der(leaf).map_err(|error| format!("invalid certificate: {error}"))?;
-    let names = certificate.subject_alternative_name().map_err(|error| {
-        format!("invalid subject alternative names in the certificate: {error}")
-    })?;
-    let names = names
-        .iter()
-        .flat_map(|names| names.value.general_names.iter());
-    let uris = names.filter_map(|name| match name {
-        GeneralName::URI(uri) => uri.strip_prefix(SCHEME),
-        _ => None,
-    });
-    let uris: Vec<_> = uris.collect();
-    let [uri] = uris[..] else {
-        return Err(format!(
-            "the certificate has {} names of the form `{SCHEME}CLUSTER/ROLE/NAME`; exactly one is \
-             required",
-            uris.len()
-        ));
-    };
-    let until = certificate.validity().not_after.timestamp();
-    let until_ms = u64::try_from(until).unwrap_or(0).saturating_mul(1000);
-    Ok((uri.to_owned(), until_ms))
+        X509Certificate::from_der(der).map_err(|error| format!("invalid certificate: {error}"))?;
+    Ok(certificate)
 }
 
-/// Reads `CLUSTER/ROLE/NAME`.
-fn parse(uri: &str, ours: ClusterId) -> Result<(Role, &str), String> {
+fn id(certificate: &X509Certificate<'_>) -> CertificateId {
+    CertificateId::new(certificate.issuer().as_raw(), certificate.raw_serial())
+}
+
+fn until_ms(certificate: &X509Certificate<'_>) -> u64 {
+    let until = certificate.validity().not_after.timestamp();
+    u64::try_from(until).unwrap_or(0).saturating_mul(1000)
+}
+
+fn names<'a>(certificate: &'a X509Certificate<'a>) -> Result<Names<'a>, String> {
+    let text = |attribute: &'a AttributeTypeAndValue<'a>| attribute.as_str().ok();
+    let subject = certificate.subject();
+    let units = subject.iter_organizational_unit();
+    let mut names = Names {
+        common_names: subject.iter_common_name().filter_map(text).collect(),
+        organizations: subject.iter_organization().filter_map(text).collect(),
+        organizational_units: units.filter_map(text).collect(),
+        ..Names::default()
+    };
+    let alternative = certificate.subject_alternative_name().map_err(|error| {
+        format!("invalid subject alternative names in the certificate: {error}")
+    })?;
+    for name in alternative.iter().flat_map(|all| &all.value.general_names) {
+        match name {
+            GeneralName::URI(uri) => names.uris.push(uri),
+            GeneralName::DNSName(host) => names.dns.push(host),
+            _ => {}
+        }
+    }
+    Ok(names)
+}
+
+/// The certificate's `annulet://` name without the scheme, if it has one.
+fn own_uri<'a>(names: &Names<'a>) -> Result<Option<&'a str>, String> {
+    let mut own = names.uris.iter().filter_map(|uri| uri.strip_prefix(SCHEME));
+    match (own.next(), own.next()) {
+        (first, None) => Ok(first),
+        (_, Some(_)) => Err(format!(
+            "the certificate has several names of the form `{SCHEME}CLUSTER/ROLE/NAME`; only one \
+             is allowed"
+        )),
+    }
+}
+
+/// Reads `CLUSTER/ROLE/NAME`, or `CLUSTER/scoped/NAME?SCOPE`.
+fn parse(uri: &str, ours: ClusterId) -> Result<(Role, Option<Scope>, &str), String> {
     let parts: Vec<_> = uri.splitn(3, '/').collect();
-    let [cluster, role, name] = parts[..] else {
+    let [cluster, role, mut name] = parts[..] else {
         return Err(format!(
             "the certificate's name `{SCHEME}{uri}` has no role and name"
         ));
@@ -109,18 +219,17 @@ fn parse(uri: &str, ours: ClusterId) -> Result<(Role, &str), String> {
             "the certificate is for cluster {cluster}, but this node belongs to cluster {ours}"
         ));
     }
-    let role = match role {
-        "peer" => Role::Peer,
-        "admin" => Role::Admin,
-        "client" => Role::Client,
-        other => {
-            return Err(format!("the certificate has unknown role `{other}`"));
-        }
-    };
+    let role = Role::parse(role).map_err(|why| format!("the certificate has an {why}"))?;
+    let mut scope = None;
+    if role == Role::Scoped {
+        let (holder, query) = name.split_once('?').unwrap_or((name, ""));
+        let invalid = |why| format!("the certificate has an invalid scope: {why}");
+        (name, scope) = (holder, Some(Scope::from_query(query).map_err(invalid)?));
+    }
     if name.is_empty() {
         return Err("the certificate's name is empty".into());
     }
-    Ok((role, name))
+    Ok((role, scope, name))
 }
 
 #[cfg(test)]
@@ -131,10 +240,17 @@ mod tests {
     fn roles_are_read_and_what_is_not_ours_is_refused() {
         let ours = ClusterId([0xab; 16]);
         let uri = |rest: &str| format!("{ours}/{rest}");
-        assert_eq!(parse(&uri("peer/n1"), ours), Ok((Role::Peer, "n1")));
-        assert_eq!(parse(&uri("admin/a/b"), ours), Ok((Role::Admin, "a/b")));
-        assert_eq!(parse(&uri("client/web"), ours), Ok((Role::Client, "web")));
-        for bad in ["", "peer", "owner/x", "peer/"] {
+        let scope = Scope::new(&["a".into()], &[]).ok();
+        for (rest, expected) in [
+            ("peer/n1", (Role::Peer, None, "n1")),
+            ("admin/a/b", (Role::Admin, None, "a/b")),
+            ("client/web", (Role::Client, None, "web")),
+            ("scoped/web?read=a", (Role::Scoped, scope, "web")),
+        ] {
+            assert_eq!(parse(&uri(rest), ours), Ok(expected));
+        }
+        let bad = ["", "peer", "owner/x", "peer/", "scoped/x", "scoped/?read=a"];
+        for bad in bad {
             assert!(parse(&uri(bad), ours).is_err(), "{bad}");
         }
         assert!(parse(&uri("peer/n1"), ClusterId([1; 16])).is_err());
@@ -143,10 +259,10 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_certificate_are_unusable() {
+        let of = |chain| Caller::of(chain, ClusterId::default(), &[]);
         let chain = [CertificateDer::from(vec![1, 2, 3])];
-        let caller = Caller::of(Some(&chain), ClusterId::default());
-        assert!(matches!(caller, Caller::Unusable(_)));
-        assert_eq!(Caller::of(None, ClusterId::default()), Caller::Unknown);
-        assert_eq!(Caller::of(Some(&[]), ClusterId::default()), Caller::Unknown);
+        assert!(matches!(of(Some(&chain)), Caller::Unusable(_)));
+        assert_eq!(of(None), Caller::Unknown);
+        assert_eq!(of(Some(&[])), Caller::Unknown);
     }
 }

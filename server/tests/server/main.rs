@@ -7,6 +7,7 @@ mod connections;
 mod folder;
 mod greetings;
 mod https;
+mod identities;
 mod layout;
 mod lost_data;
 mod members;

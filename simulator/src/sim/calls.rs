@@ -267,6 +267,7 @@ impl World {
             Answer::Promise(_) => "promise",
             Answer::Accepted(_) => "accepted",
             Answer::Outbid(_) => "outbid",
+            Answer::Settled(_) => "settled",
             Answer::Refused(refusal) => {
                 return self.coverage.hit("refusal", refusal.kind.as_str());
             }

@@ -515,6 +515,8 @@ impl Coverage {
             .iter()
             // Only a replica that purges gives this one.
             .filter(|kind| **kind != RefusalKind::Closed)
+            // Simulated clients have no scoped certificates.
+            .filter(|kind| !matches!(kind, RefusalKind::Forbidden | RefusalKind::Unreachable))
             .map(|kind| ("refusal", kind.as_str()));
         let mut missing = self.missing_of(pairs(REQUIRED).chain(refusals));
         let runs = self.count("run", "any");

@@ -570,6 +570,7 @@ impl World {
                 Operation::Accept(_) => "accept",
                 Operation::Learn(_) => "learn",
                 Operation::Repair(_) => "repair",
+                Operation::Pull(_) | Operation::Settle(_) => "delegated",
                 Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);
@@ -616,6 +617,7 @@ impl World {
                 service_us: 100,
             },
             results,
+            read_only: Vec::new(),
         };
         self.send_back(server, from, Ok(self.said(server, &reply)));
     }

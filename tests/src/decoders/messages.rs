@@ -79,6 +79,8 @@ fn operation_bytes(operation: &Operation) -> usize {
             let _ = Siblings::unseal(merge.bucket, &merge.key, &merge.record);
             merge.key.len() + merge.record.len() + merge.owners.len()
         }
+        Operation::Pull(pull) => pull.key.len() + pull.from.len(),
+        Operation::Settle(settle) => settle.key.len(),
         Operation::Compare(compare) => compare.key.len(),
         Operation::Spread(spread) => spread.key.len(),
         Operation::ReadRegister(read) => read.key.len(),
@@ -141,6 +143,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             fetched.entries.iter().map(CopiedEntry::bytes).sum()
         }
         Answer::Repair(_) => 0,
+        Answer::Settled(settled) => settled.value.as_ref().map_or(0, |value| value.len()),
         Answer::Copied(page) => {
             let entry_bytes = |entry: &CopiedEntry| {
                 for mode in [Mode::Lww, Mode::Siblings, Mode::Strong] {

@@ -1,6 +1,7 @@
 //! Real server processes. One program for them all: each would compile and link the client anew.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+mod access;
 mod buckets;
 mod burst;
 mod check;

@@ -95,6 +95,10 @@ impl Authority {
         params
             .subject_alt_names
             .push(SanType::URI(uri.try_into().unwrap()));
+        self.sign(&params)
+    }
+
+    pub(crate) fn sign(&self, params: &CertificateParams) -> Identity {
         let key = KeyPair::generate().unwrap();
         let cert = params.signed_by(&key, &self.issuer).unwrap();
         Identity {

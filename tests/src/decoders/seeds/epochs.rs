@@ -1,6 +1,7 @@
 //! Seeds of the chain of epochs.
 
 use super::Seeds;
+use super::examples::revoke;
 use super::messages::{changed, crowded, without_names};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -128,6 +129,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let raised = EpochRecord {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
         feature_level: Some(PURGE),
+        revoke: Some(revoke()),
         ..record()
     };
     seeds.add("epoch_record", "level_and_grace", encode(&raised));
@@ -310,6 +312,7 @@ fn add_members(seeds: &mut Seeds) {
             "list_length",
             MemberCommand::ListLength(SetListLength { length: 5 }),
         ),
+        ("revoke", MemberCommand::Revoke(revoke())),
         ("unknown", MemberCommand::Unknown),
     ] {
         let request = MemberRequest {

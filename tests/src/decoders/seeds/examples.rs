@@ -14,6 +14,7 @@ use annulet_protocol::message::{
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
 use annulet_protocol::record::{Expiry, Origin, Record};
+use annulet_protocol::revocation::{CertificateId, Revoke, RevokedCertificate};
 use annulet_protocol::scan::{PageEntry, PageKey, Scan};
 use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
 use annulet_protocol::siblings::{self, Actor, Siblings};
@@ -169,6 +170,7 @@ pub(super) fn reply(results: Vec<Answer>) -> Reply {
             service_us: 150,
         },
         results,
+        read_only: Vec::new(),
     }
 }
 
@@ -287,7 +289,16 @@ fn features() -> Features {
     let mut features = Features::default();
     features.set_level(PURGE);
     features.set_grace_ms(4, 60_000);
+    features.revoke(&revoke());
     features
+}
+
+pub(super) fn revoke() -> Revoke {
+    let id = CertificateId::new(b"issuer", &[1, 2, 3]);
+    Revoke {
+        certificate: RevokedCertificate::new(id, "shop", 1_800_000_000_000),
+        now_ms: 1_700_000_000_000,
+    }
 }
 
 /// The owner lists of a region, as indices of members.

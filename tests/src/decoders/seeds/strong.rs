@@ -4,8 +4,9 @@ use super::Seeds;
 use super::examples::{BUCKET, KEY, reply, request};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::codec::encode;
-use annulet_protocol::ids::{Incarnation, OpId};
-use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::delegate::{Pull, Settle, Settled};
+use annulet_protocol::ids::{Incarnation, NodeId, OpId};
+use annulet_protocol::message::{Answer, Operation, Reply};
 use annulet_protocol::register::message::{
     Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
 };
@@ -56,6 +57,7 @@ fn made(rounds: u64, length: usize) -> (Register, Bytes) {
 pub(super) fn add(seeds: &mut Seeds) {
     add_requests(seeds);
     add_replies(seeds);
+    add_delegated(seeds);
     add_logs(seeds);
     let accepted = |(register, value): (Register, Bytes), next: Option<u64>| {
         let accepted = acceptor::Accepted {
@@ -81,6 +83,28 @@ pub(super) fn add(seeds: &mut Seeds) {
     ] {
         seeds.add("stored_register", name, entry);
     }
+}
+
+/// The messages of read-only clients.
+fn add_delegated(seeds: &mut Seeds) {
+    let pull = Operation::Pull(Pull {
+        bucket: BUCKET,
+        key: KEY,
+        from: vec![NodeId(2)],
+    });
+    let settle = Operation::Settle(Settle {
+        bucket: BUCKET,
+        key: KEY,
+        head_only: true,
+    });
+    seeds.add("request", "delegated", encode(&request(vec![pull, settle])));
+    let (Register { head, .. }, value) = made(2, 5);
+    let (head, value) = (Some(head), Some(value));
+    let settled = Reply {
+        read_only: vec![BUCKET],
+        ..reply(vec![Answer::Settled(Box::new(Settled { head, value }))])
+    };
+    seeds.add("reply", "settled", encode(&settled));
 }
 
 fn add_logs(seeds: &mut Seeds) {

@@ -1,0 +1,50 @@
+"""Scoped certificates and revocation, with the release's nodes and clients."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness import NODES, Cluster, lay_out, wait_for
+
+pytestmark = pytest.mark.long
+
+
+def issue(current, cluster, name, *scope):
+    """Issues a client certificate, and returns its profile."""
+    certs = cluster.profile.parent / "certs"
+    seed = cluster.addresses[NODES[0]]
+    current.run("cert", "client", name, "--dir", certs, "--seed", seed, *scope)
+    return certs / f"{name}.toml"
+
+
+def test_old_nodes_refuse_a_scoped_certificate_and_hold_up_revocation(current, released, tmp_path):
+    lay_out(released, tmp_path / "cluster", partitions=8)
+    with Cluster(released, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        reader = issue(current, cluster, "reader", "--read", "default")
+        assert "scoped" in current.run("put", "k", "v", profile=reader, code=3).stderr
+        revoke = ["cert", "revoke", reader.with_suffix(".pem")]
+        for node in NODES:
+            refused = current.run(*revoke, profile=cluster.profile, code=2).stderr
+            assert "feature level 2" in refused, refused
+            cluster.stop(node)
+            cluster.start(node, build=current)
+        current.run("get", "k", profile=reader, code=1)
+        current.run(*revoke, profile=cluster.profile)
+
+
+def test_an_old_client_obeys_its_scope_and_works_after_a_revocation(current, released, tmp_path):
+    lay_out(current, tmp_path / "cluster", partitions=8)
+    with Cluster(current, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+        writer = issue(current, cluster, "writer", "--write", "default")
+        reader = issue(current, cluster, "reader", "--read", "default")
+        released.run("put", "k", "v", "--level", "all", profile=writer)
+        assert released.run("get", "k", profile=reader).stdout == "v"
+        assert "only reading" in released.run("put", "k", "w", profile=reader, code=3).stderr
+        current.run("cert", "revoke", reader.with_suffix(".pem"), profile=cluster.profile)
+        wait_for(
+            "the refusal",
+            lambda: "revoked" in released.run("get", "k", profile=reader, code=None).stderr,
+        )
+        assert released.run("get", "k", profile=writer).stdout == "v"

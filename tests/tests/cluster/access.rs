@@ -1,0 +1,155 @@
+//! Roles, scopes and revocation, over real server processes.
+
+mod matrix;
+mod read_only;
+
+use annulet::{Client, ErrorKind, Outcome, Profile};
+use annulet_protocol::codec;
+use annulet_protocol::message::{Operation, Reply, Request};
+use annulet_tests::cluster::calls::until;
+use annulet_tests::cluster::{CLUSTER, Cluster, Options, PATIENCE, annulet, wire};
+use tokio::io::AsyncReadExt;
+
+const SIBLINGS: &str = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"siblings\"\n";
+
+/// A cluster in which nothing but a read repairs a replica.
+async fn start(servers: usize) -> Cluster {
+    let options = Options {
+        limits: "repair_ms = 3600000\nspread_after_ms = 3600000".into(),
+        ..Options::servers(servers)
+    };
+    let mut cluster = Cluster::prepared(options);
+    cluster.write_cluster_file(1, SIBLINGS);
+    cluster.start_all().await;
+    cluster
+}
+
+/// Issues the certificate `name` with these arguments of `annulet cert`.
+fn issue(cluster: &Cluster, name: &str, arguments: &str) {
+    let certs = cluster.folder().join("certs");
+    let rest = [name, "--dir", certs.to_str().unwrap()];
+    let command = ["cert"].into_iter().chain(arguments.split(' ')).chain(rest);
+    annulet(&command.collect::<Vec<_>>());
+}
+
+fn profile(cluster: &Cluster, name: &str) -> Profile {
+    let certs = cluster.folder().join("certs");
+    Profile {
+        cert: certs.join(format!("{name}.pem")),
+        key: certs.join(format!("{name}.key")),
+        timeout_ms: Some(20_000),
+        ..cluster.profile()
+    }
+}
+
+async fn client(cluster: &Cluster, name: &str, arguments: &str) -> Client {
+    issue(cluster, name, arguments);
+    Client::connect(profile(cluster, name)).await.unwrap()
+}
+
+fn revoke(cluster: &Cluster, name: &str) {
+    let admin = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&admin).unwrap();
+    let file = cluster.folder().join(format!("certs/{name}.pem"));
+    let [admin, file] = [&admin, &file].map(|path| path.to_str().unwrap());
+    annulet(&["--profile", admin, "cert", "revoke", file]);
+}
+
+/// The status and body of one request, made with the certificate `name`.
+async fn call(
+    (cluster, node): (&Cluster, usize),
+    name: Option<&str>,
+    (method, path): (&str, &str),
+    body: &[u8],
+) -> (u16, Vec<u8>) {
+    let request = wire::http(method, path, codec::CONTENT_TYPE, body.len(), body);
+    let answer = wire::ask(cluster, node, name, &request).await;
+    let head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+    let status = std::str::from_utf8(&answer[9..12]).unwrap().parse();
+    (status.unwrap(), answer[head.unwrap() + 4..].to_vec())
+}
+
+/// Sends operations to one node. The error is the HTTP status.
+async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> Result<Reply, u16> {
+    let request = Request {
+        cluster: CLUSTER.parse().unwrap(),
+        epoch: 1,
+        budget_ms: 20_000,
+        operations,
+    };
+    match call(
+        at,
+        Some(name),
+        ("POST", "/v1/ops"),
+        &codec::encode(&request),
+    )
+    .await
+    {
+        (200, body) => Ok(codec::decode_reply(&body).unwrap()),
+        (status, _) => Err(status),
+    }
+}
+
+#[tokio::test]
+async fn a_scoped_client_uses_its_buckets_and_no_others() {
+    let cluster = start(3).await;
+    let owner = cluster.client().await;
+    owner.bucket("async").put("k", "price").await.unwrap();
+    let scope = "client --write default --write strong --read async";
+    let shop = client(&cluster, "shop", scope).await;
+    shop.bucket("default").put("k", "cart").await.unwrap();
+    assert_eq!(shop.bucket("strong").increment("n", 2).await, Ok(2));
+    let price = shop.bucket("async").get("k").await.unwrap().unwrap();
+    assert_eq!(price.value, "price");
+    for bucket in ["async", "single", "carts"] {
+        let error = shop.bucket(bucket).put("k", "v").await.unwrap_err();
+        let expected = (ErrorKind::Unauthorized, Some(Outcome::NotApplied));
+        assert_eq!((error.kind(), error.outcome()), expected, "{error}");
+        assert!(error.message().contains(bucket), "{error}");
+    }
+    let error = shop.bucket("single").get("k").await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unauthorized, "{error}");
+    let price = owner.bucket("async").get("k").await.unwrap().unwrap();
+    assert_eq!(price.value, "price");
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_loses_its_connections_on_every_node() {
+    let mut cluster = start(3).await;
+    let stolen = client(&cluster, "stolen", "client").await;
+    stolen.bucket("default").put("k", "v").await.unwrap();
+    let tls = wire::tls(&cluster, Some("stolen"));
+    let mut open = Vec::new();
+    for node in 0..2 {
+        open.push(wire::connect(&cluster.address(node), &tls).await.unwrap());
+    }
+    cluster.kill(2);
+    revoke(&cluster, "stolen");
+    // An idle connection would otherwise stay open for 30 seconds.
+    for mut stream in open {
+        let _ = tokio::time::timeout(PATIENCE / 2, stream.read(&mut [0]))
+            .await
+            .unwrap();
+    }
+    // One node learns of it late, and one reads it from its disk.
+    cluster.restart(2).await;
+    cluster.kill(0);
+    cluster.restart(0).await;
+    for node in 0..3 {
+        let status =
+            async |name| call((&cluster, node), Some(name), ("GET", "/v1/view"), b"").await;
+        until("the node refuses it", async || {
+            status("stolen").await.0 == 403
+        })
+        .await;
+        assert_eq!(status("tester").await.0, 200);
+    }
+    until("the client is told why", async || {
+        let error = stolen.bucket("default").get("k").await.unwrap_err();
+        error.kind() == ErrorKind::Unauthorized && error.message().contains("was revoked")
+    })
+    .await;
+    issue(&cluster, "stolen", "client --force");
+    let renewed = Client::connect(profile(&cluster, "stolen")).await.unwrap();
+    assert_eq!(renewed.bucket("default").exists("k").await, Ok(true));
+}

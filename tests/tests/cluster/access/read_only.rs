@@ -1,0 +1,235 @@
+//! Reads by a read-only client that an ordinary client would complete with a write.
+
+use super::{client, send, start};
+use annulet::{Client, Level, ScanOptions, Ttl, WriteOptions};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::{Incarnation, OpId};
+use annulet_protocol::message::{Answer, Operation, Read, Source, Write};
+use annulet_protocol::record::{Kind, Origin, Record};
+use annulet_protocol::register::message::{Prepare, ReadRegister};
+use annulet_protocol::siblings::message::Mint;
+use annulet_protocol::siblings::{self, Siblings};
+use annulet_tests::cluster::calls::{read_at, until};
+use annulet_tests::cluster::{Cluster, wire};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const DEFAULT: u32 = 1;
+const STRONG: u32 = 4;
+const CARTS: u32 = 7;
+
+async fn reader(cluster: &Cluster) -> Client {
+    client(cluster, "reader", "client --read *").await
+}
+
+/// One operation at one node, by a client that may write.
+async fn at(cluster: &Cluster, node: usize, operation: Operation) -> Answer {
+    let reply = send((cluster, node), "tester", vec![operation]).await;
+    let answer = reply.unwrap().results.remove(0);
+    assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+    answer
+}
+
+/// An operation id with the servers' time.
+async fn op(cluster: &Cluster, sequence: u64) -> OpId {
+    let reply = send((cluster, 0), "tester", Vec::new()).await.unwrap();
+    OpId {
+        client: Incarnation([9; 16]),
+        sequence,
+        first_sent_ms: reply.time_ms,
+    }
+}
+
+/// Writes or deletes a key on one replica only.
+async fn diverge(cluster: &Cluster, node: usize, key: &'static str, value: Option<Bytes>) {
+    let op = op(cluster, 1).await;
+    let stamp = Stamp::at(op.first_sent_ms + 1);
+    let write = Write {
+        bucket: DEFAULT,
+        key: key.into(),
+        source: Source::FirstHand,
+        record: Record::seal(DEFAULT, key.as_bytes(), Origin { stamp, op }, value, None),
+        gone: false,
+    };
+    at(cluster, node, Operation::Write(write)).await;
+}
+
+async fn stored(cluster: &Cluster, node: usize, bucket: u32, key: &'static str) -> Answer {
+    at(
+        cluster,
+        node,
+        Operation::Read(Read::new(bucket, key.into())),
+    )
+    .await
+}
+
+/// The nodes count each operation that a scope forbids, so none was sent.
+async fn expect_no_records_sent(cluster: &Cluster, nodes: usize) {
+    for node in 0..nodes {
+        let name = "annulet_refusals_total{kind=\"forbidden\"}";
+        assert_eq!(wire::metric_of(cluster, node, name).await, 0.0);
+    }
+}
+
+#[tokio::test]
+async fn a_quorum_read_leaves_a_majority_with_the_newest_record() {
+    let mut cluster = start(3).await;
+    let writer = cluster.client().await.bucket("default");
+    writer.put("deleted", "old").await.unwrap();
+    let long = Bytes::from(vec![7; 100_000]);
+    diverge(&cluster, 0, "deleted", None).await;
+    diverge(&cluster, 0, "short", Some("new".into())).await;
+    diverge(&cluster, 1, "long", Some(long.clone())).await;
+    diverge(&cluster, 1, "batched", Some("new".into())).await;
+    // Every quorum now includes both of the other nodes.
+    cluster.kill(2);
+    let client = reader(&cluster).await;
+    let bucket = client.bucket("default");
+    for (key, expected) in [
+        ("deleted", None),
+        ("short", Some("new".into())),
+        ("long", Some(long)),
+    ] {
+        let entry = bucket.get(key).await.unwrap();
+        assert_eq!(entry.map(|entry| entry.value), expected, "{key}");
+    }
+    let many = bucket
+        .multi_get(["batched", "short"].map(Bytes::from))
+        .await;
+    assert!(
+        many.iter()
+            .all(|one| matches!(one, Ok(Some(e)) if e.value == "new"))
+    );
+    for key in ["deleted", "short", "long", "batched"] {
+        let first = stored(&cluster, 0, DEFAULT, key).await;
+        assert_eq!(first, stored(&cluster, 1, DEFAULT, key).await, "{key}");
+    }
+    let mut scan = bucket.scan(ScanOptions::default()).unwrap();
+    assert_eq!(scan.next_page().await.unwrap().unwrap().entries.len(), 3);
+    assert!(client.statistics().repairs >= 4);
+    expect_no_records_sent(&cluster, 2).await;
+}
+
+#[tokio::test]
+async fn replicas_with_different_siblings_end_with_all_of_them() {
+    let cluster = start(3).await;
+    for (node, value) in ["apples", "pears"].into_iter().enumerate() {
+        let op = op(&cluster, node as u64).await;
+        let mint = Mint {
+            bucket: CARTS,
+            key: "cart".into(),
+            context: Bytes::new(),
+            write: siblings::Write::seal(CARTS, b"cart", op, value.into(), None),
+            again: false,
+            owners: Vec::new(),
+        };
+        at(&cluster, node, Operation::Mint(mint)).await;
+    }
+    let bucket = reader(&cluster).await.bucket("carts");
+    let entry = bucket.get_with("cart", &read_at(Level::All)).await.unwrap();
+    assert_eq!(entry.unwrap().siblings.len(), 2);
+    for node in 0..3 {
+        until("the replica has both", async || {
+            let Answer::Siblings(found) = stored(&cluster, node, CARTS, "cart").await else {
+                return false;
+            };
+            let record = Siblings::unseal(CARTS, b"cart", &found.record).unwrap();
+            record.iter().count() == 2
+        })
+        .await;
+    }
+    expect_no_records_sent(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent() {
+    let cluster = start(3).await;
+    let brief = WriteOptions {
+        ttl: Ttl::After(Duration::from_millis(300)),
+        ..WriteOptions::default()
+    };
+    let writer = cluster.client().await.bucket("strong");
+    writer.put_with("lease", "held", &brief).await.unwrap();
+    let bucket = reader(&cluster).await.bucket("strong");
+    until("it expires", async || {
+        bucket.get("lease").await.unwrap().is_none()
+    })
+    .await;
+    let mut tombstones = 0;
+    for node in 0..3 {
+        let read = ReadRegister {
+            bucket: STRONG,
+            key: "lease".into(),
+            value_bytes_max: None,
+            with_log: false,
+        };
+        let Answer::Promise(promise) = at(&cluster, node, Operation::ReadRegister(read)).await
+        else {
+            panic!("not a register");
+        };
+        let kind = promise.accepted.map(|shown| shown.head.kind);
+        tombstones += usize::from(kind == Some(Kind::Tombstone));
+    }
+    assert!(tombstones >= 2, "{tombstones}");
+    expect_no_records_sent(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down() {
+    let mut cluster = start(3).await;
+    let long = Bytes::from(vec![7; 100_000]);
+    let writer = cluster.client().await;
+    writer
+        .bucket("strong")
+        .put("k", long.clone())
+        .await
+        .unwrap();
+    writer.close().await;
+    let op = op(&cluster, 1).await;
+    for node in 0..3 {
+        let prepare = Prepare {
+            bucket: STRONG,
+            key: "k".into(),
+            ballot: Ballot {
+                number: Stamp::at(op.first_sent_ms + 50).0,
+                proposer: op.client,
+            },
+            value_bytes_max: 0,
+        };
+        let promise = at(&cluster, node, Operation::Prepare(prepare)).await;
+        assert!(matches!(promise, Answer::Promise(_)), "{promise:?}");
+    }
+    cluster.kill(2);
+    let entry = reader(&cluster).await.bucket("strong").get("k").await;
+    assert_eq!(entry.unwrap().unwrap().value, long);
+    expect_no_records_sent(&cluster, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_of_keys_that_are_written_without_pause_never_go_back() {
+    let cluster = start(3).await;
+    let (writer, reader) = (cluster.client().await, reader(&cluster).await);
+    for name in ["default", "strong"] {
+        let is_done = Arc::new(AtomicBool::new(false));
+        let (bucket, stop) = (writer.bucket(name), Arc::clone(&is_done));
+        bucket.put("n", 0u64.to_be_bytes().to_vec()).await.unwrap();
+        let writing = tokio::spawn(async move {
+            for count in (1u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                bucket.put("n", count.to_be_bytes().to_vec()).await.unwrap();
+            }
+        });
+        let (mut newest, mut changes) = (Bytes::new(), 0);
+        while changes < 50 && !writing.is_finished() {
+            let value = reader.bucket(name).get("n").await.unwrap().unwrap().value;
+            assert!(value >= newest, "{name}: {value:?} after {newest:?}");
+            changes += usize::from(value > newest);
+            newest = value;
+        }
+        is_done.store(true, Ordering::Relaxed);
+        writing.await.unwrap();
+    }
+    expect_no_records_sent(&cluster, 3).await;
+}
