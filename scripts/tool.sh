@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the path of a program that a test needs. A program that is not on the PATH is installed:
-# from Debian as root, or from conda-forge (with micromamba) or PyPI into the cache directory.
+# from Debian, from conda-forge (with micromamba) or from PyPI, into the cache directory if possible.
 #
 #   scripts/tool.sh PROGRAM
 set -euo pipefail
@@ -9,8 +9,9 @@ cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet/tools
 program=${1:-}
 
 case $program in
-buildah | chromium | lintian | prometheus) source=debian package=$program ;;
-promtool) source=debian package=prometheus ;;
+buildah | chromium | lintian) source=debian package=$program ;;
+# Installing this package would start a system service.
+prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 minio) source=conda package=minio-server ;;
@@ -34,6 +35,11 @@ install_tool() {
         DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
             -o DPkg::Lock::Timeout=600 "$package"
         ;;
+    unpacked)
+        [[ $(id -u) -ne 0 ]] || apt-get update
+        mkdir -p "$cache/$program"
+        (cd "$cache/$program" && apt-get download "$package" && dpkg-deb -x ./*.deb . && rm ./*.deb)
+        ;;
     conda)
         command -v micromamba >/dev/null || missing "install it, or install micromamba"
         micromamba create --yes --quiet --prefix "$cache/$program" --channel conda-forge "$package"
@@ -45,6 +51,6 @@ install_tool() {
     esac
 }
 
-PATH=$PATH:$cache/$program/bin
+PATH=$PATH:$cache/$program/bin:$cache/$program/usr/bin
 command -v "$program" >/dev/null || install_tool >&2
 command -v "$program"
