@@ -16,7 +16,7 @@
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
-//! | `GET /metrics` | client, admin, peer | the metrics as text |
+//! | `GET /metrics` | any role | the metrics as text |
 //! | `GET /healthz`, `GET /readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
@@ -228,8 +228,8 @@ impl Endpoint {
             Self::Health | Self::Ready => None,
             Self::Ops | Self::View | Self::Chain if open_data => None,
             Self::Hints | Self::Status | Self::Stop if open_data => None,
-            Self::Ops | Self::View | Self::Chain => Some(ANY_ROLE),
-            Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(UNSCOPED_ROLES),
+            Self::Ops | Self::View | Self::Chain | Self::Metrics => Some(ANY_ROLE),
+            Self::Hints | Self::Status | Self::Stop => Some(UNSCOPED_ROLES),
             Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
                 Some(&[Role::Admin])
             }

@@ -26,7 +26,7 @@ fn a_scoped_certificate_comes_with_a_profile_that_works() {
     assert_eq!(report["role"], "scoped");
     assert_eq!(report["profile"], ".annulet/certs/reports.toml");
     let got = run_as(&dev, "reports", &["get", "k"]).expect(0);
-    assert_eq!(got.object()["value"], "v");
+    assert_eq!(got.object()["value"], "dg==");
     let refused = run_as(&dev, "reports", &["put", "k", "other"]).expect(3);
     assert_eq!(refused.error()["kind"], "Unauthorized");
     let widen = [

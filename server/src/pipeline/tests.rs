@@ -305,6 +305,7 @@ fn kinds(answers: &[Answer]) -> Vec<&'static str> {
         Answer::Lacking(_) => "lacking",
         Answer::Page(_) => "page",
         Answer::Copied(_) => "copied",
+        Answer::Settled(_) => "settled",
         Answer::Repair(_) => "repair",
         Answer::Promise(_) => "promise",
         Answer::Accepted(_) => "accepted",

@@ -13,15 +13,23 @@ use tokio::io::AsyncReadExt;
 const SIBLINGS: &str = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"siblings\"\n";
 
 /// A cluster in which nothing but a read repairs a replica.
-async fn start(servers: usize) -> Cluster {
+async fn start() -> Cluster {
     let options = Options {
         limits: "repair_ms = 3600000\nspread_after_ms = 3600000".into(),
-        ..Options::servers(servers)
+        ..Options::servers(3)
     };
     let mut cluster = Cluster::prepared(options);
     cluster.write_cluster_file(1, SIBLINGS);
     cluster.start_all().await;
+    // The next anti-entropy pass is an hour after this one.
+    as_admin(&cluster, &["cluster", "repair", "--wait"]);
     cluster
+}
+
+fn as_admin(cluster: &Cluster, command: &[&str]) {
+    let admin = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&admin).unwrap();
+    annulet(&[&["--profile", admin.to_str().unwrap()], command].concat());
 }
 
 /// Issues the certificate `name` with these arguments of `annulet cert`.
@@ -48,11 +56,8 @@ async fn client(cluster: &Cluster, name: &str, arguments: &str) -> Client {
 }
 
 fn revoke(cluster: &Cluster, name: &str) {
-    let admin = cluster.folder().join("admin.toml");
-    cluster.admin_profile().save(&admin).unwrap();
     let file = cluster.folder().join(format!("certs/{name}.pem"));
-    let [admin, file] = [&admin, &file].map(|path| path.to_str().unwrap());
-    annulet(&["--profile", admin, "cert", "revoke", file]);
+    as_admin(cluster, &["cert", "revoke", file.to_str().unwrap()]);
 }
 
 /// The status and body of one request, made with the certificate `name`.
@@ -92,7 +97,7 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
 
 #[tokio::test]
 async fn a_scoped_client_uses_its_buckets_and_no_others() {
-    let cluster = start(3).await;
+    let cluster = start().await;
     let owner = cluster.client().await;
     owner.bucket("async").put("k", "price").await.unwrap();
     let scope = "client --write default --write strong --read async";
@@ -115,7 +120,7 @@ async fn a_scoped_client_uses_its_buckets_and_no_others() {
 
 #[tokio::test]
 async fn a_revoked_certificate_loses_its_connections_on_every_node() {
-    let mut cluster = start(3).await;
+    let mut cluster = start().await;
     let stolen = client(&cluster, "stolen", "client").await;
     stolen.bucket("default").put("k", "v").await.unwrap();
     let tls = wire::tls(&cluster, Some("stolen"));

@@ -25,7 +25,7 @@ const READERS: &str = "peer admin client writer reader reader-of-all";
 const WRITERS: &str = "peer admin client writer";
 
 async fn start_with_certificates() -> Cluster {
-    let cluster = start(3).await;
+    let cluster = start().await;
     for (name, arguments) in CERTIFICATES {
         issue(&cluster, name, arguments);
     }
@@ -50,7 +50,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("GET", "/v1/status", UNSCOPED),
         ("GET", "/v1/safe-to-stop", UNSCOPED),
         ("GET", "/v1/repair", UNSCOPED),
-        ("GET", "/metrics", UNSCOPED),
+        ("GET", "/metrics", ANY),
         ("POST", "/v1/repair/start", "admin"),
         ("POST", "/v1/buckets", "admin"),
         ("POST", "/v1/recover", "admin"),

@@ -76,7 +76,7 @@ async fn expect_no_records_sent(cluster: &Cluster, nodes: usize) {
 
 #[tokio::test]
 async fn a_quorum_read_leaves_a_majority_with_the_newest_record() {
-    let mut cluster = start(3).await;
+    let mut cluster = start().await;
     let writer = cluster.client().await.bucket("default");
     writer.put("deleted", "old").await.unwrap();
     let long = Bytes::from(vec![7; 100_000]);
@@ -115,7 +115,7 @@ async fn a_quorum_read_leaves_a_majority_with_the_newest_record() {
 
 #[tokio::test]
 async fn replicas_with_different_siblings_end_with_all_of_them() {
-    let cluster = start(3).await;
+    let cluster = start().await;
     for (node, value) in ["apples", "pears"].into_iter().enumerate() {
         let op = op(&cluster, node as u64).await;
         let mint = Mint {
@@ -128,7 +128,8 @@ async fn replicas_with_different_siblings_end_with_all_of_them() {
         };
         at(&cluster, node, Operation::Mint(mint)).await;
     }
-    let bucket = reader(&cluster).await.bucket("carts");
+    let client = reader(&cluster).await;
+    let bucket = client.bucket("carts");
     let entry = bucket.get_with("cart", &read_at(Level::All)).await.unwrap();
     assert_eq!(entry.unwrap().siblings.len(), 2);
     for node in 0..3 {
@@ -141,12 +142,13 @@ async fn replicas_with_different_siblings_end_with_all_of_them() {
         })
         .await;
     }
+    assert!(client.statistics().repairs >= 3);
     expect_no_records_sent(&cluster, 3).await;
 }
 
 #[tokio::test]
 async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent() {
-    let cluster = start(3).await;
+    let cluster = start().await;
     let brief = WriteOptions {
         ttl: Ttl::After(Duration::from_millis(300)),
         ..WriteOptions::default()
@@ -179,7 +181,7 @@ async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absen
 
 #[tokio::test]
 async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down() {
-    let mut cluster = start(3).await;
+    let mut cluster = start().await;
     let long = Bytes::from(vec![7; 100_000]);
     let writer = cluster.client().await;
     writer
@@ -210,7 +212,7 @@ async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_of_keys_that_are_written_without_pause_never_go_back() {
-    let cluster = start(3).await;
+    let cluster = start().await;
     let (writer, reader) = (cluster.client().await, reader(&cluster).await);
     for name in ["default", "strong"] {
         let is_done = Arc::new(AtomicBool::new(false));
