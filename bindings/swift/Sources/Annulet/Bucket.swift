@@ -207,7 +207,7 @@ public final class Bucket: Sendable {
     /// Runs `body` while holding a lock, and releases the lock however `body` ends.
     ///
     /// - Throws: The error of `body`, else those of ``lock(_:ttl:timeout:)`` and ``Lock/release()``.
-    public func lock<Value>(
+    public func lock<Value: Sendable>(
         _ name: some Key, ttl: Duration, timeout: Duration? = nil,
         isolation: isolated (any Actor)? = #isolation,
         body: (Lock) async throws -> Value
