@@ -1,6 +1,7 @@
 """The example site and the README's examples work.
 
 `adapter_tests` runs the site under Gunicorn, and the README's framework examples.
+`test_testing` runs its testing examples.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ def test_the_example_site_keeps_sessions_and_limits_searches(profile: str) -> No
 
 
 def test_what_the_readme_shows_runs(profile: str) -> None:
-    text = re.sub(r"\n## Frameworks\n.*?(?=\n## )", "", README.read_text(), flags=re.DOTALL)
+    text = re.sub(r"(?s)\n## (Frameworks|Testing)\n.*?(?=\n## )", "", README.read_text())
     shown = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     programs = [part for part in shown if part.startswith("import ")]
     parts = [part for part in shown if not part.startswith("import ")]

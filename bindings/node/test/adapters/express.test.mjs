@@ -169,7 +169,7 @@ test('the example keeps a login across its restart, and exits by itself', async 
 test("the README's adapter examples run", async () => {
   const readme = readFileSync(new URL('../../README.md', here), 'utf8')
   const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
-  const examples = blocks.filter((block) => block.includes("from 'annulet/"))
+  const examples = blocks.filter((block) => /from 'annulet\/(?!testing)/.test(block))
   assert.equal(examples.length, 3)
   for (const example of examples) {
     const script = `

@@ -7,7 +7,10 @@
     await client.close()
 
 `annulet.sync` has the same calls for programs without `asyncio`. `annulet.django`,
-`annulet.cachelib` and `annulet.limits` are adapters for those frameworks.
+`annulet.cachelib` and `annulet.limits` are adapters for those frameworks. `annulet.testing` starts
+a local cluster for tests.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if the package is imported before it starts.
 """
 
 from __future__ import annotations

@@ -1,0 +1,184 @@
+"""An ephemeral local cluster for tests. The pytest fixtures of this package are built on it.
+
+with local_cluster() as cluster, cluster.bucket(mode="strong") as bucket:
+    bucket.put("user:1", b"Ada Lovelace")
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sysconfig
+import threading
+import uuid
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from importlib import metadata
+from pathlib import Path
+from typing import IO, Any
+
+from . import sync
+
+__all__ = ["LocalCluster", "StartError", "local_cluster"]
+
+
+class StartError(RuntimeError):
+    """The `annulet` binary is missing, or the cluster did not start."""
+
+
+@dataclass(frozen=True)
+class LocalCluster:
+    """A running cluster, from `local_cluster`."""
+
+    profile: Path
+    """The path of a profile with the admin role."""
+    seeds: tuple[str, ...]
+    """The address of each node."""
+    pids: tuple[int, ...]
+    """The process id of each node, in the order of `seeds`."""
+
+    def connect(self, **options: Any) -> sync.Client:
+        """Connects a blocking client, with the options of `connect`. The caller closes it."""
+        return sync.connect(profile=self.profile, **options)
+
+    @contextmanager
+    def bucket(self, **options: Any) -> Iterator[sync.Bucket]:
+        """An empty bucket with a unique name and the options of `create_bucket`, for one block."""
+        name = f"test-{uuid.uuid4().hex}"
+        with self.connect() as client:
+            client.create_bucket(name, **options)
+            try:
+                yield client.bucket(name)
+            finally:
+                # The test may have deleted the bucket, or killed nodes.
+                with suppress(sync.Error):
+                    client.delete_bucket(name)
+
+
+@contextmanager
+def local_cluster(*, nodes: int = 3, timeout: float = 120) -> Iterator[LocalCluster]:
+    """Runs a cluster on free loopback ports, with its data in a temporary directory.
+
+    The nodes stop and the directory is removed when the block ends or this process dies.
+    Raises `StartError` if the cluster is not ready within `timeout` seconds.
+    """
+    if type(nodes) is not int or not 1 <= nodes <= _NODES_MAX:
+        raise ValueError(f"nodes must be a whole number from 1 to {_NODES_MAX}, not {nodes!r}")
+    if not 0 < timeout <= _TIMEOUT_MAX:
+        raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_MAX} s, not {timeout!r}")
+    binary = _find_binary()
+    command = [binary, "--json", "dev", "--ephemeral", "--port", "0", "--nodes", str(nodes)]
+    supervisor = subprocess.Popen(
+        ["/bin/sh", "-c", _SUPERVISOR, "annulet-testing", *command],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        # Settings that are meant for a real server must not reach these nodes.
+        env={name: value for name, value in os.environ.items() if not name.startswith("ANNULET_")},
+        start_new_session=True,
+    )
+    assert supervisor.stdin, "it is a pipe"
+    _lifelines.add(supervisor.stdin)
+    try:
+        yield _await_ready(supervisor, binary, timeout)
+    finally:
+        _lifelines.discard(supervisor.stdin)
+        supervisor.stdin.close()
+        # In a forked child this returns at once, because the supervisor is not its child.
+        supervisor.wait()
+        if supervisor.stdout:
+            supervisor.stdout.close()
+
+
+def _find_binary() -> str:
+    if given := os.environ.get("ANNULET_BIN"):
+        if found := shutil.which(given):
+            return os.path.abspath(found)
+        raise StartError(f"ANNULET_BIN is {given!r}, which is not an executable file")
+    directories = []
+    # The wheel's scripts are not on the PATH unless its environment is activated.
+    with suppress(metadata.PackageNotFoundError):
+        files = metadata.files("annulet-cli") or []
+        directories = [os.path.dirname(file.locate()) for file in files if file.name == "annulet"]
+    directories += [sysconfig.get_path("scripts"), *os.get_exec_path()]
+    if found := shutil.which("annulet", path=os.pathsep.join(directories)):
+        return os.path.abspath(found)
+    raise StartError(
+        "cannot find the `annulet` binary: install the annulet-cli wheel (see Install in the "
+        "package's README), put the binary on the PATH, or set ANNULET_BIN to its path"
+    )
+
+
+def _await_ready(supervisor: subprocess.Popen[bytes], binary: str, timeout: float) -> LocalCluster:
+    lifeline, output = supervisor.stdin, supervisor.stdout
+    assert lifeline and output, "both are pipes"
+    nodes: list[dict[str, Any]] = []
+    messages: deque[str] = deque(maxlen=_MESSAGES_MAX)
+    # Closing the lifeline stops the command, which ends its output.
+    timer = threading.Timer(timeout, lifeline.close)
+    timer.start()
+    try:
+        while line := output.readline(_LINE_BYTES_MAX).decode(errors="replace"):
+            match _parse(line):
+                case {"ready": True, "profile": profile} if not lifeline.closed:
+                    seeds = tuple(node["address"] for node in nodes)
+                    return LocalCluster(Path(profile), seeds, tuple(node["pid"] for node in nodes))
+                case {"address": _, "pid": _} as node:
+                    nodes.append(node)
+                case {"error": {"message": message} as error}:
+                    messages.extend(filter(None, [message, error.get("advice")]))
+                case _:
+                    messages.append(line.rstrip())
+    finally:
+        timer.cancel()
+        timer.join()
+    if lifeline.closed:
+        reason = f"was not ready after {timeout} s"
+    else:
+        reason = f"exited with status {supervisor.wait()} before it was ready"
+    raise StartError("\n".join([f"`{binary} dev` {reason}", *messages]))
+
+
+def _parse(line: str) -> object:
+    try:
+        return json.loads(line)
+    except ValueError:
+        return None
+
+
+def _close_lifelines() -> None:
+    """A forked child that outlives this process must not keep its clusters running."""
+    while _lifelines:
+        _lifelines.pop().close()
+
+
+_lifelines: set[IO[bytes]] = set()
+os.register_at_fork(after_in_child=_close_lifelines)
+
+_NODES_MAX = 64
+_TIMEOUT_MAX = 3600
+_MESSAGES_MAX = 40
+_LINE_BYTES_MAX = 65536
+
+# Runs a command with a temporary directory of its own, until standard input closes. The system
+# closes that pipe however this process dies, and the supervisor has its own session, so it is
+# still there to clean up. The second `rm` is for nodes that are still writing after the command
+# was killed. The Node package has the same script.
+_SUPERVISOR = """
+TMPDIR=$(mktemp -d "${TMPDIR:-/tmp}/annulet-test-XXXXXX") || exit
+export TMPDIR
+exec 3<&0
+"$@" </dev/null 3<&- &
+command=$!
+trap '' PIPE TERM
+{ read -r _ <&3; kill -s TERM -- -$$; } >/dev/null 2>&1 &
+wait $command
+status=$?
+kill -s KILL $! 2>/dev/null
+rm -rf "$TMPDIR" || { sleep 2; rm -rf "$TMPDIR"; }
+exit $status
+"""
