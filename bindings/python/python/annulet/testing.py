@@ -143,7 +143,7 @@ def _await_ready(supervisor: subprocess.Popen[bytes], binary: str, timeout: floa
     raise StartError("\n".join([f"`{binary} dev` {reason}", *messages]))
 
 
-def _parse(line: str) -> object:
+def _parse(line: str) -> Any:
     try:
         return json.loads(line)
     except ValueError:
