@@ -1,0 +1,423 @@
+# Run with `promtool test rules alerts.test.yml`.
+# Each alert fires for the listed series only, and only once its waiting time is over.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: up{job="annulet",instance="kv-1"}
+        values: 1 0x9 1x9
+      - series: up{job="annulet",instance="kv-2"}
+        values: 1 0x3 1x15
+      - series: up{job="other",instance="kv-3"}
+        values: 0x20
+    alert_rule_test:
+      - { alertname: AnnuletNodeDown, eval_time: 5m, exp_alerts: [] }
+      - alertname: AnnuletNodeDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 is down, or Prometheus cannot scrape it.
+              runbook: docs/operations/troubleshooting.md#a-node-is-down
+      - { alertname: AnnuletNodeDown, eval_time: 12m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
+      - series: up{job="annulet",instance="kv-1"}
+        values: 0x20
+      - series: up{job="annulet",instance="kv-2"}
+        values: 1x4 0x15
+      - series: up{job="annulet",instance="kv-3"}
+        values: 1x20
+      - series: up{job="annulet-single",instance="kv-4"}
+        values: 1x9 0x10
+    alert_rule_test:
+      - { alertname: AnnuletQuorumAtRisk, eval_time: 6m, exp_alerts: [] }
+      - alertname: AnnuletQuorumAtRisk
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet }
+            exp_annotations:
+              summary: Several or all nodes of annulet are down, so keys may be unavailable.
+              runbook: docs/operations/troubleshooting.md#a-node-is-down
+      - alertname: AnnuletQuorumAtRisk
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet }
+            exp_annotations:
+              summary: Several or all nodes of annulet are down, so keys may be unavailable.
+              runbook: docs/operations/troubleshooting.md#a-node-is-down
+          - exp_labels: { severity: critical, job: annulet-single }
+            exp_annotations:
+              summary: Several or all nodes of annulet-single are down, so keys may be unavailable.
+              runbook: docs/operations/troubleshooting.md#a-node-is-down
+
+  - interval: 1m
+    input_series:
+      - series: up{job="annulet",instance="kv-1"}
+        values: 1x14 stale
+      - series: up{job="other",instance="kv-3"}
+        values: 1x30
+    alert_rule_test:
+      - { alertname: AnnuletNoTargets, eval_time: 14m, exp_alerts: [] }
+      - { alertname: AnnuletNoTargets, eval_time: 24m, exp_alerts: [] }
+      - alertname: AnnuletNoTargets
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: Prometheus has no scrape job with "annulet" in its name.
+              runbook: docs/operations/monitoring.md#prometheus-metrics
+
+  - interval: 1m
+    input_series:
+      - series: annulet_epoch_unfinished{job="annulet",instance="kv-1"}
+        values: 1x15
+      - series: annulet_epoch_unfinished{job="annulet",instance="kv-2"}
+        values: 1x4 0x10
+    alert_rule_test:
+      - { alertname: AnnuletMetadataVoteStuck, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletMetadataVoteStuck
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 cannot reach a majority of the metadata voters.
+              runbook: docs/operations/troubleshooting.md#metadata-quorum-is-lost
+
+  - interval: 1m
+    input_series:
+      - series: annulet_clock_trusted{job="annulet",instance="kv-1"}
+        values: 0x5
+      - series: annulet_clock_trusted{job="annulet",instance="kv-2"}
+        values: 0 1x4
+    alert_rule_test:
+      - { alertname: AnnuletClockSkew, eval_time: 1m, exp_alerts: [] }
+      - alertname: AnnuletClockSkew
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 refuses writes because its clock differs from its peers.
+              runbook: docs/operations/troubleshooting.md#clock-skew
+
+  - interval: 1m
+    input_series:
+      - series: annulet_refusals_total{job="annulet",instance="kv-1",kind="overloaded"}
+        values: 0+60x20
+      - series: annulet_refusals_total{job="annulet",instance="kv-2",kind="overloaded"}
+        values: 0 500x19
+      - series: annulet_refusals_total{job="annulet",instance="kv-3",kind="too_late"}
+        values: 0+60x20
+      - series: annulet_refusals_total{job="annulet",instance="kv-4",kind="closed"}
+        values: 0+60x20
+    alert_rule_test:
+      - { alertname: AnnuletOverloaded, eval_time: 10m, exp_alerts: [] }
+      - alertname: AnnuletOverloaded
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 keeps refusing requests because it is overloaded.
+              runbook: docs/operations/troubleshooting.md#overload
+          - exp_labels: { severity: warning, job: annulet, instance: kv-3 }
+            exp_annotations:
+              summary: kv-3 keeps refusing requests because it is overloaded.
+              runbook: docs/operations/troubleshooting.md#overload
+
+  - interval: 1m
+    input_series:
+      - series: annulet_disk_free_bytes{job="annulet",instance="kv-1"}
+        values: 19x15
+      - series: annulet_disk_free_bytes{job="annulet",instance="kv-2"}
+        values: 21x15
+      - series: annulet_disk_total_bytes{job="annulet",instance="kv-1"}
+        values: 100x15
+      - series: annulet_disk_total_bytes{job="annulet",instance="kv-2"}
+        values: 100x15
+    alert_rule_test:
+      - { alertname: AnnuletDiskFilling, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletDiskFilling
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: The data disk of kv-1 is more than 80% full.
+              runbook: docs/operations/troubleshooting.md#disk-full
+
+  - interval: 1m
+    input_series:
+      - series: annulet_disk_free_bytes{job="annulet",instance="kv-1"}
+        values: 1073741823x5
+      - series: annulet_disk_free_bytes{job="annulet",instance="kv-2"}
+        values: 1073741824x5
+      - series: annulet_refusals_total{job="annulet",instance="kv-3",kind="full"}
+        values: 0+5x5
+    alert_rule_test:
+      - { alertname: AnnuletDiskFull, eval_time: 0m, exp_alerts: [] }
+      - alertname: AnnuletDiskFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 refuses new values because its disk is full.
+              runbook: docs/operations/troubleshooting.md#disk-full
+          - exp_labels: { severity: critical, job: annulet, instance: kv-3 }
+            exp_annotations:
+              summary: kv-3 refuses new values because its disk is full.
+              runbook: docs/operations/troubleshooting.md#disk-full
+
+  - interval: 1m
+    input_series:
+      - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-1"}
+        values: 0+60x25
+      - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-2"}
+        values: 0+5x25
+    alert_rule_test:
+      - { alertname: AnnuletWriteStalls, eval_time: 15m, exp_alerts: [] }
+      - alertname: AnnuletWriteStalls
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 stalls writes for more than 10% of the time.
+              runbook: docs/operations/troubleshooting.md#write-stalls
+
+  - interval: 1m
+    input_series:
+      - series: annulet_store_background_errors_total{job="annulet",instance="kv-1"}
+        values: 0x4 1x70
+      - series: annulet_store_background_errors_total{job="annulet",instance="kv-2"}
+        values: 3x2 0x70
+    alert_rule_test:
+      - { alertname: AnnuletCompactionFailed, eval_time: 4m, exp_alerts: [] }
+      - alertname: AnnuletCompactionFailed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: A flush or compaction failed on kv-1.
+              runbook: docs/operations/troubleshooting.md#write-stalls
+      - { alertname: AnnuletCompactionFailed, eval_time: 70m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
+      - series: annulet_damaged_total{job="annulet",instance="kv-1"}
+        values: 0x4 1x70
+      - series: annulet_damaged_total{job="annulet",instance="kv-2"}
+        values: 3x75
+      - series: annulet_hints_damaged_total{job="annulet",instance="kv-3"}
+        values: 0x4 1x70
+      - series: annulet_damaged_waiting{job="annulet",instance="kv-4"}
+        values: 0x4 1x70
+    alert_rule_test:
+      - { alertname: AnnuletCorruptData, eval_time: 4m, exp_alerts: [] }
+      - alertname: AnnuletCorruptData
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 has found corrupt data.
+              runbook: docs/operations/troubleshooting.md#corrupt-data
+          - exp_labels: { severity: critical, job: annulet, instance: kv-3 }
+            exp_annotations:
+              summary: kv-3 has found corrupt data.
+              runbook: docs/operations/troubleshooting.md#corrupt-data
+          - exp_labels: { severity: critical, job: annulet, instance: kv-4 }
+            exp_annotations:
+              summary: kv-4 has found corrupt data.
+              runbook: docs/operations/troubleshooting.md#corrupt-data
+      - alertname: AnnuletCorruptData
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-4 }
+            exp_annotations:
+              summary: kv-4 has found corrupt data.
+              runbook: docs/operations/troubleshooting.md#corrupt-data
+
+  - interval: 1m
+    input_series:
+      - series: annulet_repair_lag_seconds{job="annulet",instance="kv-1"}
+        values: 301x15
+      - series: annulet_repair_lag_seconds{job="annulet",instance="kv-2"}
+        values: 300x15
+    alert_rule_test:
+      - { alertname: AnnuletRepairLag, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletRepairLag
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 may be more than 5 minutes behind a peer.
+              runbook: docs/operations/repair.md#repair-lag
+
+  - interval: 1m
+    input_series:
+      - series: annulet_recovering_ranges{job="annulet",instance="kv-1"}
+        values: 12x15
+      - series: annulet_recovering_ranges{job="annulet",instance="kv-2"}
+        values: 12-2x6 0x8
+    alert_rule_test:
+      - { alertname: AnnuletRecoveryStuck, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletRecoveryStuck
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 has not finished recovering from a crash.
+              runbook: docs/operations/repair.md#recovery-does-not-finish
+
+  - interval: 1m
+    input_series:
+      - series: annulet_purge_delays{job="annulet",instance="kv-1"}
+        values: 1x60
+      - series: annulet_purge_delays{job="annulet",instance="kv-2"}
+        values: 1x30 0x29
+    alert_rule_test:
+      - { alertname: AnnuletPurgeDelayed, eval_time: 59m, exp_alerts: [] }
+      - alertname: AnnuletPurgeDelayed
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 cannot purge deleted and expired keys.
+              runbook: docs/operations/repair.md#purging-is-delayed
+
+  - interval: 1m
+    input_series:
+      - series: annulet_hints_aside{job="annulet",instance="kv-1"}
+        values: 1x60
+      - series: annulet_hints_aside{job="annulet",instance="kv-2"}
+        values: 1x30 0x29
+    alert_rule_test:
+      - { alertname: AnnuletHintsQuarantined, eval_time: 59m, exp_alerts: [] }
+      - alertname: AnnuletHintsQuarantined
+        eval_time: 1h
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 holds quarantined hints.
+              runbook: docs/operations/repair.md#quarantined-hints
+
+  - interval: 1m
+    input_series:
+      - series: annulet_hints_waiting{job="annulet",instance="kv-1"}
+        values: 9x1440
+      - series: annulet_hints_waiting{job="annulet",instance="kv-2"}
+        values: 9x700 0 9x738
+    alert_rule_test:
+      - { alertname: AnnuletHintsUndelivered, eval_time: 23h, exp_alerts: [] }
+      - alertname: AnnuletHintsUndelivered
+        eval_time: 1d
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 has held undelivered hints for a day.
+              runbook: docs/operations/troubleshooting.md#a-node-is-down
+
+  - interval: 1m
+    input_series:
+      - series: annulet_certificate_expiry_timestamp_seconds{instance="kv-1",certificate="node"}
+        values: 2505600x15
+      - series: annulet_certificate_expiry_timestamp_seconds{instance="kv-2",certificate="node"}
+        values: 2678400x15
+      - series: annulet_certificate_expiry_timestamp_seconds{instance="kv-2",certificate="ca"}
+        values: 2505600x15
+    alert_rule_test:
+      - { alertname: AnnuletCertificateExpiring, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletCertificateExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: kv-1, certificate: node }
+            exp_annotations:
+              summary: The certificate of kv-1 expires within 30 days.
+              runbook: docs/operations/security.md#renew-a-certificate
+
+  - interval: 1m
+    input_series:
+      - series: annulet_certificate_expiry_timestamp_seconds{instance="kv-1",certificate="node"}
+        values: 518400x15
+      - series: annulet_certificate_expiry_timestamp_seconds{instance="kv-2",certificate="node"}
+        values: 691200x15
+    alert_rule_test:
+      - { alertname: AnnuletCertificateExpiryImminent, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletCertificateExpiryImminent
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: kv-1, certificate: node }
+            exp_annotations:
+              summary: The certificate of kv-1 expires within 7 days.
+              runbook: docs/operations/security.md#renew-a-certificate
+
+  - interval: 1m
+    input_series:
+      - series: annulet_certificate_expiry_timestamp_seconds{job="annulet",certificate="ca"}
+        values: 7689600x15
+      - series: annulet_certificate_expiry_timestamp_seconds{job="annulet-2",certificate="ca"}
+        values: 7862400x15
+      - series: annulet_certificate_expiry_timestamp_seconds{job="annulet-2",certificate="node"}
+        values: 3456000x15
+    alert_rule_test:
+      - { alertname: AnnuletCaExpiring, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletCaExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet }
+            exp_annotations:
+              summary: The CA certificate of annulet expires within 90 days.
+              runbook: docs/operations/security.md#rotate-the-ca
+
+  - interval: 1m
+    input_series:
+      - series: annulet_certificate_errors_total{job="annulet",instance="kv-1"}
+        values: 0x4 1x70
+      - series: annulet_certificate_errors_total{job="annulet",instance="kv-2"}
+        values: 3x75
+    alert_rule_test:
+      - { alertname: AnnuletCertificateReloadFailed, eval_time: 4m, exp_alerts: [] }
+      - alertname: AnnuletCertificateReloadFailed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 could not load its changed certificate files.
+              runbook: docs/operations/security.md#renew-a-certificate
+      - { alertname: AnnuletCertificateReloadFailed, eval_time: 70m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
+      - series: annulet_build_info{job="annulet",instance="kv-1",version="1"}
+        values: 1x1440
+      - series: annulet_build_info{job="annulet",instance="kv-2",version="2"}
+        values: 1x1440
+      - series: annulet_build_info{job="annulet-2",instance="kv-3",version="1"}
+        values: 1x1440
+      - series: annulet_build_info{job="annulet-2",instance="kv-4",version="1"}
+        values: 1x1440
+    alert_rule_test:
+      - { alertname: AnnuletMixedVersions, eval_time: 23h, exp_alerts: [] }
+      - alertname: AnnuletMixedVersions
+        eval_time: 1d
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet }
+            exp_annotations:
+              summary: The nodes of annulet have run different versions for a day.
+              runbook: docs/operations/upgrade.md#rolling-upgrade
+
+  - interval: 1m
+    input_series:
+      - series: annulet_log_lines_dropped_total{job="annulet",instance="kv-1"}
+        values: 0x4 9x25
+      - series: annulet_log_lines_dropped_total{job="annulet",instance="kv-2"}
+        values: 3x30
+    alert_rule_test:
+      - { alertname: AnnuletLogLinesDropped, eval_time: 4m, exp_alerts: [] }
+      - alertname: AnnuletLogLinesDropped
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 drops log lines because its standard error is blocked.
+              runbook: docs/operations/monitoring.md#logs
+      - { alertname: AnnuletLogLinesDropped, eval_time: 25m, exp_alerts: [] }
