@@ -11,7 +11,7 @@ scrape_configs:
   # Use one job per cluster. The rules and the dashboard look for "annulet" in its name.
   - job_name: annulet
     scheme: https
-    # From `annulet cert client prometheus`.
+    # From `annulet cert client prometheus --read none`.
     tls_config:
       ca_file: ca.pem
       cert_file: prometheus.pem

@@ -64,7 +64,7 @@ def cluster(current, tmp_path_factory):
     substitute(root / "node-3/server.toml", r"(disk_reserve_bytes =) \d+", rf"\1 {2**50}")
     with Cluster(current, root) as cluster:
         cluster.start(*NODES)
-        current.run("cert", "client", "prometheus", "--dir", root / "certs")
+        current.run("cert", "client", "prometheus", "--read", "none", "--dir", root / "certs")
         yield cluster
 
 
