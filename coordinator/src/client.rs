@@ -433,8 +433,8 @@ impl Core {
         if heard.compared == Some(Side::Read) {
             self.hedging.note_answer(self.distance(node), took_us);
         }
-        // The server read its clock about half a round trip ago.
-        let server_ms = heard.time_ms.saturating_add(took_us / 2_000);
+        let took_ms = took_us / 1_000;
+        let server_ms = self.clock.server_ms(heard.time_ms, took_ms, now.wall_ms);
         self.clock.note_machine(now.wall_ms, now.mono_ms);
         self.clock.note_server(node, server_ms, now.wall_ms);
     }

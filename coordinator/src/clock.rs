@@ -55,6 +55,17 @@ impl ClientClock {
         }
     }
 
+    /// A server's present time, given that it read `time_ms` during a round trip that just ended.
+    /// The middle of a slow round trip could be off by more than servers tolerate, so such a reply
+    /// corrects this clock only as far as it proves it wrong.
+    pub fn server_ms(&self, time_ms: u64, took_ms: u64, wall_ms: u64) -> u64 {
+        if took_ms / 2 <= AHEAD_MS_MAX {
+            return time_ms.saturating_add(took_ms / 2);
+        }
+        let latest_ms = time_ms.saturating_add(took_ms);
+        self.corrected_ms(wall_ms).clamp(time_ms, latest_ms)
+    }
+
     /// Notes a server's time, as of when its reply came in.
     pub fn note_server(&mut self, node: NodeId, server_ms: u64, wall_ms: u64) {
         // Times come over the network: any number may be one.
@@ -270,5 +281,23 @@ mod tests {
             assert_eq!(hear(node, 10, 1_000, 3_601_000), 3_601_000);
         }
         assert_eq!(hear(1, 20, 3_601_010, 3_601_010), 3_601_010);
+    }
+
+    #[test]
+    fn a_slow_reply_does_not_move_a_clock_that_it_agrees_with() {
+        let now = crate::testing::NOW;
+        // How long ago the server read its clock, how far that is ahead, and the correction.
+        for (ago_ms, ahead_ms, expected_ms) in [(0, 0, 0), (6_000, 0, 0), (0, 9_000, 9_000)] {
+            let mut core = crate::testing::core();
+            let heard = Heard {
+                round_trip_us: 6_000_000,
+                time_ms: now.wall_ms - ago_ms + ahead_ms,
+                load: Load::default(),
+                compared: None,
+            };
+            core.note_reply(NodeId(1), now, heard);
+            let correction_ms = core.clock.corrected_ms(now.wall_ms).abs_diff(now.wall_ms);
+            assert_eq!(correction_ms, expected_ms, "read {ago_ms} ms ago");
+        }
     }
 }
