@@ -19,11 +19,19 @@ impl Pages {
     /// The pages that `options` ask for, with at most `limit` entries together.
     pub(crate) fn new(
         session: &Session,
+        options: ScanOptions,
+        limit: Option<u64>,
+    ) -> Result<Self, Failure> {
+        Self::of(session.bucket.clone(), options, limit)
+    }
+
+    /// Like [`Pages::new`], for commands that work on several buckets.
+    pub(crate) fn of(
+        bucket: Bucket,
         mut options: ScanOptions,
         limit: Option<u64>,
     ) -> Result<Self, Failure> {
         options.page_entries = fitting(options.page_entries, limit);
-        let bucket = session.bucket.clone();
         Ok(Self {
             scan: bucket.scan(options.clone())?,
             bucket,

@@ -1,9 +1,237 @@
+//! `annulet restore`: checks a backup and the cluster, and only then creates buckets and writes.
+
+mod journal;
+mod target;
+mod writer;
+
+use self::journal::{Journal, Tally};
+use self::target::Target;
+use self::writer::Writer;
+use super::backup::chunk::{Chunk, Record};
+use super::backup::manifest::{Manifest, Policy, SavedBucket};
+use super::backup::store::{Location, Store};
+use super::backup::{RESUME, RequestArgs, TransferArgs, now_ms, until_stopped, verify};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
+use crate::progress::Progress;
+use crate::transfer::PROBLEMS_SHOWN;
+use crate::{connect, output};
+use annulet::Client;
+use clap::Args;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use indicatif::BinaryBytes;
+use serde_json::json;
+use std::path::PathBuf;
 
-#[derive(clap::Args, Debug)]
-pub(crate) struct RestoreArgs {}
+#[derive(Args, Debug)]
+#[command(after_help = HELP)]
+pub(crate) struct RestoreArgs {
+    /// The backup's directory, or s3://BUCKET/PREFIX
+    #[arg(value_name = "SRC")]
+    source: PathBuf,
+    /// Restore one bucket under this name
+    #[arg(long = "as", value_name = "NAME")]
+    rename: Option<String>,
+    /// Replication factor of the buckets that the restore creates, 1 to 7 [default: as saved]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
+    replicas: Option<u8>,
+    /// Write into buckets that hold data: keys in the backup replace their current values, and
+    /// other keys stay
+    #[arg(long)]
+    overwrite: bool,
+    /// Leave out and report keys that exceed the cluster's limits, instead of refusing to restore
+    #[arg(long)]
+    skip_oversized: bool,
+    #[command(flatten)]
+    requests: RequestArgs,
+    #[command(flatten)]
+    transfer: TransferArgs,
+}
 
-pub(crate) async fn run(_: RestoreArgs, _: &Common) -> Result<Exit, Failure> {
-    Err(Failure::usage("not implemented"))
+const HELP: &str = "\
+The backup is verified before anything is written. Missing buckets are created with their saved \
+policies, and a bucket that holds data is refused without --overwrite. Values keep their expiry \
+times and get new versions. A restore requires an admin certificate.
+If a restore is interrupted, run the same command to resume it.";
+
+pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
+    let store = Store::open(Location::parse(&args.source, &args.transfer.s3)?)?;
+    let manifest = Manifest::read(&store).await?;
+    let buckets = manifest.select(&args.transfer.buckets)?;
+    if args.rename.is_some() && buckets.len() != 1 {
+        let why = "--as applies to a single bucket";
+        return Err(Failure::usage(why).advise("select one with --bucket"));
+    }
+    let client = connect::client(common).await?;
+    let restore = Restore {
+        client: &client,
+        store: &store,
+        args: &args,
+        json: common.json,
+    };
+    let restored = until_stopped(restore.run(&manifest, &buckets), Some(RESUME)).await;
+    client.close().await;
+    restored?.print(&store, &manifest, common.json)?;
+    Ok(Exit::Done)
+}
+
+struct Restore<'a> {
+    client: &'a Client,
+    store: &'a Store,
+    args: &'a RestoreArgs,
+    json: bool,
+}
+
+struct Summary {
+    buckets: Vec<(String, Tally)>,
+    is_resumed: bool,
+    warnings: Vec<String>,
+}
+
+impl Restore<'_> {
+    async fn run(&self, manifest: &Manifest, buckets: &[&SavedBucket]) -> Result<Summary, Failure> {
+        let (client, args) = (self.client, self.args);
+        let mut journal = Journal::load(client, manifest, buckets, args).await?;
+        let targets = target::plan(client, buckets, &journal, args).await?;
+        let mut warnings = self.verify(&targets, &journal).await?;
+        // Verification can take hours, in which the buckets may have changed.
+        let mut targets = target::plan(client, buckets, &journal, args).await?;
+        let is_resumed = targets.iter().any(|target| target.claim.is_some());
+        if is_resumed && !self.json {
+            output::note("note: resuming an interrupted restore");
+        }
+        journal.create(&targets, &mut warnings).await?;
+        for target in &mut targets {
+            let number = target.prepare(client, &mut warnings).await?;
+            if target.claim.is_none() && !target.saved.chunks.is_empty() {
+                target.claim = Some(journal.claim(number).await?);
+            }
+        }
+        let tallies = self.write(&targets, &journal).await?;
+        warnings.extend(journal.remove().await);
+        let names = targets.into_iter().map(|target| target.policy.name);
+        Ok(Summary {
+            buckets: names.zip(tallies).collect(),
+            is_resumed,
+            warnings,
+        })
+    }
+
+    /// Checks the chunks that remain to be restored. Returns warnings about oversized keys.
+    async fn verify(
+        &self,
+        targets: &[Target<'_>],
+        journal: &Journal<'_>,
+    ) -> Result<Vec<String>, Failure> {
+        let remaining = targets.iter().flat_map(|target| {
+            let parts = target.saved.parts();
+            parts.filter(move |(_, chunk)| journal.find(target, chunk).is_none())
+        });
+        let remaining: Vec<_> = remaining.collect();
+        let limit = self.client.view().value_bytes_max as usize;
+        let (mut count, mut oversized) = (0, Vec::new());
+        let inspect = |policy: &Policy, records: Vec<Record>| {
+            let now_ms = now_ms();
+            let live = records.into_iter().filter_map(|record| record.live(now_ms));
+            for record in live.filter(|record| !record.fits(limit)) {
+                count += 1;
+                if oversized.len() < PROBLEMS_SHOWN {
+                    let (key, bucket) = (record.describe(), policy.shown_name());
+                    oversized.push(format!("{key} of bucket {bucket}"));
+                }
+            }
+        };
+        let parallel = self.args.transfer.parallel;
+        verify::run(self.store, &remaining, parallel, self.json, inspect).await?;
+        if let Some(first) = oversized.first().filter(|_| !self.args.skip_oversized) {
+            return Err(Failure::usage(format!(
+                "{count} of the backup's keys cannot be restored, such as {first}: the cluster \
+                 accepts {limit} bytes and 100 siblings for each key"
+            ))
+            .advise(
+                "restore into a cluster with a larger `value_bytes_max`, or leave these keys out \
+                 with --skip-oversized",
+            ));
+        }
+        let warning = |key| format!("skipped {key}, which exceeds the cluster's limits");
+        Ok(oversized.into_iter().map(warning).collect())
+    }
+
+    /// Writes the remaining chunks. Returns each target's totals, including earlier runs.
+    async fn write(
+        &self,
+        targets: &[Target<'_>],
+        journal: &Journal<'_>,
+    ) -> Result<Vec<Tally>, Failure> {
+        let mut tallies = vec![Tally::default(); targets.len()];
+        let mut remaining: Vec<(usize, &Chunk)> = Vec::new();
+        for (index, target) in targets.iter().enumerate() {
+            for chunk in &target.saved.chunks {
+                match journal.find(target, chunk) {
+                    Some(tally) => tallies[index] += tally,
+                    None => remaining.push((index, chunk)),
+                }
+            }
+        }
+        let length = remaining.iter().map(|(_, chunk)| chunk.raw_bytes).sum();
+        let progress = Progress::start("keys restored", Some(length), self.json);
+        let writer = &Writer::new(self.client, self.args.requests, &progress);
+        let writes = stream::iter(remaining).map(|(index, chunk)| async move {
+            let target = &targets[index];
+            // This checks the chunk again, in case it changed after the verification.
+            let records = verify::read(self.store, &target.saved.policy, chunk).await?;
+            let tally = writer.write(target, records).await?;
+            journal.record(target, chunk, tally).await?;
+            Ok::<_, Failure>((index, chunk, tally))
+        });
+        let mut writes = writes.buffer_unordered(self.args.transfer.parallel.into());
+        let (mut keys, mut position) = (0, 0);
+        while let Some((index, chunk, tally)) = writes.try_next().await? {
+            tallies[index] += tally;
+            keys += tally.keys;
+            position += chunk.raw_bytes;
+            progress.done(keys, position);
+        }
+        progress.finish();
+        Ok(tallies)
+    }
+}
+
+impl Summary {
+    fn print(&self, store: &Store, manifest: &Manifest, json: bool) -> Result<(), Failure> {
+        let mut total = Tally::default();
+        self.buckets.iter().for_each(|(_, tally)| total += *tally);
+        if json {
+            let bucket = |(name, tally): &(String, Tally)| {
+                let mut object = json!(tally);
+                object["name"] = json!(name);
+                object
+            };
+            let mut object = json!(total);
+            object["restored"] = true.into();
+            object["resumed"] = self.is_resumed.into();
+            object["location"] = store.to_string().into();
+            object["sha256"] = manifest.sha256.to_string().into();
+            object["buckets"] = self.buckets.iter().map(bucket).collect();
+            object["warnings"] = json!(self.warnings);
+            return output::json(&object);
+        }
+        for warning in &self.warnings {
+            output::note(&format!("warning: {warning}"));
+        }
+        let heading = ["BUCKET", "KEYS", "BYTES", "EXPIRED", "SKIPPED"];
+        let mut rows = vec![heading.map(str::to_owned).to_vec()];
+        rows.extend(self.buckets.iter().map(|(name, tally)| {
+            vec![
+                output::readable(name.as_bytes()),
+                tally.keys.to_string(),
+                BinaryBytes(tally.bytes).to_string(),
+                tally.expired.to_string(),
+                tally.skipped.to_string(),
+            ]
+        }));
+        output::table(&rows)?;
+        let (keys, bytes) = (total.keys, BinaryBytes(total.bytes));
+        output::line(&format!("restored {store}: {keys} keys, {bytes}"))
+    }
 }

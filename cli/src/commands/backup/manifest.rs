@@ -1,0 +1,335 @@
+//! The manifest: a backup's buckets, their policies, and the checksums of their chunks.
+
+use super::chunk::Chunk;
+use super::store::Store;
+use crate::failure::Failure;
+use crate::output;
+use annulet::{BucketPolicy, Durability, Level, Merge, Mode};
+use annulet_protocol::features::check_grace_ms;
+use annulet_protocol::limits::BUCKETS_MAX;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::collections::HashSet;
+use std::fmt;
+
+pub(crate) struct Manifest {
+    /// The checksum of the contents, which covers the chunks through their checksums.
+    pub(crate) sha256: Sha256,
+    pub(crate) contents: Contents,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Contents {
+    /// The ID of the source cluster.
+    pub(crate) cluster: String,
+    /// The release that wrote the backup.
+    pub(crate) annulet_version: String,
+    pub(crate) started_at_ms: u64,
+    pub(crate) finished_at_ms: u64,
+    pub(crate) buckets: Vec<SavedBucket>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SavedBucket {
+    pub(crate) policy: Policy,
+    pub(crate) chunks: Vec<Chunk>,
+}
+
+/// A bucket's policy, apart from the wire type so that the two formats can evolve separately.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Policy {
+    pub(crate) name: String,
+    pub(crate) mode: Mode,
+    pub(crate) merge: Option<Merge>,
+    pub(crate) replicas: u8,
+    pub(crate) durability: Durability,
+    pub(crate) read_level: Level,
+    pub(crate) write_level: Level,
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) grace_ms: u64,
+}
+
+/// A checksum as 64 lowercase hexadecimal digits, and therefore safe in a file name.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Sha256(String);
+
+impl Manifest {
+    pub(crate) async fn read(store: &Store) -> Result<Self, Failure> {
+        let Some(bytes) = store.read(MANIFEST, MANIFEST_BYTES_MAX).await? else {
+            return Err(match store.size(STARTED).await? {
+                Some(_) => Failure::failed(format!("the backup in {store} is incomplete"))
+                    .advise("finish it with the `annulet backup` command that started it"),
+                None => Failure::usage(format!("{store} is not a backup: it has no {MANIFEST}"))
+                    .advise("pass the location that was given to `annulet backup`"),
+            });
+        };
+        match unseal::<Contents>(&bytes) {
+            Ok((sha256, contents)) => match contents.validate() {
+                Ok(()) => Ok(Self { sha256, contents }),
+                Err(why) => Err(store.corrupt(MANIFEST, &why)),
+            },
+            Err(Unreadable::Corrupt(why)) => Err(store.corrupt(MANIFEST, &why)),
+            Err(Unreadable::Version(version)) => Err(Failure::usage(format!(
+                "the backup in {store} has format version {version}; this release reads version \
+                 {VERSION}"
+            ))
+            .advise("use the release that wrote it, or a later one")),
+        }
+    }
+
+    /// Writes the manifest, which completes the backup.
+    pub(super) async fn write(store: &Store, contents: Contents) -> Result<Self, Failure> {
+        let (sha256, bytes) = seal(&contents)?;
+        if bytes.len() as u64 > MANIFEST_BYTES_MAX {
+            let why = format!("the manifest would exceed {MANIFEST_BYTES_MAX} bytes");
+            return Err(Failure::failed(why).advise("back up fewer buckets at a time"));
+        }
+        store.create(MANIFEST, bytes.into()).await?;
+        Ok(Self { sha256, contents })
+    }
+
+    /// The buckets with these names, or all of them if there are no names.
+    pub(crate) fn select(&self, names: &[String]) -> Result<Vec<&SavedBucket>, Failure> {
+        let buckets = &self.contents.buckets;
+        select(buckets, |bucket| &bucket.policy.name, names).map_err(|name| {
+            Failure::usage(format!("the backup has no bucket {name}"))
+                .advise("run `annulet backup verify` to list its buckets")
+        })
+    }
+}
+
+impl Contents {
+    fn validate(&self) -> Result<(), String> {
+        if self.buckets.len() > BUCKETS_MAX {
+            return Err(format!("it has more than {BUCKETS_MAX} buckets"));
+        }
+        let mut names = HashSet::new();
+        for SavedBucket { policy, chunks } in &self.buckets {
+            policy.validate()?;
+            chunks.iter().try_for_each(Chunk::validate)?;
+            if !names.insert(&policy.name) {
+                return Err(format!("it lists bucket {} twice", policy.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SavedBucket {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (&Policy, &Chunk)> {
+        self.chunks.iter().map(|chunk| (&self.policy, chunk))
+    }
+
+    pub(crate) fn keys(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.keys).sum()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.bytes).sum()
+    }
+
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.stored_bytes).sum()
+    }
+}
+
+impl Policy {
+    pub(crate) fn of(bucket: &BucketPolicy, grace_ms: u64) -> Self {
+        // No `..`: a new field must not be left out of backups by accident.
+        let BucketPolicy {
+            number: _,
+            name,
+            mode,
+            replicas,
+            durability,
+            read_level,
+            write_level,
+            ttl_ms,
+            merge,
+        } = bucket.clone();
+        Self {
+            name,
+            mode,
+            merge,
+            replicas,
+            durability,
+            read_level,
+            write_level,
+            ttl_ms,
+            grace_ms,
+        }
+    }
+
+    /// The name, safe to print on a terminal.
+    pub(crate) fn shown_name(&self) -> String {
+        output::readable(self.name.as_bytes())
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let bucket = BucketPolicy {
+            mode: self.mode,
+            merge: self.merge,
+            replicas: self.replicas,
+            durability: self.durability,
+            ttl_ms: self.ttl_ms,
+            ..BucketPolicy::new(0, &self.name)
+        };
+        bucket.validate()?;
+        check_grace_ms(self.grace_ms)
+    }
+}
+
+impl Sha256 {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+        Self(hexadecimal(digest.as_ref()))
+    }
+}
+
+impl TryFrom<String> for Sha256 {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        if text.len() == 64 && text.bytes().all(is_digit) {
+            return Ok(Self(text));
+        }
+        Err("a checksum is not 64 hexadecimal digits")
+    }
+}
+
+impl fmt::Display for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The items with these names, or all of them if there are no names. The error is an unknown name.
+pub(super) fn select<'a, T>(
+    items: &'a [T],
+    name_of: fn(&T) -> &String,
+    names: &[String],
+) -> Result<Vec<&'a T>, String> {
+    let is_unknown = |name: &&String| !items.iter().any(|item| name_of(item) == *name);
+    if let Some(name) = names.iter().find(is_unknown) {
+        return Err(output::readable(name.as_bytes()));
+    }
+    let is_wanted = |item: &&T| names.is_empty() || names.contains(name_of(item));
+    Ok(items.iter().filter(is_wanted).collect())
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Unreadable {
+    Corrupt(String),
+    Version(u32),
+}
+
+/// Wraps a value in a JSON object with the format version and a checksum.
+pub(super) fn seal(value: &impl Serialize) -> Result<(Sha256, Vec<u8>), Failure> {
+    let contents = serde_json::to_string_pretty(value)
+        .map_err(|error| Failure::failed(format!("cannot encode the manifest: {error}")))?;
+    let sha256 = Sha256::of(contents.as_bytes());
+    let head = format!(r#""format": "{FORMAT}", "version": {VERSION}, "sha256": "{sha256}""#);
+    let sealed = format!(r#"{{{head}, "contents": {contents}}}"#);
+    Ok((sha256, sealed.into_bytes()))
+}
+
+pub(super) fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Sha256, T), Unreadable> {
+    #[derive(Deserialize)]
+    struct Head {
+        format: String,
+        version: u32,
+    }
+    #[derive(Deserialize)]
+    struct Body<'a> {
+        sha256: Sha256,
+        #[serde(borrow)]
+        contents: &'a RawValue,
+    }
+    let corrupt = |error: serde_json::Error| Unreadable::Corrupt(error.to_string());
+    let Head { format, version } = serde_json::from_slice(bytes).map_err(corrupt)?;
+    if format != FORMAT {
+        return Err(Unreadable::Corrupt(format!("its format is not {FORMAT}")));
+    }
+    if version != VERSION {
+        return Err(Unreadable::Version(version));
+    }
+    let Body { sha256, contents } = serde_json::from_slice(bytes).map_err(corrupt)?;
+    if Sha256::of(contents.get().as_bytes()) != sha256 {
+        return Err(Unreadable::Corrupt(CHECKSUM_MISMATCH.into()));
+    }
+    let value = serde_json::from_str(contents.get()).map_err(corrupt)?;
+    Ok((sha256, value))
+}
+
+pub(super) const MANIFEST: &str = "manifest.json";
+/// Exists from the start of a backup until it is complete.
+pub(super) const STARTED: &str = "started.json";
+pub(super) const CHECKSUM_MISMATCH: &str = "its checksum does not match";
+const FORMAT: &str = "annulet-backup";
+const VERSION: u32 = 1;
+/// Enough for about four million chunks.
+const MANIFEST_BYTES_MAX: u64 = 1 << 30;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn every_truncation_and_every_flipped_bit_is_refused() {
+        let (_, sealed) = seal(&json!({ "buckets": ["a", 1] })).unwrap();
+        assert!(unseal::<Value>(&sealed).is_ok());
+        for at in 0..sealed.len() {
+            assert!(unseal::<Value>(&sealed[..at]).is_err(), "cut at {at}");
+            for bit in 0..8 {
+                let mut altered = sealed.clone();
+                altered[at] ^= 1 << bit;
+                assert!(unseal::<Value>(&altered).is_err(), "byte {at}, bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_later_version_is_not_called_corrupt() {
+        let later = br#"{"format": "annulet-backup", "version": 2}"#;
+        assert_eq!(unseal::<Value>(later), Err(Unreadable::Version(2)));
+    }
+
+    #[test]
+    fn a_manifest_with_a_valid_checksum_is_still_validated() {
+        let check = |pointer: &str, value: Value| {
+            let policy = Policy::of(&BucketPolicy::new(1, "b"), 10_000);
+            let chunk = json!({
+                "sha256": Sha256::of(b""), "stored_bytes": 1, "raw_bytes": 1, "keys": 1, "bytes": 1,
+            });
+            let mut contents = json!({
+                "cluster": "", "annulet_version": "", "started_at_ms": 1, "finished_at_ms": 2,
+                "buckets": [{ "policy": policy, "chunks": [chunk] }],
+            });
+            *contents.pointer_mut(pointer).unwrap() = value;
+            let read = unseal::<Contents>(&seal(&contents).unwrap().1);
+            read.is_ok_and(|(_, contents)| contents.validate().is_ok())
+        };
+        assert!(check("/buckets/0/policy/name", json!("../any name")));
+        for (field, value) in [
+            ("chunks/0/sha256", json!(format!("../{}", "0".repeat(61)))),
+            ("chunks/0/raw_bytes", json!(1_u64 << 40)),
+            ("chunks/0/stored_bytes", json!(1_u64 << 40)),
+            ("chunks/0/keys", json!(u64::MAX)),
+            ("chunks/0/bytes", json!(u64::MAX)),
+            ("policy/name", json!("")),
+            ("policy/replicas", json!(0)),
+            ("policy/merge", json!("union")),
+            ("policy/grace_ms", json!(1)),
+        ] {
+            assert!(!check(&format!("/buckets/0/{field}"), value), "{field}");
+        }
+    }
+}

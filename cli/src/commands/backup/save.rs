@@ -1,0 +1,338 @@
+//! Scanning buckets into chunks.
+//!
+//! One scan fills a bucket's first chunk, which is all that a small bucket needs. The rest of a
+//! larger bucket is split into token ranges that are scanned in parallel.
+
+use super::chunk::{Builder, Chunk, Record};
+use super::manifest::{Contents, Manifest, Policy, SavedBucket, hexadecimal, select};
+use super::receipts::{Receipt, Receipts, Start};
+use super::store::{Location, Store};
+use super::{RESUME, RequestArgs, TransferArgs, compute, now_ms, timestamp};
+use crate::failure::Failure;
+use crate::output;
+use crate::pages::Pages;
+use crate::progress::Progress;
+use annulet::admin::View;
+use annulet::{BucketPolicy, Client, Level, ScanEntry, ScanOptions};
+use annulet_protocol::hash::storage_key;
+use annulet_protocol::limits::PAGE_ENTRIES_MAX;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use std::cell::Cell;
+use std::collections::{HashMap, VecDeque};
+
+/// Writes a backup. Also returns whether it resumed an earlier run.
+pub(super) async fn run(
+    client: &Client,
+    location: Location,
+    transfer: &TransferArgs,
+    requests: RequestArgs,
+    json: bool,
+) -> Result<(Store, Manifest, bool), Failure> {
+    let view = client.newest_view().await?;
+    let buckets = select(&view.buckets, |bucket| &bucket.name, &transfer.buckets);
+    let buckets = buckets.map_err(|name| {
+        Failure::usage(format!("bucket {name} does not exist"))
+            .advise("run `annulet bucket list` to see the existing buckets")
+    })?;
+    let store = Store::open_for_writing(location)?;
+    let receipts = Receipts::open(&store, &view).await?;
+    let weights = weights(client, &buckets).await;
+    let backup = Backup {
+        client,
+        view: &view,
+        store: &store,
+        receipts: &receipts,
+        requests,
+        progress: Progress::start("keys", Some(weights.values().sum()), json),
+        weights,
+        done: Cell::default(),
+    };
+    if receipts.is_resumed {
+        let started = timestamp(receipts.started_at_ms);
+        let note = format!("note: resuming the backup that started at {started}");
+        backup.progress.say(&note);
+    }
+    let saved = backup.save(&buckets, transfer.parallel.into()).await;
+    backup.progress.finish();
+    // Scans find a bucket by its name, which may have passed to a new bucket.
+    let newest = client.newest_view().await?;
+    if let Some(gone) = buckets.iter().find(|old| newest.had_bucket(old.number)) {
+        let name = output::readable(gone.name.as_bytes());
+        let why = format!("bucket {name} was deleted during the backup");
+        return Err(Failure::failed(why).advise(RESUME));
+    }
+    let contents = Contents {
+        cluster: view.cluster.to_string(),
+        annulet_version: env!("CARGO_PKG_VERSION").into(),
+        started_at_ms: receipts.started_at_ms,
+        finished_at_ms: now_ms(),
+        buckets: saved?,
+    };
+    let manifest = Manifest::write(&store, contents).await?;
+    if let Err(failure) = Receipts::remove(&store).await {
+        let note = format!("note: the backup is complete, but its cleanup failed: {failure}");
+        backup.progress.say(&note);
+    }
+    Ok((store, manifest, receipts.is_resumed))
+}
+
+struct Backup<'a> {
+    client: &'a Client,
+    view: &'a View,
+    store: &'a Store,
+    receipts: &'a Receipts,
+    requests: RequestArgs,
+    progress: Progress,
+    /// Each bucket's share of the progress bar, by bucket number.
+    weights: HashMap<u32, u64>,
+    /// The keys that this run has saved, and the position of the progress bar.
+    done: Cell<(u64, u64)>,
+}
+
+/// A part of a bucket, from a cursor up to a hash.
+struct Range<'a> {
+    bucket: &'a BucketPolicy,
+    cursor: Option<String>,
+    last_hash: u64,
+}
+
+/// A scan, and the entries that it has fetched but that are in no chunk yet.
+struct Reader {
+    pages: Pages,
+    entries: VecDeque<ScanEntry>,
+}
+
+impl Backup<'_> {
+    async fn save(
+        &self,
+        buckets: &[&BucketPolicy],
+        parallel: usize,
+    ) -> Result<Vec<SavedBucket>, Failure> {
+        let firsts = stream::iter(buckets).map(|&bucket| async move {
+            let range = Range {
+                bucket,
+                cursor: None,
+                last_hash: u64::MAX,
+            };
+            let receipt = self.next_chunk(&range, &mut None).await?;
+            Ok::<_, Failure>((bucket, receipt))
+        });
+        let firsts: Vec<_> = firsts.buffer_unordered(parallel).try_collect().await?;
+        let mut chunks: HashMap<u32, Vec<Chunk>> = HashMap::new();
+        let mut ranges = Vec::new();
+        for (bucket, Receipt { chunk, next, .. }) in firsts {
+            chunks.entry(bucket.number).or_default().extend(chunk);
+            let rest = next.as_deref().map(split).unwrap_or_default();
+            ranges.extend(rest.into_iter().map(|(cursor, last_hash)| Range {
+                bucket,
+                cursor: Some(cursor),
+                last_hash,
+            }));
+        }
+        let ranges = stream::iter(ranges).map(|range| self.save_range(range));
+        let mut ranges = ranges.buffer_unordered(parallel);
+        while let Some((number, saved)) = ranges.try_next().await? {
+            chunks.entry(number).or_default().extend(saved);
+        }
+        let saved = buckets.iter().map(|bucket| SavedBucket {
+            policy: Policy::of(bucket, self.view.grace_ms(bucket.number)),
+            chunks: chunks.remove(&bucket.number).unwrap_or_default(),
+        });
+        Ok(saved.collect())
+    }
+
+    async fn save_range(&self, mut range: Range<'_>) -> Result<(u32, Vec<Chunk>), Failure> {
+        let (mut chunks, mut reader) = (Vec::new(), None);
+        while range.cursor.is_some() {
+            let receipt = self.next_chunk(&range, &mut reader).await?;
+            chunks.extend(receipt.chunk);
+            range.cursor = receipt.next;
+        }
+        Ok((range.bucket.number, chunks))
+    }
+
+    /// Saves the first chunk of a range, unless an earlier run has. `reader` is at the range's
+    /// cursor, if there is one.
+    async fn next_chunk(
+        &self,
+        range: &Range<'_>,
+        reader: &mut Option<Reader>,
+    ) -> Result<Receipt, Failure> {
+        let start = Start {
+            bucket_number: range.bucket.number,
+            bucket_name: range.bucket.name.clone(),
+            cursor: range.cursor.clone(),
+        };
+        if let Some(receipt) = self.receipts.find(&start) {
+            *reader = None;
+            self.advance(range, receipt, 0);
+            return Ok(receipt.clone());
+        }
+        let reader = match reader {
+            Some(reader) => reader,
+            None => reader.insert(self.reader(range)?),
+        };
+        let (builder, next) = self.fill(range, reader).await?;
+        let mut receipt = Receipt {
+            start,
+            chunk: None,
+            next,
+        };
+        if !builder.is_empty() {
+            let finished = compute(move || builder.finish()).await?;
+            let (chunk, stored) =
+                finished.map_err(|why| Failure::failed(format!("cannot encode a chunk: {why}")))?;
+            self.store.write(&chunk.file(), stored).await?;
+            receipt.chunk = Some(chunk);
+        }
+        receipt.write(self.store).await?;
+        let keys = receipt.chunk.as_ref().map_or(0, |chunk| chunk.keys);
+        self.advance(range, &receipt, keys);
+        Ok(receipt)
+    }
+
+    fn reader(&self, range: &Range<'_>) -> Result<Reader, Failure> {
+        let bucket = range.bucket;
+        let options = ScanOptions {
+            page_entries: PAGE_ENTRIES_MAX,
+            cursor: range.cursor.clone(),
+            level: self.requests.level(bucket.mode, read_level(bucket)),
+            timeout: Some(self.requests.timeout),
+            ..ScanOptions::default()
+        };
+        Ok(Reader {
+            pages: Pages::of(self.client.bucket(&bucket.name), options, None)?,
+            entries: VecDeque::new(),
+        })
+    }
+
+    /// Fills a chunk. Also returns the cursor after it, unless the range has ended.
+    async fn fill(
+        &self,
+        range: &Range<'_>,
+        reader: &mut Reader,
+    ) -> Result<(Builder, Option<String>), Failure> {
+        let (number, limit) = (range.bucket.number, self.view.value_bytes_max as usize);
+        let mut builder = Builder::default();
+        loop {
+            let Some(entry) = reader.entries.pop_front() else {
+                match reader.pages.next(|text| self.progress.say(text)).await? {
+                    Some(page) => reader.entries = page.entries.into(),
+                    None => return Ok((builder, None)),
+                }
+                continue;
+            };
+            let hash = self.view.hash(number, &entry.key);
+            if hash.0 > range.last_hash {
+                return Ok((builder, None));
+            }
+            let record = Record::of(&entry, limit);
+            if !record.fits(limit) {
+                let name = output::readable(range.bucket.name.as_bytes());
+                self.progress.say(&format!(
+                    "warning: {} of bucket {name} is saved, but is too large to restore into a \
+                     cluster like this one; merge its siblings",
+                    record.describe()
+                ));
+            }
+            builder.push(&record);
+            if builder.is_full() {
+                // A scan cursor is the storage key of the last entry.
+                let cursor = hexadecimal(&storage_key(hash, number, &entry.key));
+                return Ok((builder, Some(cursor)));
+            }
+        }
+    }
+
+    fn advance(&self, range: &Range<'_>, receipt: &Receipt, keys: u64) {
+        let from = range.cursor.as_deref().map_or(0, hash_of);
+        let to = receipt.next.as_deref().map_or(range.last_hash, hash_of);
+        let weight = self.weights.get(&range.bucket.number).copied().unwrap_or(0);
+        let steps = (u128::from(to.saturating_sub(from)) * u128::from(weight)) >> u64::BITS;
+        let (saved, position) = self.done.get();
+        let (saved, position) = (saved + keys, position + steps as u64);
+        self.done.set((saved, position));
+        self.progress.done(saved, position);
+    }
+}
+
+/// A quorum, or more if the bucket's own levels need more to see every acknowledged write.
+fn read_level(bucket: &BucketPolicy) -> Level {
+    match (bucket.read_level, bucket.write_level) {
+        (level @ (Level::All | Level::EachQuorum), _) => level,
+        (level @ Level::Explicit { read, .. }, _) if read > bucket.replicas / 2 + 1 => level,
+        (_, Level::LocalQuorum) => Level::EachQuorum,
+        _ => Level::Quorum,
+    }
+}
+
+/// The estimated work for each bucket, in bytes.
+async fn weights(client: &Client, buckets: &[&BucketPolicy]) -> HashMap<u32, u64> {
+    let status = client.repair_status().await;
+    let weight = |bucket: &&BucketPolicy| {
+        let size = status.bucket_size(bucket.number);
+        (bucket.number, size.map_or(0, |size| size.bytes) + (1 << 20))
+    };
+    buckets.iter().map(weight).collect()
+}
+
+/// Splits the ring after a cursor into ranges: the cursor and the last hash of each.
+fn split(cursor: &str) -> Vec<(String, u64)> {
+    let shift = u64::BITS - RANGES.trailing_zeros();
+    let first = hash_of(cursor) >> shift;
+    let range = |index: u64| {
+        let first_hash = index << shift;
+        let last_hash = first_hash | (u64::MAX >> RANGES.trailing_zeros());
+        if index == first {
+            return (cursor.to_owned(), last_hash);
+        }
+        // A hash alone is the cursor before all keys with that hash.
+        (format!("{first_hash:016x}"), last_hash)
+    };
+    (first..RANGES).map(range).collect()
+}
+
+fn hash_of(cursor: &str) -> u64 {
+    let digits = cursor.get(..16).unwrap_or_default();
+    u64::from_str_radix(digits, 16).unwrap_or_default()
+}
+
+/// The number of ranges in the ring. Receipts depend on it, so it is part of the format.
+const RANGES: u64 = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_cover_the_rest_of_the_ring_without_overlap() {
+        for cursor in ["0000000000000000", "1fffffffffffffff", "ffffffffffffffff"] {
+            let cursor = format!("{cursor}000000016b");
+            let ranges = split(&cursor);
+            assert_eq!(ranges[0].0, cursor);
+            assert!(ranges[0].1 >= hash_of(&cursor));
+            assert_eq!(ranges.last().unwrap().1, u64::MAX);
+            for pair in ranges.windows(2) {
+                assert_eq!(pair[1].0, format!("{:016x}", pair[0].1 + 1));
+            }
+        }
+    }
+
+    #[test]
+    fn a_backup_reads_at_least_a_quorum_and_no_less_than_the_bucket_needs() {
+        let check = |read: &str, write: &str, expected: &str| {
+            let bucket = BucketPolicy {
+                read_level: read.parse().unwrap(),
+                write_level: write.parse().unwrap(),
+                ..BucketPolicy::new(1, "b")
+            };
+            assert_eq!(read_level(&bucket).to_string(), expected);
+        };
+        check("one", "all", "quorum");
+        check("available", "available", "quorum");
+        check("r=1,w=3", "r=1,w=3", "quorum");
+        check("r=3,w=1", "r=3,w=1", "r=3,w=1");
+        check("all", "one", "all");
+        check("local_quorum", "local_quorum", "each_quorum");
+    }
+}
