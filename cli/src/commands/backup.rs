@@ -13,6 +13,7 @@ pub(super) mod verify;
 
 use self::manifest::{Manifest, SavedBucket};
 use self::s3::S3Args;
+use self::save::Saved;
 use self::store::{Location, Store};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
@@ -106,9 +107,18 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             let saving = save::run(&client, location, &transfer, requests, common.json);
             let saved = until_stopped(saving, Some(RESUME)).await;
             client.close().await;
-            let (store, manifest, resumed) = saved?;
+            let Saved {
+                store,
+                manifest,
+                is_resumed,
+                warnings,
+            } = saved?;
+            for warning in warnings.iter().filter(|_| !common.json) {
+                output::note(&format!("warning: {warning}"));
+            }
             let buckets: Vec<_> = manifest.contents.buckets.iter().collect();
-            let outcome = ("saved", json!({ "saved": true, "resumed": resumed }));
+            let fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
+            let outcome = ("saved", fields);
             report(&store, &manifest, &buckets, outcome, common.json)
         }
         (None, Some(BackupCommand::Verify { source })) => {

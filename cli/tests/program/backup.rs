@@ -1,1 +1,279 @@
-//! Tests.
+//! `annulet backup`, `backup verify` and `restore` with directories. `deploy/tests/test_backup.py`
+//! covers S3, interruptions and other cluster sizes.
+
+use crate::support::{Dev, Done, Place};
+use annulet::admin::Incarnation;
+use annulet::{Client, Counter, Profile, ScanOptions, Set, Ttl, WriteOptions};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+#[test]
+fn a_restored_cluster_has_the_same_policies_and_contents() {
+    let source = one_node();
+    fill(&source);
+    let saved = run(&source, "--json backup new/dir").expect(0).object();
+    assert_eq!(saved["keys"], 9, "{saved}");
+    assert_eq!(saved["resumed"], false);
+    let backup = source.place.path("new/dir");
+    for file in files(&backup) {
+        let name = file.file_name().unwrap().to_str().unwrap();
+        assert!(name == "manifest.json" || name.ends_with(".zst"), "{name}");
+        for path in [&file, file.parent().unwrap()] {
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o77, 0);
+        }
+    }
+    let verified = run(&source, "backup --json verify new/dir").expect(0);
+    assert_eq!(verified.object()["sha256"], saved["sha256"]);
+
+    let target = one_node();
+    let restored = restore(&target, &backup, "").expect(0).object();
+    assert_eq!(restored["bytes"], saved["bytes"]);
+    assert_eq!(restored["warnings"], json!([]));
+    assert_eq!(policies(&target), policies(&source));
+    assert_eq!(contents(&target), contents(&source));
+
+    for (destination, why) in [("new/dir", "already holds a backup"), ("new", "not empty")] {
+        refused(source.run(&["--json", "backup", destination]), 2, why);
+    }
+    fs::create_dir(source.place.path("busy")).unwrap();
+    let lock = fs::File::open(source.place.path("busy")).unwrap();
+    lock.lock().unwrap();
+    refused(run(&source, "--json backup busy"), 2, "another backup");
+    refused(run(&source, "--json backup x --bucket no"), 2, "not exist");
+    assert!(!source.place.path("x").exists());
+}
+
+/// The fixture holds the data of `fill`, and the key `gone`, which has expired since.
+#[test]
+fn a_backup_of_format_1_is_restored() {
+    let (expected, target) = (one_node(), one_node());
+    fill(&expected);
+    let restored = restore(&target, &fixture(), "").expect(0).object();
+    assert_eq!(restored["expired"], 1);
+    assert_eq!(policies(&target), policies(&expected));
+    assert_eq!(contents(&target), contents(&expected));
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_anything_is_written() {
+    let target = one_node();
+    let before = policies(&target);
+    let damages: [fn(&Path, Vec<u8>); 4] = [
+        |file, _| fs::remove_file(file).unwrap(),
+        |file, bytes| fs::write(file, &bytes[..bytes.len() - 1]).unwrap(),
+        |file, bytes| fs::write(file, [bytes, vec![0]].concat()).unwrap(),
+        |file, mut bytes| {
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+            fs::write(file, bytes).unwrap();
+        },
+    ];
+    let copy = target.place.path("copy");
+    let copied = |file: &Path| copy.join(file.strip_prefix(fixture()).unwrap());
+    fs::create_dir_all(copy.join("data")).unwrap();
+    let originals = files(&fixture());
+    for (file, damage) in originals.iter().zip(damages.iter().cycle()) {
+        for original in &originals {
+            fs::copy(original, copied(original)).unwrap();
+        }
+        damage(&copied(file), fs::read(file).unwrap());
+        let name = file.file_name().unwrap().to_str().unwrap();
+        refused(run(&target, "--json backup verify copy"), 3, name);
+        refused(restore(&target, &copy, ""), 3, name);
+    }
+    assert_eq!(policies(&target), before);
+    assert!(contents(&target).is_empty());
+
+    fs::remove_file(copy.join("manifest.json")).unwrap();
+    refused(restore(&target, &copy, ""), 2, "is not a backup");
+    target.place.write("copy/started.json", "");
+    refused(restore(&target, &copy, ""), 3, "is incomplete");
+}
+
+#[test]
+fn existing_data_is_replaced_only_on_request() {
+    let dev = one_node();
+    let restore = |flags| restore(&dev, &fixture(), flags);
+    let create = "bucket create carts --mode siblings --replicas 1";
+    for command in [
+        create,
+        "put cart new --bucket carts",
+        "put x y --bucket carts",
+    ] {
+        run(&dev, command).expect(0);
+    }
+    run(&dev, "bucket create locks --mode lww").expect(0);
+    let before = (policies(&dev), contents(&dev));
+    refused(restore(""), 2, "carts already holds data");
+    refused(restore("--overwrite"), 2, "the backup has mode strong");
+    refused(restore("--as one"), 2, "a single bucket");
+    refused(restore("--bucket no"), 2, "no bucket no");
+    refused(restore("--bucket likes --replicas 5"), 2, "maximum");
+    assert_eq!((policies(&dev), contents(&dev)), before);
+
+    restore("--bucket carts --as old --replicas 2").expect(0);
+    assert_eq!(policies(&dev)["old"]["replicas"], 2);
+    for _ in 0..2 {
+        let restored = restore("--bucket carts --overwrite").expect(0).object();
+        let warning = "bucket carts keeps replicas 1 instead of 3";
+        assert_eq!(restored["warnings"], json!([warning]));
+    }
+    let contents = contents(&dev);
+    let of = |bucket: &str, key: &'static str| &contents[&(bucket.to_owned(), key.into())];
+    assert_eq!(of("carts", "cart"), of("old", "cart"));
+    assert_eq!(of("carts", "x").0, "y");
+}
+
+#[test]
+fn a_location_that_cannot_work_is_refused_without_a_cluster() {
+    let place = Place::new();
+    for (command, why) in [
+        ("backup", "required"),
+        ("backup -", "cannot be piped"),
+        ("backup gs://bucket/a", "not supported"),
+        ("backup s3:///a", "invalid bucket name"),
+        ("backup dir --s3-region a", "do not apply"),
+        ("backup dir verify dir", "expected"),
+        ("backup dir --parallel 0", "not in 1..=16"),
+        ("backup verify missing", "cannot read missing"),
+        ("restore .", "is not a backup"),
+    ] {
+        let args: Vec<_> = ["--json"].into_iter().chain(command.split(' ')).collect();
+        refused(place.run(&args), 2, why);
+    }
+    assert!(files(&place.path("")).is_empty());
+}
+
+fn one_node() -> Dev {
+    Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new())
+}
+
+fn run(dev: &Dev, command: &str) -> Done {
+    dev.run(&command.split(' ').collect::<Vec<_>>())
+}
+
+fn restore(dev: &Dev, source: &Path, flags: &str) -> Done {
+    let mut args = vec!["--json", "restore", source.to_str().unwrap()];
+    args.extend(flags.split_whitespace());
+    dev.run(&args)
+}
+
+#[track_caller]
+fn refused(done: Done, code: i32, why: &str) {
+    let error = done.expect(code).error();
+    assert!(error["message"].as_str().unwrap().contains(why), "{error}");
+}
+
+/// Written by the first release with backups, and never regenerated.
+fn fixture() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/backups/format-1")
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        match entry.unwrap().path() {
+            path if path.is_dir() => found.extend(files(&path)),
+            path => found.push(path),
+        }
+    }
+    found.sort();
+    found
+}
+
+fn fill(dev: &Dev) {
+    for command in [
+        "set default --ttl 36500d --grace 2h --read one --write all",
+        "create carts --mode siblings",
+        "create likes --mode siblings --merge counter",
+        "create tags --mode siblings --merge union",
+        "create latest --mode siblings --merge lww --durability async --replicas 2",
+        "create locks --mode strong --grace 30d",
+        "create ../ä --mode lww --ttl 2h --grace 7d --read r=1,w=1",
+    ] {
+        run(dev, &format!("bucket {command}")).expect(0);
+    }
+    let count = |writer, amount| {
+        let mut counter = Counter::default();
+        counter.add(Incarnation([writer; 16]), amount).unwrap();
+        counter.encode().unwrap()
+    };
+    let set = |element: &'static str| Set([element.into()].into()).encode().unwrap();
+    let (never, year_2200) = (Ttl::Never, Ttl::Until(7_258_118_400_000));
+    let writes: [(&str, &[u8], Bytes, Ttl); 14] = [
+        ("default", b"\0\xff\n", vec![0, 255, 13].into(), year_2200),
+        ("default", b"empty", "".into(), never),
+        ("default", &[b'k'; 4096], vec![7; 100_000].into(), never),
+        ("carts", b"cart", "pears".into(), year_2200),
+        ("carts", b"cart", "apples".into(), never),
+        ("carts", b"cart", "apples".into(), never),
+        ("likes", b"post", count(1, 5), never),
+        ("likes", b"post", count(2, -2), never),
+        ("tags", b"post", set("a"), never),
+        ("tags", b"post", set("b"), never),
+        ("latest", b"key", "old".into(), never),
+        ("latest", b"key", "new".into(), never),
+        ("locks", b"count", "41".into(), never),
+        ("locks", b"lease", "holder".into(), year_2200),
+    ];
+    with_client(dev, async |client| {
+        for (bucket, key, value, ttl) in writes {
+            let options = WriteOptions {
+                ttl,
+                ..WriteOptions::default()
+            };
+            let bucket = client.bucket(bucket);
+            bucket.put_with(key, value, &options).await.unwrap();
+        }
+    });
+    run(dev, "put deleted value").expect(0);
+    run(dev, "delete deleted").expect(0);
+}
+
+fn policies(dev: &Dev) -> BTreeMap<String, Value> {
+    let listed = run(dev, "--json bucket list").expect(0).object();
+    let policy = |bucket: &Value| {
+        let mut policy = bucket.as_object().unwrap().clone();
+        policy.retain(|field, _| !["number", "keys", "bytes"].contains(&field.as_str()));
+        (bucket["name"].as_str().unwrap().into(), policy.into())
+    };
+    let buckets = listed["buckets"].as_array().unwrap();
+    buckets.iter().map(policy).collect()
+}
+
+/// By bucket and key: the value that a reader sees, and the siblings with their expiry times.
+type Contents = BTreeMap<(String, Bytes), (Bytes, Vec<(Bytes, Option<u64>)>)>;
+
+fn contents(dev: &Dev) -> Contents {
+    let mut contents = Contents::new();
+    with_client(dev, async |client| {
+        for bucket in client.buckets().await.unwrap() {
+            let scan = client.bucket(&bucket.name).scan(ScanOptions::default());
+            let mut scan = scan.unwrap();
+            while let Some(page) = scan.next_page().await.unwrap() {
+                for entry in page.entries {
+                    let siblings = entry.siblings_with_expiry();
+                    let mut siblings: Vec<_> =
+                        siblings.map(|(value, at)| (value.clone(), at)).collect();
+                    siblings.sort();
+                    let key = (bucket.name.clone(), entry.key);
+                    contents.insert(key, (entry.value.unwrap(), siblings));
+                }
+            }
+        }
+    });
+    contents
+}
+
+fn with_client(dev: &Dev, work: impl AsyncFnOnce(&Client)) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let profile = Profile::find(Some(&dev.profile)).unwrap();
+        let client = Client::connect(profile).await.unwrap();
+        work(&client).await;
+        client.close().await;
+    });
+}

@@ -12,22 +12,30 @@ use crate::failure::Failure;
 use crate::output;
 use crate::pages::Pages;
 use crate::progress::Progress;
+use crate::transfer::PROBLEMS_SHOWN;
 use annulet::admin::View;
 use annulet::{BucketPolicy, Client, Level, ScanEntry, ScanOptions};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 
-/// Writes a backup. Also returns whether it resumed an earlier run.
+/// A complete backup.
+pub(super) struct Saved {
+    pub(super) store: Store,
+    pub(super) manifest: Manifest,
+    pub(super) is_resumed: bool,
+    pub(super) warnings: Vec<String>,
+}
+
 pub(super) async fn run(
     client: &Client,
     location: Location,
     transfer: &TransferArgs,
     requests: RequestArgs,
     json: bool,
-) -> Result<(Store, Manifest, bool), Failure> {
+) -> Result<Saved, Failure> {
     let view = client.newest_view().await?;
     let buckets = select(&view.buckets, |bucket| &bucket.name, &transfer.buckets);
     let buckets = buckets.map_err(|name| {
@@ -46,6 +54,7 @@ pub(super) async fn run(
         progress: Progress::start("keys", Some(weights.values().sum()), json),
         weights,
         done: Cell::default(),
+        warnings: RefCell::default(),
     };
     if receipts.is_resumed {
         let started = timestamp(receipts.started_at_ms);
@@ -69,11 +78,18 @@ pub(super) async fn run(
         buckets: saved?,
     };
     let manifest = Manifest::write(&store, contents).await?;
+    let mut warnings = backup.warnings.take();
     if let Err(failure) = Receipts::remove(&store).await {
-        let note = format!("note: the backup is complete, but its cleanup failed: {failure}");
-        backup.progress.say(&note);
+        warnings.push(format!(
+            "the backup is complete, but its cleanup failed: {failure}"
+        ));
     }
-    Ok((store, manifest, receipts.is_resumed))
+    Ok(Saved {
+        store,
+        manifest,
+        is_resumed: receipts.is_resumed,
+        warnings,
+    })
 }
 
 struct Backup<'a> {
@@ -87,6 +103,7 @@ struct Backup<'a> {
     weights: HashMap<u32, u64>,
     /// The keys that this run has saved, and the position of the progress bar.
     done: Cell<(u64, u64)>,
+    warnings: RefCell<Vec<String>>,
 }
 
 /// A part of a bucket, from a cursor up to a hash.
@@ -227,10 +244,10 @@ impl Backup<'_> {
                 return Ok((builder, None));
             }
             let record = Record::of(&entry, limit);
-            if !record.fits(limit) {
+            if !record.fits(limit) && self.warnings.borrow().len() < PROBLEMS_SHOWN {
                 let name = output::readable(range.bucket.name.as_bytes());
-                self.progress.say(&format!(
-                    "warning: {} of bucket {name} is saved, but is too large to restore into a \
+                self.warnings.borrow_mut().push(format!(
+                    "{} of bucket {name} is saved, but is too large to restore into a \
                      cluster like this one; merge its siblings",
                     record.describe()
                 ));
