@@ -201,13 +201,13 @@ def s3(tool, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def source(current, tmp_path_factory):
-    """Three nodes with all modes. `default` and `carts` need several chunks and token ranges."""
+    """Three nodes with all modes. `carts` needs two chunks, and `default` two token ranges."""
     with cluster(current, tmp_path_factory.mktemp("source") / "cluster", 3) as nodes:
         nodes.cli("bucket", "create", "carts", "--mode", "siblings", "--ttl", "30d")
         nodes.cli("bucket", "create", "strong", "--mode", "strong")
         with connect(nodes) as client:
             for name, count, size in [
-                ("default", 2400, 5000),
+                ("default", 3600, 5000),
                 ("carts", 120, 50_000),
                 ("carts", 120, 50_000),
                 ("strong", 300, 10),
@@ -286,13 +286,13 @@ def test_a_killed_backup_and_a_killed_restore_resume(source, s3, expected, new_c
     error = run(target, "backup", location, endpoint=s3.endpoint, code=2)
     assert "another cluster" in error["message"]
     # The proxy would stall a run that started from the beginning.
-    with stalling_proxy(s3, 8 * MIB) as (url, _):
+    with stalling_proxy(s3, 14 * MIB) as (url, _):
         saved = run(source, "backup", location, endpoint=url)
     assert saved["resumed"]
 
-    # The verification reads everything once. The second run stops among the siblings.
+    # The verification reads everything once. The writing stops among the siblings.
     size = saved["stored_bytes"]
-    kill_midway(target, s3, size + 22 * MIB, "restore", location)
+    kill_midway(target, s3, size + 27 * MIB, "restore", location)
     partial = contents(target)
     assert 0 < len(partial["carts"][1]) < len(expected["carts"][1])
     with connect(target) as client:

@@ -293,20 +293,27 @@ async fn weights(client: &Client, buckets: &[&BucketPolicy]) -> HashMap<u32, u64
     buckets.iter().map(weight).collect()
 }
 
-/// Splits the ring after a cursor into ranges: the cursor and the last hash of each.
+/// Splits the ring after a bucket's first chunk into ranges: the cursor and the last hash of each.
+/// Receipts depend on the result, so changing it needs a new format version.
 fn split(cursor: &str) -> Vec<(String, u64)> {
-    let shift = u64::BITS - RANGES.trailing_zeros();
+    // A scan reads ahead past the end of its range, so a range should have at least a chunk.
+    let chunks = u64::MAX / hash_of(cursor).max(1);
+    let bits = chunks.min(RANGES_MAX).ilog2();
+    if bits == 0 {
+        return vec![(cursor.to_owned(), u64::MAX)];
+    }
+    let shift = u64::BITS - bits;
     let first = hash_of(cursor) >> shift;
     let range = |index: u64| {
         let first_hash = index << shift;
-        let last_hash = first_hash | (u64::MAX >> RANGES.trailing_zeros());
+        let last_hash = first_hash | (u64::MAX >> bits);
         if index == first {
             return (cursor.to_owned(), last_hash);
         }
         // A hash alone is the cursor before all keys with that hash.
         (format!("{first_hash:016x}"), last_hash)
     };
-    (first..RANGES).map(range).collect()
+    (first..1 << bits).map(range).collect()
 }
 
 fn hash_of(cursor: &str) -> u64 {
@@ -314,8 +321,7 @@ fn hash_of(cursor: &str) -> u64 {
     u64::from_str_radix(digits, 16).unwrap_or_default()
 }
 
-/// The number of ranges in the ring. Receipts depend on it, so it is part of the format.
-const RANGES: u64 = 16;
+const RANGES_MAX: u64 = 16;
 
 #[cfg(test)]
 mod tests {
@@ -323,9 +329,10 @@ mod tests {
 
     #[test]
     fn ranges_cover_the_rest_of_the_ring_without_overlap() {
-        for cursor in ["0000000000000000", "1fffffffffffffff", "ffffffffffffffff"] {
-            let cursor = format!("{cursor}000000016b");
+        for (hash, count) in [(0, 16), (u64::MAX / 8, 8), (u64::MAX / 3, 2), (u64::MAX, 1)] {
+            let cursor = format!("{hash:016x}000000016b");
             let ranges = split(&cursor);
+            assert_eq!(ranges.len(), count);
             assert_eq!(ranges[0].0, cursor);
             assert!(ranges[0].1 >= hash_of(&cursor));
             assert_eq!(ranges.last().unwrap().1, u64::MAX);
