@@ -143,6 +143,8 @@ def cluster(build, root, nodes, value_bytes_max=None):
         line = f"value_bytes_max = {value_bytes_max}\n"
         substitute(root / "cluster.toml", r"(?m)^value_bytes_max = .*\n", "")
         substitute(root / "cluster.toml", r"\A", line)
+        for config in root.glob("node-*/server.toml"):
+            substitute(config, r"\Z", f"message_bytes = {9 * value_bytes_max}\n")
     with Cluster(build, root) as started:
         started.start(*started.addresses)
         yield started
@@ -336,6 +338,19 @@ def test_a_killed_backup_to_a_directory_resumes(new_cluster, tmp_path):
     target = new_cluster("target")
     run(target, "restore", backup)
     assert contents(target) == contents(nodes)
+
+
+def test_a_bucket_that_is_deleted_midway_is_reported(new_cluster, tmp_path):
+    nodes, backup = new_cluster("source", 3), tmp_path / "backup"
+    nodes.cli("bucket", "create", "single", "--mode", "lww", "--replicas", 1)
+    nodes.stop(3)
+    command = nodes.build.command("backup", backup)
+    with running(command, tmp_path / "first", environment(nodes, {})) as process:
+        wait_for("a receipt", lambda: list(backup.glob("progress/*.json")))
+        nodes.cli("bucket", "delete", "single")
+        assert process.wait(PATIENCE) == 3
+    assert "single was deleted during the backup" in (tmp_path / "first.err").read_text()
+    assert [bucket["name"] for bucket in run(nodes, "backup", backup)["buckets"]] == ["default"]
 
 
 def test_the_largest_values_need_a_cluster_that_accepts_them(new_cluster, tmp_path):
