@@ -356,8 +356,8 @@ def test_a_bucket_that_is_deleted_midway_is_reported(new_cluster, tmp_path):
 def test_the_largest_values_need_a_cluster_that_accepts_them(new_cluster, tmp_path):
     nodes, backup = new_cluster("source", value_bytes_max=64 * MIB), tmp_path / "backup"
     with connect(nodes) as client:
-        client.bucket("default").put("largest", os.urandom(64 * MIB))
         client.bucket("default").put("small", "value")
+        client.bucket("default").put("largest", os.urandom(64 * MIB))
     run(nodes, "backup", backup)
     same = new_cluster("same", value_bytes_max=64 * MIB)
     run(same, "restore", backup)
