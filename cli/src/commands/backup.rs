@@ -173,7 +173,10 @@ fn report(
     let stored_bytes = total(SavedBucket::stored_bytes);
     let contents = &manifest.contents;
     if json {
-        let bucket = |bucket: &&SavedBucket| json!({ "name": bucket.policy.name, "keys": bucket.keys(), "bytes": bucket.bytes() });
+        let bucket = |bucket: &&SavedBucket| {
+            let name = &bucket.policy.name;
+            json!({ "name": name, "keys": bucket.keys(), "bytes": bucket.bytes() })
+        };
         object["location"] = store.to_string().into();
         object["sha256"] = manifest.sha256.to_string().into();
         object["started_at_ms"] = contents.started_at_ms.into();
