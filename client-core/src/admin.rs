@@ -4,6 +4,7 @@
 //! | Task | Calls | Types |
 //! |---|---|---|
 //! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
+//! | Read a node's metrics | [`node_metrics`] | |
 //! | Change or decommission a node | [`set_member`], [`remove_member`] | [`MemberChanges`] |
 //! | Preview a rebalance | [`plan`] | [`RingChange`], [`RebalancePlan`] |
 //! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
@@ -31,6 +32,7 @@
 //!
 //! [`members`]: crate::Client::members
 //! [`view`]: crate::Client::view
+//! [`node_metrics`]: crate::Client::node_metrics
 //! [`set_member`]: crate::Client::set_member
 //! [`remove_member`]: crate::Client::remove_member
 //! [`plan`]: crate::Client::plan
@@ -46,6 +48,7 @@ mod changes;
 mod compact;
 mod features;
 mod members;
+mod metrics;
 mod plan;
 mod recover;
 mod repair;

@@ -8,11 +8,11 @@ use crate::client::Client;
 use crate::net::connection::{self, Connection};
 use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::repair::status::{PurgeDelay, RepairReport};
+use annulet_protocol::repair::status::{BucketShare, PurgeDelay, RepairReport};
 use annulet_protocol::view::{Member, MemberState, View};
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use full::{Repair, RepairProgress, RepairState};
@@ -110,20 +110,29 @@ impl RepairStatus {
     /// ```
     pub fn bucket_size(&self, bucket: u32) -> Option<BucketSize> {
         let shares = self.reports().flat_map(|report| &report.buckets);
-        let (mut ring_ppb, mut keys, mut bytes) = (0, 0, 0);
-        for share in shares.filter(|share| share.bucket == bucket) {
-            ring_ppb += u128::from(share.ring_ppb);
-            keys += u128::from(share.keys);
-            bytes += u128::from(share.bytes);
+        one_copy(shares.filter(|share| share.bucket == bucket))
+    }
+
+    /// [`RepairStatus::bucket_size`] of all buckets by their numbers, in one pass over the reports.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let status = client.repair_status().await;
+    /// for (number, size) in status.bucket_sizes() {
+    ///     assert_eq!(status.bucket_size(number), Some(size));
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn bucket_sizes(&self) -> BTreeMap<u32, BucketSize> {
+        let mut shares = BTreeMap::<u32, Vec<&BucketShare>>::new();
+        for share in self.reports().flat_map(|report| &report.buckets) {
+            shares.entry(share.bucket).or_default().push(share);
         }
-        let one_copy = |sum: u128| {
-            let rounded = (sum * RING_PPB + ring_ppb / 2).checked_div(ring_ppb)?;
-            Some(u64::try_from(rounded).unwrap_or(u64::MAX))
-        };
-        Some(BucketSize {
-            keys: one_copy(keys)?,
-            bytes: one_copy(bytes)?,
-        })
+        let size = |(bucket, shares): (u32, Vec<_>)| Some((bucket, one_copy(shares.into_iter())?));
+        shares.into_iter().filter_map(size).collect()
     }
 
     /// The purge delays that any node reports, each once, sorted by bucket number.
@@ -180,6 +189,24 @@ impl MemberRepair {
     }
 }
 
+/// Scales the nodes' shares of one bucket to the whole ring.
+fn one_copy<'a>(shares: impl Iterator<Item = &'a BucketShare>) -> Option<BucketSize> {
+    let (mut ring_ppb, mut keys, mut bytes) = (0, 0, 0);
+    for share in shares {
+        ring_ppb += u128::from(share.ring_ppb);
+        keys += u128::from(share.keys);
+        bytes += u128::from(share.bytes);
+    }
+    let scaled = |sum: u128| {
+        let rounded = (sum * RING_PPB + ring_ppb / 2).checked_div(ring_ppb)?;
+        Some(u64::try_from(rounded).unwrap_or(u64::MAX))
+    };
+    Some(BucketSize {
+        keys: scaled(keys)?,
+        bytes: scaled(bytes)?,
+    })
+}
+
 /// The members that are expected to answer.
 fn members(view: &View) -> Vec<Member> {
     let members = view.members.iter();
@@ -211,7 +238,7 @@ async fn within<T>(limit: Duration, asking: impl Future<Output = Result<T>>) -> 
     })
 }
 
-fn failed(failure: SendFailure) -> Error {
+pub(super) fn failed(failure: SendFailure) -> Error {
     match failure {
         SendFailure::Rejected(error, _) => error,
         SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
@@ -220,6 +247,6 @@ fn failed(failure: SendFailure) -> Error {
     }
 }
 
-fn invalid(error: impl std::fmt::Display) -> Error {
+pub(super) fn invalid(error: impl std::fmt::Display) -> Error {
     Error::new(ErrorKind::Internal, format!("invalid response: {error}"))
 }

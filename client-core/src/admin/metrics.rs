@@ -1,0 +1,42 @@
+//! One node's Prometheus metrics.
+
+use super::repair::{failed, invalid};
+use crate::client::Client;
+use crate::net::connection;
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::ids::NodeId;
+use std::time::Duration;
+
+/// The longest time that a node has to answer.
+const SCRAPE_MAX: Duration = Duration::from_secs(2);
+
+impl Client {
+    /// Fetches the metrics at a node's address, in the OpenMetrics text format that Prometheus
+    /// scrapes. The node has two seconds to answer.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let node = client.view().members[0].id;
+    /// let metrics = client.node_metrics(node).await?;
+    /// assert!(metrics.lines().any(|line| line.starts_with("annulet_reads_total ")));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidInput` if the node is not a member of the cluster, `Unavailable` if it does not
+    /// respond, and `Unauthorized` if the client's certificate may not read metrics.
+    pub async fn node_metrics(&self, id: NodeId) -> Result<String> {
+        self.shared().ready().await?;
+        let view = self.view();
+        let member = view.member(id).ok_or_else(|| {
+            let why = format!("the cluster has no node {id}");
+            Error::new(ErrorKind::InvalidInput, why)
+        })?;
+        let answer = self.ask_any(&member.address, "/metrics", SCRAPE_MAX).await;
+        let body = answer.and_then(|(status, body)| connection::accepted(status, body));
+        String::from_utf8(body.map_err(failed)?.into()).map_err(invalid)
+    }
+}
