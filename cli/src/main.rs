@@ -9,6 +9,7 @@
 //! - `pki`, `files`: certificates, and writing them safely
 //! - `transfer`: what import and export share; `progress`: how far they are
 //! - `units`: durations and sizes as users write them; `patience`: when to try again
+//! - `web`: the HTTP server of `gateway` and `ui`
 //! - `clock`, `seeds`, `signals`: what is asked of the system
 #![forbid(unsafe_code)]
 
@@ -29,6 +30,7 @@ mod seeds;
 mod signals;
 mod transfer;
 mod units;
+mod web;
 
 use crate::args::Common;
 use crate::command_line::{Cli, Command};

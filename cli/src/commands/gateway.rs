@@ -1,26 +1,24 @@
 //! `annulet gateway`: a stateless HTTP API in front of the client. See docs/gateway.md.
 //!
-//! - `connections`: the listener, its limits and shutdown; `credentials`: TLS files and tokens
+//! - `credentials`: TLS files and tokens
 //! - `access`: who may send a request; `url`, `conditions`: what a request asks for
-//! - `api`: the operations; `capacity`: their memory; `reply`: responses and errors
+//! - `api`: the operations; `capacity`: their memory
 
 mod access;
 mod api;
 mod capacity;
 mod conditions;
-mod connections;
 mod credentials;
-mod reply;
 mod url;
 
 use self::access::Rights;
 use self::api::Api;
 use self::capacity::Capacity;
-use self::connections::{Limits, Listener};
 use self::credentials::Sources;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
+use crate::web::connections::{self, Limits, Listener};
 use crate::{connect, output, units};
 use clap::Args;
 use serde_json::json;

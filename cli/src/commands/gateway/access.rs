@@ -1,12 +1,10 @@
 //! Decides who may send a request, and what it may touch.
 
 use super::credentials::Tokens;
-use super::reply::Refusal;
-use http::header::{AUTHORIZATION, HOST, ORIGIN};
+use crate::web::{self, reply::Refusal};
+use http::StatusCode;
+use http::header::ORIGIN;
 use http::request::Parts;
-use http::uri::Authority;
-use http::{HeaderMap, StatusCode};
-use std::net::IpAddr;
 
 /// What callers may do, within the rights of the gateway's profile.
 pub(super) struct Rights {
@@ -34,17 +32,11 @@ pub(super) fn authenticate(request: &Parts, tokens: &Tokens) -> Result<(), Refus
     if tokens.is_empty() {
         return refuse_web_pages(request);
     }
-    if bearer(&request.headers).is_some_and(|token| tokens.contains(token)) {
+    if web::bearer(&request.headers).is_some_and(|token| tokens.contains(token)) {
         return Ok(());
     }
     let why = "the token is missing or wrong: send `Authorization: Bearer TOKEN`";
     Err(Refusal::new(StatusCode::UNAUTHORIZED, "Unauthorized", why))
-}
-
-fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
-    let is_bearer = scheme.eq_ignore_ascii_case(b"bearer ");
-    is_bearer.then(|| token.trim_ascii())
 }
 
 /// Any web page can make a browser on this machine send requests to loopback. A cross-site request
@@ -59,22 +51,12 @@ fn refuse_web_pages(request: &Parts) -> Result<(), Refusal> {
             "a gateway without a token refuses requests from web pages",
         ));
     }
-    let host = headers.get(HOST).map(|host| host.as_bytes());
-    let host = host.and_then(|host| Authority::try_from(host).ok());
-    if host.is_some_and(|host| is_loopback(&host))
-        && request.uri.authority().is_none_or(is_loopback)
-    {
+    if web::names_loopback(request) {
         return Ok(());
     }
     Err(forbidden(
         "a gateway without a token requires a Host header with localhost or a loopback address",
     ))
-}
-
-fn is_loopback(authority: &Authority) -> bool {
-    let host = authority.host().trim_matches(['[', ']']);
-    let is_address = |address: IpAddr| address.to_canonical().is_loopback();
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_address)
 }
 
 fn forbidden(why: &str) -> Refusal {

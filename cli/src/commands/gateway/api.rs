@@ -6,16 +6,19 @@ mod write;
 use super::access::{self, Rights};
 use super::capacity::Capacity;
 use super::credentials::Credentials;
-use super::reply::{self, JSON, Refusal, Response};
 use super::url::Route;
 use crate::output;
+use crate::web::connections::Handler;
+use crate::web::reply::{self, JSON, Refusal, Response};
 use annulet::{Bucket, Client};
 use annulet_protocol::limits::{BUCKET_NAME_LENGTH_MAX, KEY_BYTES_MAX};
 use bytes::Bytes;
-use http::header::{ALLOW, ETAG, HeaderName};
+use http::header::{ETAG, HeaderName};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
+use rustls::ServerConfig;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -30,8 +33,8 @@ pub(super) struct Api {
     pub(super) timeout: Option<Duration>,
 }
 
-impl Api {
-    pub(super) async fn handle(&self, request: Request<Incoming>) -> Response {
+impl Handler for Api {
+    async fn handle(&self, request: Request<Incoming>) -> Response {
         let (request, body) = request.into_parts();
         match self.route(&request, body).await {
             Ok(response) => response,
@@ -40,6 +43,12 @@ impl Api {
         }
     }
 
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.credentials.borrow().tls.clone()
+    }
+}
+
+impl Api {
     async fn route(&self, request: &Parts, body: Incoming) -> Result<Response, Refusal> {
         let route = Route::parse(request.uri.path())?;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
@@ -66,9 +75,9 @@ impl Api {
                     _ => self.get(&bucket, &key, request).await,
                 }
             }
-            Route::Key(..) => Ok(method_not_allowed("GET, HEAD, PUT, DELETE")),
+            Route::Key(..) => Ok(reply::method_not_allowed("GET, HEAD, PUT, DELETE")),
             Route::Health | Route::OpenApi | Route::Bucket(_) => {
-                Ok(method_not_allowed("GET, HEAD"))
+                Ok(reply::method_not_allowed("GET, HEAD"))
             }
         }
     }
@@ -88,14 +97,6 @@ impl Api {
 
 fn is_write(request: &Parts) -> bool {
     matches!(request.method, Method::PUT | Method::DELETE)
-}
-
-fn method_not_allowed(allowed: &str) -> Response {
-    let why = format!("this path supports {allowed}");
-    let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "InvalidInput", why);
-    let mut response = refusal.into_response();
-    reply::set(&mut response, ALLOW, allowed);
-    response
 }
 
 fn set_version(response: &mut Response, version: &str) {

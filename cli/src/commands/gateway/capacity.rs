@@ -1,6 +1,6 @@
 //! Bounds the memory that bodies take. A request waits for its share, and is refused after a time.
 
-use super::reply::Refusal;
+use crate::web::reply::Refusal;
 use annulet::{Error, ErrorKind};
 use bytes::Bytes;
 use std::sync::Arc;

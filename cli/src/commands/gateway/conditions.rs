@@ -1,6 +1,6 @@
 //! `If-Match` and `If-None-Match`, as in RFC 9110. A value's entity tag is its version in quotes.
 
-use super::reply::Refusal;
+use crate::web::reply::Refusal;
 use annulet_protocol::ballot::Ballot;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName};

@@ -3,9 +3,9 @@
 use super::{Api, CONTEXT, json_bytes, set_version};
 use crate::commands::gateway::capacity::Read;
 use crate::commands::gateway::conditions::Conditions;
-use crate::commands::gateway::reply::{self, JSON, Refusal, Response};
-use crate::commands::gateway::url::Query;
 use crate::output;
+use crate::web::query::Query;
+use crate::web::reply::{self, JSON, Refusal, Response};
 use annulet::{Bucket, Entry, Error, ErrorKind, ReadOptions, ScanEntry, ScanOptions};
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use base64::Engine as _;

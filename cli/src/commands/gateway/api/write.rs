@@ -3,9 +3,9 @@
 use super::{Api, CONTEXT, set_version};
 use crate::commands::gateway::capacity::Read;
 use crate::commands::gateway::conditions::{Conditions, Expected};
-use crate::commands::gateway::reply::{self, Refusal, Response};
-use crate::commands::gateway::url::Query;
 use crate::units;
+use crate::web::query::Query;
+use crate::web::reply::{self, Refusal, Response};
 use annulet::{Bucket, Error, ErrorKind, Mode, Outcome, ReadOptions, WriteOptions, Written};
 use bytes::Bytes;
 use http::StatusCode;

@@ -7,12 +7,12 @@ use http::header::{self, HeaderName, HeaderValue};
 use http_body_util::Full;
 use serde_json::json;
 
-pub(super) type Response = http::Response<Full<Bytes>>;
+pub(crate) type Response = http::Response<Full<Bytes>>;
 
-pub(super) const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 
 /// A response that no browser runs, embeds or stores.
-pub(super) fn empty(status: StatusCode) -> Response {
+pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response = Response::default();
     *response.status_mut() = status;
     for (name, value) in [
@@ -27,7 +27,7 @@ pub(super) fn empty(status: StatusCode) -> Response {
     response
 }
 
-pub(super) fn with_body(status: StatusCode, media_type: &str, body: Bytes) -> Response {
+pub(crate) fn with_body(status: StatusCode, media_type: &str, body: Bytes) -> Response {
     let mut response = empty(status);
     set(&mut response, header::CONTENT_TYPE, media_type);
     // Explicit, so that the response to HEAD has it for an empty value too.
@@ -36,8 +36,16 @@ pub(super) fn with_body(status: StatusCode, media_type: &str, body: Bytes) -> Re
     response
 }
 
+pub(crate) fn method_not_allowed(allowed: &str) -> Response {
+    let why = format!("this path supports {allowed}");
+    let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "InvalidInput", why);
+    let mut response = refusal.into_response();
+    set(&mut response, header::ALLOW, allowed);
+    response
+}
+
 /// Sets a header to text of ours. Keys and values never go into headers.
-pub(super) fn set(response: &mut Response, name: HeaderName, value: impl ToString) {
+pub(crate) fn set(response: &mut Response, name: HeaderName, value: impl ToString) {
     if let Ok(value) = HeaderValue::try_from(value.to_string()) {
         response.headers_mut().insert(name, value);
     }
@@ -45,7 +53,7 @@ pub(super) fn set(response: &mut Response, name: HeaderName, value: impl ToStrin
 
 /// Why a request failed.
 #[derive(Debug)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     status: StatusCode,
     kind: &'static str,
     message: String,
@@ -55,7 +63,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Self {
         Self {
             status,
             kind,
@@ -66,22 +74,22 @@ impl Refusal {
         }
     }
 
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "InvalidInput", message)
     }
 
-    pub(super) fn precondition_failed() -> Self {
+    pub(crate) fn precondition_failed() -> Self {
         let why = "If-Match or If-None-Match does not hold: read the key again";
         Self::new(StatusCode::PRECONDITION_FAILED, "Conflict", why)
     }
 
     /// The same refusal of a write: unless the cluster says otherwise, it was not applied.
-    pub(super) fn of_write(mut self) -> Self {
+    pub(crate) fn of_write(mut self) -> Self {
         self.outcome.get_or_insert(Outcome::NotApplied);
         self
     }
 
-    pub(super) fn to_json(&self) -> serde_json::Value {
+    pub(crate) fn to_json(&self) -> serde_json::Value {
         json!({ "error": {
             "kind": self.kind,
             "message": self.message,
@@ -91,7 +99,7 @@ impl Refusal {
         }})
     }
 
-    pub(super) fn into_response(self) -> Response {
+    pub(crate) fn into_response(self) -> Response {
         let mut response = with_body(self.status, JSON, self.to_json().to_string().into());
         match self.status {
             StatusCode::UNAUTHORIZED => set(&mut response, header::WWW_AUTHENTICATE, "Bearer"),
@@ -124,7 +132,7 @@ fn status_of(error: &Error) -> StatusCode {
         ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded | ErrorKind::Closed => {
             StatusCode::SERVICE_UNAVAILABLE
         }
-        // The cluster refuses the gateway's certificate, which no caller can fix.
+        // The cluster refuses the profile's certificate, which no caller can fix.
         ErrorKind::Unauthorized => StatusCode::BAD_GATEWAY,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }

@@ -1,15 +1,18 @@
 //! Accepts connections, bounds their number and their time, and closes them at shutdown.
 #![expect(
     clippy::disallowed_methods,
-    reason = "this is the gateway's socket module"
+    reason = "this is the socket module of the HTTP servers"
 )]
 
-use super::api::Api;
+use super::reply::Response;
 use crate::failure::Failure;
 use crate::signals::StopSignals;
+use http::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -22,13 +25,21 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) connections: usize,
-    pub(super) request_timeout: Duration,
+/// The application behind a listener.
+pub(crate) trait Handler: Send + Sync + 'static {
+    fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response> + Send;
+
+    /// The TLS settings for a new connection; `None`: plain HTTP.
+    fn tls(&self) -> Option<Arc<ServerConfig>>;
 }
 
-pub(super) async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) connections: usize,
+    pub(crate) request_timeout: Duration,
+}
+
+pub(crate) async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
     let invalid = |why: &dyn std::fmt::Display| {
         Failure::usage(format!("--listen {address}: {why}"))
             .advise("specify a host and a port, such as 127.0.0.1:7480")
@@ -38,13 +49,13 @@ pub(super) async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
     first.ok_or_else(|| invalid(&"the host has no address"))
 }
 
-pub(super) struct Listener {
+pub(crate) struct Listener {
     socket: TcpListener,
     address: SocketAddr,
 }
 
 impl Listener {
-    pub(super) async fn bind(address: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, Failure> {
         let failed = |error| {
             Failure::failed(format!("cannot listen on {address}: {error}"))
                 .advise("choose another address with --listen")
@@ -54,14 +65,19 @@ impl Listener {
         Ok(Self { socket, address })
     }
 
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Serves until a signal arrives, then lets requests finish. A second signal ends that wait.
-    pub(super) async fn serve(self, api: Api, limits: Limits, mut signals: StopSignals) {
+    pub(crate) async fn serve(
+        self,
+        handler: impl Handler,
+        limits: Limits,
+        mut signals: StopSignals,
+    ) {
         let (stop, stopping) = watch::channel(());
-        let (api, mut open) = (Arc::new(api), JoinSet::new());
+        let (handler, mut open) = (Arc::new(handler), JoinSet::new());
         loop {
             tokio::select! {
                 _ = signals.next() => break,
@@ -69,8 +85,8 @@ impl Listener {
                 accepted = self.socket.accept(), if open.len() < limits.connections => {
                     match accepted {
                         Ok((stream, peer)) => {
-                            let (api, stopping) = (Arc::clone(&api), stopping.clone());
-                            open.spawn(Connection { api, limits, peer, stopping }.run(stream));
+                            let (handler, stopping) = (Arc::clone(&handler), stopping.clone());
+                            open.spawn(Connection { handler, limits, peer, stopping }.run(stream));
                         }
                         Err(error) => {
                             tracing::warn!(%error, "failed to accept a connection");
@@ -89,18 +105,18 @@ impl Listener {
     }
 }
 
-struct Connection {
-    api: Arc<Api>,
+struct Connection<H> {
+    handler: Arc<H>,
     limits: Limits,
     peer: SocketAddr,
     /// Its sender is dropped at shutdown.
     stopping: watch::Receiver<()>,
 }
 
-impl Connection {
+impl<H: Handler> Connection<H> {
     async fn run(mut self, stream: TcpStream) {
         stream.set_nodelay(true).ok();
-        let Some(tls) = self.api.credentials.borrow().tls.clone() else {
+        let Some(tls) = self.handler.tls() else {
             return self.serve(stream).await;
         };
         let handshake = timeout(
@@ -124,11 +140,11 @@ impl Connection {
     async fn serve(mut self, mut stream: impl AsyncRead + AsyncWrite + Unpin) {
         // The time that the caller has for its next step; `None` while a request is handled.
         let (allowed, caller) = watch::channel(Some(self.opening_timeout()));
-        let (api, limits, peer, allowed) = (&*self.api, self.limits, self.peer, &allowed);
-        let service = service_fn(|request: http::Request<_>| async move {
+        let (handler, limits, peer, allowed) = (&*self.handler, self.limits, self.peer, &allowed);
+        let service = service_fn(|request: Request<_>| async move {
             allowed.send_replace(None);
             let method = request.method().clone();
-            let response = api.handle(request).await;
+            let response = handler.handle(request).await;
             // Not the path, because keys such as session ids are secrets.
             tracing::info!(%peer, %method, status = response.status().as_u16(), "request");
             allowed.send_replace(Some(limits.request_timeout));
