@@ -238,7 +238,9 @@ done
 headline "Done in $((($(now_ms) - began) / 1000)) s"
 if [[ ${KEEP:-} != 1 ]]; then
     say "The cluster listened on ${addresses[*]} and is shutting down."
-    say "KEEP=1 make demo leaves it running; \`$annulet dev\` starts one of your own. Then try:"
+    say "KEEP=1 make demo leaves it running. To start a cluster of your own:"
+    say "  $annulet dev"
+    say "Then try, in another terminal in the same directory:"
 else
     kept=1
     say "The cluster listens on ${addresses[*]}."
@@ -249,3 +251,5 @@ fi
 say "  $annulet put greeting hello"
 say "  $annulet get greeting --json --level all"
 say "  $annulet bench --workload ycsb-b --seconds 5"
+say "To see the cluster in the web dashboard, run this and open the link that it prints:"
+say "  $annulet ui"

@@ -281,7 +281,7 @@ fn show(bucket: &Bucket, view: &View, what: &str, common: &Common) -> Result<Exi
     Ok(Exit::Done)
 }
 
-fn to_json(bucket: &Bucket, view: &View) -> Value {
+pub(super) fn to_json(bucket: &Bucket, view: &View) -> Value {
     json!({
         "name": bucket.name,
         "number": bucket.number,

@@ -1,6 +1,6 @@
 //! `annulet gateway` in front of a real cluster.
 
-mod caller;
+pub(crate) mod caller;
 
 use self::caller::Gateway;
 use crate::support::{Dev, Place, listens, signal, wait_until};

@@ -3,6 +3,7 @@
 mod features;
 mod health;
 mod held_up;
+pub(in crate::commands) mod problems;
 mod repair;
 mod unavailable;
 
@@ -142,7 +143,7 @@ impl Lacking<'_> {
 }
 
 /// So many of these.
-pub(super) fn counted(count: u64, what: &str) -> String {
+pub(in crate::commands) fn counted(count: u64, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
         _ => format!("{count} {what}s"),

@@ -9,13 +9,13 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) struct Gateway {
-    pub(super) running: Running,
-    pub(super) address: String,
+pub(crate) struct Gateway {
+    pub(crate) running: Running,
+    pub(crate) address: String,
 }
 
 impl Gateway {
-    pub(super) fn start(dev: &Dev, flags: &str) -> Self {
+    pub(crate) fn start(dev: &Dev, flags: &str) -> Self {
         let args = format!("gateway --listen 127.0.0.1:0 {flags}");
         let args: Vec<&str> = args.split_whitespace().collect();
         let running = Running::start(dev.place.command(&args));
@@ -35,12 +35,12 @@ impl Gateway {
         socket
     }
 
-    pub(super) fn connect(&self) -> Caller<TcpStream> {
+    pub(crate) fn connect(&self) -> Caller<TcpStream> {
         Caller(BufReader::new(self.socket()))
     }
 
     /// Fails if the gateway's certificate is not from this CA.
-    pub(super) fn connect_tls(&self, ca: &Path) -> io::Result<Caller<impl Read + Write>> {
+    pub(crate) fn connect_tls(&self, ca: &Path) -> io::Result<Caller<impl Read + Write>> {
         let mut roots = rustls::RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_file(ca).unwrap())
@@ -61,19 +61,19 @@ impl Gateway {
     }
 
     /// Sends a request such as `GET /healthz` on a connection of its own.
-    pub(super) fn call(&self, request: &str, headers: &[&str], body: impl AsRef<[u8]>) -> Reply {
+    pub(crate) fn call(&self, request: &str, headers: &[&str], body: impl AsRef<[u8]>) -> Reply {
         self.connect().call(request, headers, body)
     }
 
-    pub(super) fn get(&self, path: &str) -> Reply {
+    pub(crate) fn get(&self, path: &str) -> Reply {
         self.call(&format!("GET {path}"), &[], "")
     }
 }
 
-pub(super) struct Caller<S>(BufReader<S>);
+pub(crate) struct Caller<S>(BufReader<S>);
 
 impl<S: Read + Write> Caller<S> {
-    pub(super) fn call(
+    pub(crate) fn call(
         &mut self,
         request: &str,
         headers: &[&str],
@@ -85,18 +85,18 @@ impl<S: Read + Write> Caller<S> {
         self.read(!request.starts_with("HEAD"))
     }
 
-    pub(super) fn send_head(&mut self, request: &str, headers: &[&str]) {
+    pub(crate) fn send_head(&mut self, request: &str, headers: &[&str]) {
         let has_host = headers.iter().any(|line| line.starts_with("Host"));
         let host = if has_host { "" } else { "Host: localhost\r\n" };
         let headers: String = headers.iter().map(|line| format!("{line}\r\n")).collect();
         self.send(format!("{request} HTTP/1.1\r\n{host}{headers}\r\n"));
     }
 
-    pub(super) fn send(&mut self, bytes: impl AsRef<[u8]>) {
+    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) {
         self.0.get_mut().write_all(bytes.as_ref()).unwrap();
     }
 
-    pub(super) fn reply(&mut self) -> Reply {
+    pub(crate) fn reply(&mut self) -> Reply {
         self.read(true)
     }
 
@@ -117,29 +117,29 @@ impl<S: Read + Write> Caller<S> {
 
     /// Waits until the gateway closes the connection.
     #[track_caller]
-    pub(super) fn expect_closed(mut self) {
+    pub(crate) fn expect_closed(mut self) {
         self.0.read_to_end(&mut Vec::new()).unwrap();
     }
 }
 
-pub(super) struct Reply {
-    pub(super) status: u16,
+pub(crate) struct Reply {
+    pub(crate) status: u16,
     head: Vec<String>,
-    pub(super) body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 impl Reply {
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut lines = self.head.iter();
         lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn expect(self, status: u16) -> Self {
+    pub(crate) fn expect(self, status: u16) -> Self {
         let body = String::from_utf8_lossy(&self.body);
         assert_eq!(self.status, status, "{:?} {body:.300}", self.head);
         self

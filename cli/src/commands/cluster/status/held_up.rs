@@ -65,7 +65,7 @@ impl HeldUp {
         lines.iter().try_for_each(|line| output::line(line))
     }
 
-    fn lines(&self, partitions: u32) -> Vec<String> {
+    pub(super) fn lines(&self, partitions: u32) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.buckets.is_empty() {
             lines.push(format!(

@@ -73,7 +73,7 @@ impl<'a> Unavailable<'a> {
         lines.iter().try_for_each(|line| output::line(line))
     }
 
-    fn lines(&self, view: &View) -> Vec<String> {
+    pub(super) fn lines(&self, view: &View) -> Vec<String> {
         let mut lines: Vec<_> = self.buckets.iter().map(|alike| alike.line(view)).collect();
         if !self.keepers.is_empty() {
             lines.push(format!(

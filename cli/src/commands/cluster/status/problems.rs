@@ -1,0 +1,44 @@
+//! The problems that the status prints, as lines for the dashboard.
+
+use super::held_up::HeldUp;
+use super::unavailable::Unavailable;
+use super::{Lacking, damaged, health, repair, under_replicated, unreadable, waits_for};
+use crate::failure::Failure;
+use annulet::Client;
+use annulet::admin::{MemberStatus, Progress, RepairStatus, View};
+
+/// The operations that fail, and the decommissions that are blocked, while nodes are down.
+pub(in crate::commands) async fn outages(
+    client: &Client,
+    view: &View,
+    members: &[MemberStatus],
+) -> Result<Vec<String>, Failure> {
+    let down = members.iter().filter(|member| member.state == "down");
+    let down: Vec<_> = down.map(|member| member.id).collect();
+    let mut lines = Unavailable::of(view, &down).lines(view);
+    let held_up = HeldUp::of(client, view, members).await?;
+    lines.extend(held_up.map(|held_up| held_up.lines(view.table.partitions).join("\n")));
+    Ok(lines)
+}
+
+/// The problems of the cluster that do not make operations fail.
+pub(in crate::commands) fn warnings(
+    view: &View,
+    members: &[MemberStatus],
+    repairs: &RepairStatus,
+    progress: &Progress,
+) -> Vec<String> {
+    let damaged = damaged(members).into_iter();
+    let damaged = damaged.filter_map(|id| view.member(id));
+    let mut lines: Vec<_> = damaged.map(unreadable).collect();
+    lines.extend(repair::problems(view, repairs));
+    lines.extend(waits_for(view, progress));
+    lines.extend(under_replicated(view).iter().map(Lacking::text));
+    lines
+}
+
+/// The problems of one node.
+pub(in crate::commands) fn of_node(member: &MemberStatus) -> Vec<String> {
+    let reported = member.health.iter().flat_map(health::problems);
+    member.error.iter().cloned().chain(reported).collect()
+}

@@ -1,0 +1,66 @@
+// Requests to `annulet ui`.
+
+/** A response with an error status. */
+export class Refusal extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message)
+    this.status = status
+  }
+}
+
+/** Exchanges the one-time token in the address, if there is one, for the session's secret. */
+export async function signIn() {
+  const token = /^#token=([\w-]*)/.exec(location.hash)?.[1]
+  if (token === undefined) return
+  history.replaceState(null, '', location.pathname)
+  const response = await send('POST', 'api/session', token)
+  // Unlike a cookie, local storage belongs to this port alone. All its tabs share it.
+  localStorage.setItem(SECRET, (await response.json()).secret)
+}
+
+/**
+ * @param {string} path
+ * @param {Record<string, string | Uint8Array>} [parameters]
+ */
+export function get(path, parameters = {}) {
+  const query = Object.entries(parameters).map(([name, value]) => `${name}=${encode(value)}`)
+  return send('GET', `api/${path}?${query.join('&')}`, localStorage.getItem(SECRET) ?? '')
+}
+
+/**
+ * The reason for a failed request, as a sentence.
+ * @param {unknown} error
+ */
+export function explain(error) {
+  if (error instanceof Refusal) return `${error.message.replace(/^./, (c) => c.toUpperCase())}.`
+  return 'No response from `annulet ui`: check that it is still running.'
+}
+
+/**
+ * @param {string} method
+ * @param {string} url
+ * @param {string} token
+ */
+async function send(method, url, token) {
+  const headers = { Authorization: `Bearer ${token}` }
+  const response = await fetch(url, { method, headers, signal: AbortSignal.timeout(TIMEOUT_MS) })
+  if (response.ok) return response
+  const body = await response.json().catch(() => null)
+  throw new Refusal(response.status, body?.error?.message ?? `HTTP status ${response.status}`)
+}
+
+/**
+ * Percent-encodes every byte, because a key need not be UTF-8.
+ * @param {string | Uint8Array} value
+ */
+function encode(value) {
+  const bytes = typeof value === 'string' ? new TextEncoder().encode(value) : value
+  return Array.from(bytes, (byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
+}
+
+const SECRET = 'annulet.secret'
+const TIMEOUT_MS = 15_000

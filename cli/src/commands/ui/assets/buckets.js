@@ -1,0 +1,73 @@
+// The table of buckets.
+
+/** @import { Bucket } from './types.js' */
+/** @import { Column } from './table.js' */
+import { byId, dataOf, html } from './dom.js'
+import * as format from './format.js'
+import { browse } from './keys.js'
+import { Table, numberColumn } from './table.js'
+
+/** @param {Bucket[]} latest */
+export function showBuckets(latest) {
+  buckets = latest
+  const text = filter.value.toLowerCase()
+  table.show(buckets.filter((bucket) => bucket.name.toLowerCase().includes(text)))
+}
+
+/** @param {Bucket} bucket */
+function nameCell({ name }) {
+  const attributes = { class: 'link name', 'data-bucket': name, title: 'Browse its keys' }
+  return html('button', attributes, format.visible(name))
+}
+
+/** @param {number | null} bytes */
+function sizeCell(bytes) {
+  if (bytes === null) return format.UNKNOWN
+  const max = Math.max(1, ...buckets.map((bucket) => bucket.bytes ?? 0))
+  const bar = html('meter', { value: bytes, max, 'aria-hidden': 'true' })
+  return html('span', { class: 'bar' }, bar, format.bytes(bytes))
+}
+
+/**
+ * @param {string} title
+ * @param {(bucket: Bucket) => string} text
+ * @returns {Column<Bucket>}
+ */
+function textColumn(title, text) {
+  return { title, cell: text, order: text }
+}
+
+/** @type {Column<Bucket>[]} */
+const COLUMNS = [
+  { title: 'Name', cell: nameCell, order: (bucket) => bucket.name },
+  textColumn('Mode', (bucket) => bucket.mode),
+  textColumn('Read / write level', ({ mode, read_level, write_level }) => {
+    return mode === 'strong' ? 'linearizable' : `${read_level} / ${write_level}`
+  }),
+  textColumn('Durability', (bucket) => bucket.durability),
+  numberColumn('Replicas', (bucket) => bucket.replicas, format.count, 'In each region'),
+  numberColumn(
+    'TTL',
+    (bucket) => bucket.ttl_ms,
+    (ms) => (ms === null ? 'none' : format.duration(ms)),
+    'For writes that specify none',
+  ),
+  numberColumn('Keys', (bucket) => bucket.keys, format.count, 'Keys that have a value'),
+  numberColumn('Size', (bucket) => bucket.bytes, sizeCell, 'One copy of the keys and values'),
+]
+
+/** @type {Bucket[]} */
+let buckets = []
+const root = byId('buckets', HTMLElement)
+const table = new Table(root, COLUMNS, COLUMNS.length - 1)
+const filter = byId('bucket-filter', HTMLInputElement)
+filter.addEventListener('input', () => {
+  table.rewind()
+  showBuckets(buckets)
+})
+root.addEventListener('click', (event) => {
+  const name = dataOf(event, 'bucket')
+  if (name === null) return
+  browse(name)
+  location.hash = 'keys'
+})

@@ -1,0 +1,170 @@
+// The cluster's health, its problems, its headline figures and the rebalance.
+
+/** @import { Member, Rebalance, Status } from './types.js' */
+import { byId, html, update, withCode } from './dom.js'
+import * as format from './format.js'
+import { diskUsed } from './nodes.js'
+
+/** @param {Status} status */
+export function showOverview(status) {
+  const lines = problems(status)
+  problemList.hidden = lines.length === 0
+  update(problemList, html('ul', { tabindex: 0 }, ...lines))
+  update(byId('tiles', HTMLElement), ...tiles(status))
+  rebalanceCard.hidden = status.rebalance === null
+  update(rebalanceCard, ...(status.rebalance ? rebalance(status.rebalance) : []))
+}
+
+/**
+ * @param {Status} status
+ * @returns {[label: string, tone: string]}
+ */
+export function health({ nodes, outages, warnings, rebalance }) {
+  if (nodes.every(isDown)) return ['Unreachable', 'bad']
+  if (outages.length > 0) return ['Outage', 'bad']
+  const hasProblems = warnings.length > 0 || nodes.some((node) => node.problems.length > 0)
+  if (hasProblems) return ['Degraded', 'warning']
+  return rebalance ? ['Rebalancing', 'busy'] : ['Healthy', 'good']
+}
+
+/** @param {Status} status */
+function problems({ nodes, outages, warnings }) {
+  const down = nodes.filter(isDown)
+  const ailing = nodes.filter((node) => !isDown(node)).flatMap((node) => {
+    return node.problems.map((problem) => ({ node, problem }))
+  })
+  const alike = [...Map.groupBy(ailing, ({ problem }) => problem)].map(([problem, found]) => {
+    return `${listed(found.map(({ node }) => node))}: ${problem}`
+  })
+  if (alike.length > KINDS_MAX) {
+    const more = alike.splice(KINDS_MAX).length
+    alike.push(`and ${more} more; choose "Problems only" in the table of nodes`)
+  }
+  const verb = down.length === 1 ? 'is' : 'are'
+  const unreachable = `${format.counted(down.length, 'node')} ${verb} down or unreachable`
+  const critical = down.length > 0 ? [`${unreachable}: ${listed(down)}`, ...outages] : outages
+  return [
+    ...critical.map((text) => problem(text, 'bad')),
+    ...[...alike, ...warnings].map((text) => problem(text, 'warning')),
+  ]
+}
+
+/**
+ * @param {string} text
+ * @param {string} tone
+ */
+function problem(text, tone) {
+  return html('li', { class: tone }, ...withCode(text.replace(/[^\n]+/g, format.visible)))
+}
+
+/** @param {Member[]} nodes */
+function listed(nodes) {
+  const names = nodes.map((node) => node.address).sort(format.compareNames)
+  const more = names.splice(NAMES_MAX).length
+  return names.join(', ') + (more > 0 ? ` and ${format.count(more)} more` : '')
+}
+
+/** @param {Status} status */
+function tiles({ nodes, history }) {
+  const rates = history.at(-1)?.rates ?? null
+  const up = nodes.filter((node) => node.state === 'up').length
+  const zones = new Set(nodes.filter((node) => node.zone).map((node) => node.zone)).size
+  const others = [...Map.groupBy(nodes, (node) => node.state)]
+    .filter(([state]) => state !== 'up')
+    .map(([state, found]) => `${format.count(found.length)} ${state}`)
+  const zoned = zones > 0 ? `in ${format.counted(zones, 'zone')}` : 'no zones are set'
+  const awaiting = nodes.filter((node) => node.hints_awaited > 0).length
+  const lags = nodes.map((node) => node.lag_ms)
+  const unknown = lags.filter((lag) => lag === null).length
+  return [
+    tile('Nodes up', [up, nodes.length].map(format.count).join(' of '), others.join(', ') || zoned),
+    tile('Throughput', format.compact(rates && rates.reads + rates.writes), 'replica operations/s'),
+    tile(
+      'Latency p99',
+      format.latency(rates?.p99_us ?? null),
+      rates?.p50_us === null ? 'no requests' : `p50 ${format.latency(rates?.p50_us ?? null)}`,
+    ),
+    tile(
+      'Data',
+      format.bytes(sum(nodes.map((node) => node.stored_bytes))),
+      `fullest disk ${format.percent(max(nodes.map(diskUsed)))}`,
+    ),
+    tile(
+      'Hints',
+      format.count(sum(nodes.map((node) => node.hints))),
+      awaiting > 0 ? `waiting for ${format.counted(awaiting, 'node')}` : 'waiting for delivery',
+    ),
+    tile(
+      'Repair lag',
+      format.duration(max(lags)),
+      unknown > 0 ? `unknown for ${format.counted(unknown, 'node')}` : 'longest of any node',
+    ),
+  ]
+}
+
+/**
+ * @param {string} title
+ * @param {string} figure
+ * @param {string} detail
+ */
+function tile(title, figure, detail) {
+  return html(
+    'div',
+    { class: 'card' },
+    html('dt', {}, title),
+    html('dd', { class: 'figure' }, figure),
+    html('dd', { class: 'muted' }, detail),
+  )
+}
+
+/** @param {Rebalance} progress */
+function rebalance(progress) {
+  const { copies_left: left, copies_total: total, seconds_left: seconds } = progress
+  const facts = [
+    `${format.counted(progress.moving, 'partition')} moving`,
+    `${format.count(Math.ceil(left))} of ${format.count(Math.ceil(total))} partition copies left`,
+    progress.bytes_left !== null && `about ${format.bytes(progress.bytes_left)}`,
+    progress.bytes_per_second !== null && `${format.bytes(progress.bytes_per_second)}/s`,
+    seconds ? `about ${format.duration(seconds * 1000)} left` : left > 0 && 'time left unknown',
+  ]
+  const summary = html('span', { class: 'muted' }, facts.filter(Boolean).join(' · '))
+  const done = total > 0 && 1 - left / total
+  return [
+    html('div', { class: 'heading' }, html('h2', {}, 'Rebalance'), summary),
+    html('progress', { value: done, 'aria-label': 'Rebalance progress' }),
+    html('ul', { class: 'moves' }, ...progress.moves.map(move)),
+  ]
+}
+
+/** @param {Rebalance['moves'][number]} move */
+function move({ partition, from, to, copied }) {
+  const route = [from[0] && `from ${from.join(', ')}`, to[0] && `to ${to.join(', ')}`]
+  return html(
+    'li',
+    {},
+    html('span', {}, `Partition ${partition}`),
+    html('span', {}, format.visible(route.filter(Boolean).join(' ')) || 'replicas are reordered'),
+    html('span', { class: 'number' }, format.percent(copied)),
+  )
+}
+
+/** @param {Member} node */
+function isDown(node) {
+  return node.state === 'down'
+}
+
+/** @param {(number | null)[]} values */
+function sum(values) {
+  return values.reduce((total, value) => (value === null ? total : (total ?? 0) + value), null)
+}
+
+/** @param {(number | null)[]} values */
+function max(values) {
+  return values.reduce((top, value) => (value === null ? top : Math.max(top ?? 0, value)), null)
+}
+
+const NAMES_MAX = 3
+const KINDS_MAX = 10
+
+const problemList = byId('problems', HTMLElement)
+const rebalanceCard = byId('rebalance', HTMLElement)

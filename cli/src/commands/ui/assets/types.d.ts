@@ -1,0 +1,92 @@
+// The documents of snapshot.rs and keys.rs. `null` means unknown. This file is not served.
+
+export interface Status {
+  sequence: number
+  interval_ms: number
+  name: string
+  cluster: string
+  epoch: number
+  partitions: number
+  outages: string[]
+  warnings: string[]
+  nodes: Member[]
+  rings: Ring[]
+  rebalance: Rebalance | null
+  history: { time_ms: number; rates: Rates | null }[]
+}
+
+export interface Member {
+  id: string
+  address: string
+  zone: string
+  region: string
+  state: 'up' | 'full' | 'starting' | 'stopping' | 'down'
+  membership: 'joining' | 'active' | 'leaving' | 'lost'
+  is_voter: boolean
+  share: number
+  stored_bytes: number | null
+  disk_free_bytes: number | null
+  disk_total_bytes: number | null
+  /** The hints that this node stores for other nodes. */
+  hints: number | null
+  /** The hints that other nodes store for this node. */
+  hints_awaited: number
+  lag_ms: number | null
+  rates: Rates | null
+  version: string | null
+  problems: string[]
+}
+
+export interface Rates {
+  reads: number
+  writes: number
+  p50_us: number | null
+  p99_us: number | null
+}
+
+export interface Ring {
+  region: string
+  /** The number of partitions that each list stands for. */
+  step: number
+  /** Preference lists, as indexes of `Status.nodes`. */
+  lists: (number | null)[][]
+  /** Indexes of `lists`. */
+  moving: number[]
+}
+
+export interface Rebalance {
+  copies_left: number
+  copies_total: number
+  bytes_left: number | null
+  bytes_per_second: number | null
+  seconds_left: number | null
+  moving: number
+  moves: { partition: number; from: string[]; to: string[]; copied: number | null }[]
+}
+
+export interface Bucket {
+  name: string
+  mode: string
+  replicas: number
+  read_level: string
+  write_level: string
+  durability: string
+  ttl_ms: number | null
+  keys: number | null
+  bytes: number | null
+}
+
+export interface KeyPage {
+  /** In base64. */
+  keys: string[]
+  cursor: string | null
+}
+
+export interface Entry {
+  version: string
+  expires_at_ms: number | null
+  /** The number of siblings, of which `values` has the first. */
+  count: number
+  /** The size of each value, and its start in base64. */
+  values: { bytes: number; start: string }[]
+}

@@ -1,0 +1,108 @@
+//! The metrics that the dashboard uses, parsed from a node's OpenMetrics text.
+
+/// One scrape of one node. Older releases lack the version and the certificates.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Metrics {
+    /// When the node answered, on the monotonic clock.
+    pub(super) at_ms: u64,
+    pub(super) reads: u64,
+    pub(super) writes: u64,
+    /// Upper bounds in microseconds, ascending, each with the requests that took at most as long.
+    pub(super) latency: Vec<(u64, u64)>,
+    pub(super) hints: u64,
+    pub(super) quarantined_hints: u64,
+    pub(super) corrupt_records: u64,
+    pub(super) disk_free_bytes: u64,
+    pub(super) disk_total_bytes: u64,
+    pub(super) has_clock_skew: bool,
+    pub(super) version: Option<String>,
+    /// The earlier expiry of the node's certificate and the CA's, in seconds since the Unix epoch.
+    pub(super) certificate_expiry_s: Option<u64>,
+}
+
+/// The bound of the last histogram bucket, `+Inf`.
+pub(super) const UNBOUNDED: u64 = u64::MAX;
+
+impl Metrics {
+    /// Ignores unknown and malformed lines.
+    pub(super) fn parse(text: &str, at_ms: u64) -> Self {
+        let mut metrics = Self {
+            at_ms,
+            ..Self::default()
+        };
+        for (name, labels, value) in text.lines().filter_map(sample) {
+            match name {
+                "reads_total" => metrics.reads = value,
+                "writes_total" => metrics.writes = value,
+                "hints_waiting" => metrics.hints = value,
+                "hints_aside" => metrics.quarantined_hints = value,
+                "damaged_waiting" => metrics.corrupt_records = value,
+                "disk_free_bytes" => metrics.disk_free_bytes = value,
+                "disk_total_bytes" => metrics.disk_total_bytes = value,
+                "clock_trusted" => metrics.has_clock_skew = value == 0,
+                "build_info" => metrics.version = label(labels, "version").map(str::to_owned),
+                "certificate_expiry_timestamp_seconds" => {
+                    let earliest = metrics.certificate_expiry_s.get_or_insert(value);
+                    *earliest = value.min(*earliest);
+                }
+                "request_seconds_bucket" => {
+                    let seconds = label(labels, "le").and_then(|le| le.parse::<f64>().ok());
+                    // The cast turns infinity into `UNBOUNDED`.
+                    let bucket = seconds.map(|seconds| ((seconds * 1e6).round() as u64, value));
+                    metrics.latency.extend(bucket);
+                }
+                _ => {}
+            }
+        }
+        metrics
+    }
+}
+
+/// The name, the labels and the value of a line.
+fn sample(line: &str) -> Option<(&str, &str, u64)> {
+    let (series, value) = line.strip_prefix("annulet_")?.rsplit_once(' ')?;
+    let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+    Some((name, labels, value.parse::<f64>().ok()? as u64))
+}
+
+fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
+    let value = |pair: &'a str| {
+        pair.strip_prefix(name)?
+            .strip_prefix("=\"")?
+            .split('"')
+            .next()
+    };
+    labels.split(',').find_map(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_metrics_are_read_and_other_lines_ignored() {
+        let text = r#"# HELP annulet_reads Read operations.
+annulet_reads_total 7
+annulet_reads_from_memory_total 5
+annulet_writes_total many
+annulet_request_seconds_bucket{le="0.00005"} 1
+annulet_request_seconds_bucket{le="+Inf"} 3
+annulet_sync_seconds_bucket{le="0.00005"} 9
+annulet_clock_trusted 0
+annulet_build_info{other="x",version="1.2.3"} 1
+annulet_certificate_expiry_timestamp_seconds{certificate="node"} 1900000000
+annulet_certificate_expiry_timestamp_seconds{certificate="ca"} 2.1e9
+annulet_
+# EOF"#;
+        let expected = Metrics {
+            at_ms: 4,
+            reads: 7,
+            latency: vec![(50, 1), (UNBOUNDED, 3)],
+            has_clock_skew: true,
+            version: Some("1.2.3".into()),
+            certificate_expiry_s: Some(1_900_000_000),
+            ..Metrics::default()
+        };
+        assert_eq!(Metrics::parse(text, 4), expected);
+    }
+}
