@@ -5,7 +5,7 @@
 import { byId, dataOf, html } from './dom.js'
 import * as format from './format.js'
 import { browse } from './keys.js'
-import { Table, numberColumn } from './table.js'
+import { Table, barCell, numberColumn } from './table.js'
 
 /** @param {Bucket[]} latest */
 export function showBuckets(latest) {
@@ -24,8 +24,7 @@ function nameCell({ name }) {
 function sizeCell(bytes) {
   if (bytes === null) return format.UNKNOWN
   const max = Math.max(1, ...buckets.map((bucket) => bucket.bytes ?? 0))
-  const bar = html('meter', { value: bytes, max, 'aria-hidden': 'true' })
-  return html('span', { class: 'bar' }, bar, format.bytes(bytes))
+  return barCell(bytes / max, format.bytes(bytes))
 }
 
 /**

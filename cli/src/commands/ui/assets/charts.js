@@ -44,7 +44,7 @@ function createChart(id, lines, text, leastTop) {
     },
     axes: [
       { ...axis, size: 24, space: 90, values: (_, ticks) => ticks.map(clock) },
-      { ...axis, size: 58, space: 26, values: (_, ticks) => ticks.map(text) },
+      { ...axis, size: 58, space: 20, values: (_, ticks) => ticks.map(text) },
     ],
     series: [
       { label: 'Time', value: (_, time) => (time === null ? 'latest' : clock(time)) },

@@ -4,7 +4,7 @@
 /** @import { Column } from './table.js' */
 import { byId, html, updateOptions, withCode } from './dom.js'
 import * as format from './format.js'
-import { Table, numberColumn } from './table.js'
+import { Table, barCell, numberColumn } from './table.js'
 
 /** @param {Member[]} latest */
 export function showNodes(latest) {
@@ -100,10 +100,14 @@ function diskCell(node) {
   const used = diskUsed(node)
   if (used === null) return format.UNKNOWN
   const [free, total] = [node.disk_free_bytes, node.disk_total_bytes].map(format.bytes)
-  const scale = { value: used, low: 0.8, high: 0.9, optimum: 0, 'aria-label': 'Disk used' }
-  const title = `${free} free of ${total}`
-  return html('span', { class: 'bar', title }, html('meter', scale), format.percent(used))
+  const tone = node.state === 'full' ? 'bad' : used >= DISK_HIGH ? 'warning' : ''
+  const cell = barCell(used, format.percent(used), tone)
+  cell.title = `${free} free of ${total}`
+  return cell
 }
+
+/** The default of `limits.disk_soft_percent`. */
+const DISK_HIGH = 0.8
 
 /** @type {Column<Member>[]} */
 const COLUMNS = [

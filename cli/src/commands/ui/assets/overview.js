@@ -121,7 +121,7 @@ function tile(title, figure, detail) {
 function rebalance(progress) {
   const { copies_left: left, copies_total: total, seconds_left: seconds } = progress
   const facts = [
-    `${format.counted(progress.moving, 'partition')} moving`,
+    progress.moving > 0 ? `${format.counted(progress.moving, 'partition')} moving` : 'waiting',
     `${format.count(Math.ceil(left))} of ${format.count(Math.ceil(total))} partition copies left`,
     progress.bytes_left !== null && `about ${format.bytes(progress.bytes_left)}`,
     progress.bytes_per_second !== null && `${format.bytes(progress.bytes_per_second)}/s`,

@@ -137,13 +137,13 @@ function legend(zones) {
   const isSmall = zones.flatMap((zone) => zone.slices).length <= LISTED_MAX
   const listed = isSmall ? zones : zones.toSorted((a, b) => down(b) - down(a)).slice(0, LISTED_MAX)
   const rows = listed.flatMap((zone) => {
-    const size = zone.slices.length
+    const up = zone.slices.filter(({ node }) => node.state === 'up').length
     const heading = html(
       'button',
       { class: 'zone', 'data-zone': zone.name },
       !isSmall && html('span', { class: `swatch ${zone.color}` }),
       html('span', { class: 'name' }, zone.name),
-      html('span', { class: down(zone) ? 'error' : 'muted' }, `${size - down(zone)}/${size}`),
+      html('span', { class: down(zone) ? 'error' : 'muted' }, `${up}/${zone.slices.length} up`),
     )
     if (!isSmall) return [heading]
     return [...(zones.length > 1 ? [heading] : []), ...zone.slices.map(legendNode)]

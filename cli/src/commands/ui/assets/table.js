@@ -1,7 +1,7 @@
 // A table with sortable columns that shows one page of rows at a time.
 
 /** @import { Child } from './dom.js' */
-import { dataOf, html, update } from './dom.js'
+import { dataOf, html, svg, update } from './dom.js'
 import { compareNames, count } from './format.js'
 
 /**
@@ -129,6 +129,17 @@ export class Table {
  */
 export function numberColumn(title, order, format, help) {
   return { title, order, help, isNumber: true, cell: (row) => format(order(row)) }
+}
+
+/**
+ * A figure with a small bar beside it.
+ * @param {number} fraction
+ * @param {string} text
+ * @param {string} [tone]
+ */
+export function barCell(fraction, text, tone = '') {
+  const filled = svg('rect', { width: `${100 * fraction}%`, height: '100%' })
+  return html('span', { class: `bar ${tone}` }, svg('svg', { 'aria-hidden': 'true' }, filled), text)
 }
 
 /** @param {{ isNumber?: boolean }} column */
