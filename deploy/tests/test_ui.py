@@ -307,7 +307,8 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     rebalance = {"copies_total": 100, "moving": 1, "moves": [move], **left}
     status.update(outages=[], warnings=[], rebalance=rebalance)
     status["rings"][0]["moving"] = [1]
-    page.route("**/api/status?*", lambda route: route.fulfill(json=status))
+    headers = {"Age": "0"}
+    page.route("**/api/status?*", lambda route: route.fulfill(json=status, headers=headers))
 
     rows, table = page.locator(ROWS), page.locator("#nodes")
     expect(tile(page, "Nodes up")).to_have_text("998 of 1,000")
@@ -340,3 +341,5 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     page.set_viewport_size({"width": 390, "height": 800})
     screenshot(page, "thousand-narrow")
     assert page.evaluate("document.documentElement.scrollWidth") == 390
+    headers["Age"] = "60"
+    expect(page.locator("#health")).to_have_text("Stale")

@@ -39,7 +39,7 @@ pub(crate) struct UiArgs {
 }
 
 const HELP: &str = "Prints a link that signs in one browser, and a new link each time one is used. \
-    The dashboard can read whatever the profile can, and has no way to change it.";
+    The dashboard can read whatever the profile can, but cannot write keys or change the cluster.";
 
 pub(crate) async fn run(args: UiArgs, common: &Common) -> Result<Exit, Failure> {
     let address = connections::resolve(&args.listen).await?;

@@ -39,7 +39,7 @@ function createChart(id, lines, text, leastTop) {
     padding: [8, 24, 0, 0],
     cursor: { y: false, drag: { x: false }, sync: { key: 'time' } },
     scales: {
-      x: { range: (_, first, last) => [Math.min(first, last - SPAN_SECONDS_MIN), last] },
+      x: { range: timeSpan },
       y: { range: (_, __, top) => [0, Math.max(top * 1.1, leastTop)] },
     },
     axes: [
@@ -61,6 +61,16 @@ function createChart(id, lines, text, leastTop) {
     plot.setData([history.map((point) => point.time_ms / 1000), ...values])
     plot.setLegend({})
   }
+}
+
+/**
+ * The time axis. The bounds that uPlot suggests for a single point are years apart.
+ * @param {uPlot} plot
+ * @returns {[number, number]}
+ */
+function timeSpan({ data: [times] }) {
+  const last = times.at(-1) ?? Date.now() / 1000
+  return [Math.min(times[0] ?? last, last - SPAN_SECONDS_MIN), last]
 }
 
 /**

@@ -4,6 +4,7 @@
 import { byId, html, update, withCode } from './dom.js'
 import * as format from './format.js'
 import { diskUsed } from './nodes.js'
+import { barCell } from './table.js'
 
 /** @param {Status} status */
 export function showOverview(status) {
@@ -73,11 +74,12 @@ function tiles({ nodes, history }) {
     .filter(([state]) => state !== 'up')
     .map(([state, found]) => `${format.count(found.length)} ${state}`)
   const zoned = zones > 0 ? `in ${format.counted(zones, 'zone')}` : 'no zones are set'
+  const ofAll = html('small', {}, ` of ${format.count(nodes.length)}`)
   const awaiting = nodes.filter((node) => node.hints_awaited > 0).length
   const lags = nodes.map((node) => node.lag_ms)
   const unknown = lags.filter((lag) => lag === null).length
   return [
-    tile('Nodes up', [up, nodes.length].map(format.count).join(' of '), others.join(', ') || zoned),
+    tile('Nodes up', html('span', {}, format.count(up), ofAll), others.join(', ') || zoned),
     tile('Throughput', format.compact(rates && rates.reads + rates.writes), 'replica operations/s'),
     tile(
       'Latency p99',
@@ -104,7 +106,7 @@ function tiles({ nodes, history }) {
 
 /**
  * @param {string} title
- * @param {string} figure
+ * @param {Element | string} figure
  * @param {string} detail
  */
 function tile(title, figure, detail) {
@@ -144,7 +146,7 @@ function move({ partition, from, to, copied }) {
     {},
     html('span', {}, `Partition ${partition}`),
     html('span', {}, format.visible(route.filter(Boolean).join(' ')) || 'replicas are reordered'),
-    html('span', { class: 'number' }, format.percent(copied)),
+    html('span', { class: 'number' }, barCell(copied ?? 0, format.percent(copied))),
   )
 }
 

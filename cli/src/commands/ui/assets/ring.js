@@ -40,7 +40,7 @@ function render() {
     caption,
     byShare
       ? `Each arc is a node's share of the data${inner}. Red nodes are down.`
-      : `Partitions in hash order, first replica outside. Marks show those that move.${sampled}`,
+      : `Partitions in hash order, first replica outside. Moving ones are marked.${sampled}`,
   )
 }
 
@@ -72,7 +72,7 @@ function shares(zones) {
     const zoneStart = start
     for (const slice of zone.slices) {
       const { share, state } = slice.node
-      const [middle, gap] = [start + share / 2, Math.min(GAP, share / 8)]
+      const [middle, gap] = [start + share / 2, share > 4 * GAP ? GAP : 0]
       if (share > 0) arcs.push(nodePath(slice, sector(start + gap, start + share - gap, 68, 100)))
       if (isSmall && share > 0.02) {
         const [x, y] = point(middle, 84)
@@ -135,15 +135,16 @@ function nodePath({ node, color }, outline) {
  */
 function legend(zones) {
   const isSmall = zones.flatMap((zone) => zone.slices).length <= LISTED_MAX
-  const listed = isSmall ? zones : zones.toSorted((a, b) => down(b) - down(a)).slice(0, LISTED_MAX)
+  const worstFirst = zones.toSorted((a, b) => notUp(b) - notUp(a))
+  const listed = isSmall ? zones : worstFirst.slice(0, LISTED_MAX)
   const rows = listed.flatMap((zone) => {
-    const up = zone.slices.filter(({ node }) => node.state === 'up').length
+    const up = `${zone.slices.length - notUp(zone)}/${zone.slices.length} up`
     const heading = html(
       'button',
       { class: 'zone', 'data-zone': zone.name },
       !isSmall && html('span', { class: `swatch ${zone.color}` }),
       html('span', { class: 'name' }, zone.name),
-      html('span', { class: down(zone) ? 'error' : 'muted' }, `${up}/${zone.slices.length} up`),
+      html('span', { class: notUp(zone) ? 'error' : 'muted' }, up),
     )
     if (!isSmall) return [heading]
     return [...(zones.length > 1 ? [heading] : []), ...zone.slices.map(legendNode)]
@@ -154,8 +155,8 @@ function legend(zones) {
 }
 
 /** @param {Zone} zone */
-function down(zone) {
-  return zone.slices.filter(({ node }) => node.state === 'down').length
+function notUp(zone) {
+  return zone.slices.filter(({ node }) => node.state !== 'up').length
 }
 
 /** @param {Slice} slice */
