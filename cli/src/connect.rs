@@ -29,7 +29,7 @@ pub(crate) async fn client(common: &Common) -> Result<Client, Failure> {
 
 /// The settings from `--profile` and the environment. A command needs the cluster at once, so it
 /// ignores `lazy` in a URL.
-fn options(common: &Common) -> Result<ConnectOptions, Failure> {
+pub(crate) fn options(common: &Common) -> Result<ConnectOptions, Failure> {
     let given = ConnectOptions {
         profile: common.profile.clone(),
         ..ConnectOptions::default()

@@ -1,5 +1,7 @@
 //! How one server is set up: the file of `annulet serve --config FILE`.
 
+pub mod environment;
+
 use crate::disk::Bounds;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
@@ -9,6 +11,7 @@ use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;
 use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
+use environment::Environment;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,10 +29,15 @@ pub struct Config {
     /// file. `None`: the same as `listen`.
     #[serde(default)]
     pub advertise: Option<String>,
-    /// The cluster file: members and buckets, the same on every server. One of this, `join` and
-    /// `bootstrap` is needed.
+    /// The cluster file: members and buckets, the same on every server. One of this, `peers`,
+    /// `join` and `bootstrap` is needed.
     #[serde(default)]
     pub cluster: Option<PathBuf>,
+    /// The advertised addresses of the cluster's nodes. A node without data joins through them, in
+    /// place of any member at its own address. It founds a cluster only with all of them, and only
+    /// if none has data.
+    #[serde(default)]
+    pub peers: Vec<String>,
     /// Addresses of servers of the cluster that this one joins. With data of its own it is a member
     /// already, and looks there only for others that it does not find any more.
     #[serde(default)]
@@ -51,8 +59,8 @@ pub struct Config {
     /// Its datacentre. As it is when it joins.
     #[serde(default)]
     pub region: String,
-    /// Longest value in bytes that the cluster takes which this server begins by `bootstrap`, up to
-    /// 64 MiB. It never changes. `None`: 16 MiB.
+    /// Longest value in bytes that the cluster takes which this server founds by `peers` or
+    /// `bootstrap`, up to 64 MiB. It never changes. `None`: 16 MiB.
     #[serde(default)]
     pub value_bytes_max: Option<u32>,
     /// Certificate of the cluster's authority, PEM.
@@ -259,13 +267,14 @@ fn default_write_buffer_bytes() -> usize {
 
 impl Config {
     /// A server with the usual settings. What is missing is where it finds its cluster: one of
-    /// [`Config::cluster`], [`Config::join`] and [`Config::bootstrap`].
+    /// [`Config::cluster`], [`Config::peers`], [`Config::join`] and [`Config::bootstrap`].
     pub fn new(data: impl Into<PathBuf>, listen: impl Into<String>, tls: TlsFiles) -> Self {
         Self {
             data: data.into(),
             listen: listen.into(),
             advertise: None,
             cluster: None,
+            peers: Vec::new(),
             join: Vec::new(),
             bootstrap: false,
             replace: None,
@@ -288,9 +297,18 @@ impl Config {
     /// # Errors
     /// Names the file and the place in it that cannot be.
     pub fn read(path: &Path) -> Result<Self, String> {
+        Self::read_with(path, &Environment::default())
+    }
+
+    /// Reads a configuration file that the environment completes and overrides.
+    ///
+    /// # Errors
+    /// Names the file and the invalid setting.
+    pub fn read_with(path: &Path, environment: &Environment) -> Result<Self, String> {
         let named = |why: String| format!("configuration file `{}`: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
-        let mut config = Self::parse(&text).map_err(named)?;
+        let mut config = environment.over_text(&text).map_err(named)?;
+        config.validate().map_err(named)?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let Self {
             data,
@@ -300,8 +318,12 @@ impl Config {
             key,
             ..
         } = &mut config;
-        for file in [data, ca, cert, key].into_iter().chain(cluster) {
-            *file = folder.join(&file);
+        let files = [("data", data), ("ca", ca), ("cert", cert), ("key", key)];
+        let cluster = cluster.as_mut().map(|file| ("cluster", file));
+        for (setting, file) in files.into_iter().chain(cluster) {
+            if !environment.has(setting) {
+                *file = folder.join(&file);
+            }
         }
         Ok(config)
     }
@@ -355,17 +377,18 @@ impl Config {
     fn validate_membership(&self) -> Result<(), String> {
         let ways = [
             self.cluster.is_some(),
+            !self.peers.is_empty(),
             !self.join.is_empty(),
             self.bootstrap,
         ];
         if ways.into_iter().filter(|given| *given).count() != 1 {
             return Err(
-                "set exactly one of `cluster` (a cluster file), `join` (addresses of nodes) and \
-                 `bootstrap`"
+                "set exactly one of `cluster` (a cluster file), `peers` (the addresses of all \
+                 nodes), `join` (addresses of running nodes) and `bootstrap`"
                     .into(),
             );
         }
-        if self.value_bytes_max.is_some() && !self.bootstrap {
+        if self.value_bytes_max.is_some() && !self.bootstrap && self.peers.is_empty() {
             return Err(NOT_BEGINNING.into());
         }
         if self.cluster.is_some() {
@@ -379,14 +402,16 @@ impl Config {
                 false => Ok(()),
             };
         }
-        if self.replace.is_some() && self.join.is_empty() {
+        if self.replace.is_some() && self.bootstrap {
             return Err(NOT_JOINING.into());
         }
-        if self.join.len() > SEEDS_MAX {
-            return Err(format!("`join` has more than {SEEDS_MAX} addresses"));
-        }
-        if let Some(seed) = self.join.iter().find(|seed| !is_address(seed)) {
-            return Err(format!("`join`: `{seed}` is not a `host:port` address"));
+        for (setting, addresses) in [("join", &self.join), ("peers", &self.peers)] {
+            if addresses.len() > PEERS_MAX {
+                return Err(format!("`{setting}` has more than {PEERS_MAX} addresses"));
+            }
+            if let Some(bad) = addresses.iter().find(|address| !is_address(address)) {
+                return Err(format!("`{setting}`: `{bad}` is not a `host:port` address"));
+            }
         }
         let address = self.advertised();
         if !is_address(address) || is_any(address) {
@@ -444,13 +469,13 @@ fn is_any(address: &str) -> bool {
     any || address.ends_with(":0")
 }
 
-const NOT_BEGINNING: &str = "`value_bytes_max` requires `bootstrap`: other nodes take it from the \
-                             cluster or from the cluster file";
+const NOT_BEGINNING: &str = "`value_bytes_max` requires `bootstrap` or `peers`: other nodes take \
+                             it from the cluster or from the cluster file";
 
-const NOT_JOINING: &str = "`replace` requires `join`";
+const NOT_JOINING: &str = "`replace` requires `join` or `peers`";
 
-/// Addresses that a server that joins may be given.
-const SEEDS_MAX: usize = 64;
+/// The most addresses in `peers` or `join`.
+pub const PEERS_MAX: usize = 64;
 
 /// Longest of the times that can be set: an hour.
 const TIME_MS_MAX: usize = 3_600_000;

@@ -17,14 +17,14 @@
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
 //! | `GET /metrics` | any role | the metrics as text |
-//! | `GET /healthz`, `GET /readyz` | anyone | 200, or 503 while it cannot serve |
+//! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
 //! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `respond`: responses
+//! - `respond`: responses; `starting`: the answers of a node that does not serve yet
 
 pub(crate) mod accept;
 mod body;
@@ -35,6 +35,7 @@ mod ops;
 mod repair;
 mod respond;
 mod room;
+pub(crate) mod starting;
 mod status;
 mod tasks;
 mod unread;
@@ -189,6 +190,12 @@ impl Endpoint {
         }
     }
 
+    /// Its method, and `HEAD` for the health checks.
+    fn methods(self) -> impl Iterator<Item = Method> {
+        let head = matches!(self, Self::Health | Self::Ready).then_some(Method::HEAD);
+        [self.method()].into_iter().chain(head)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Ops => "ops",
@@ -277,6 +284,7 @@ pub(crate) async fn handle(
     request: Request<Arriving>,
 ) -> Response {
     let endpoint = Endpoint::at(request.uri().path());
+    let method = request.method().clone();
     let mut counted = Counted {
         metrics: &state.metrics,
         endpoint: endpoint.map_or("unknown", Endpoint::name),
@@ -296,7 +304,7 @@ pub(crate) async fn handle(
     };
     let response = response.unwrap_or_else(Refused::into_response);
     counted.status = response.status().as_u16();
-    response
+    respond::to_method(&method, response)
 }
 
 async fn answer(
@@ -305,10 +313,8 @@ async fn answer(
     endpoint: Endpoint,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
-    if request.method() != endpoint.method() {
-        let why = format!("this endpoint accepts only {}", endpoint.method());
-        let refused = refusal(StatusCode::METHOD_NOT_ALLOWED, FailureKind::NotFound, why);
-        return Err(refused.allowing(endpoint.method()));
+    if !endpoint.methods().any(|method| method == request.method()) {
+        return Err(respond::wrong_method(endpoint.methods()));
     }
     if let Some(roles) = endpoint.roles(state.open_data) {
         admit(caller, roles)?;

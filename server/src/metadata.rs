@@ -7,6 +7,7 @@
 //! # Layout
 //! - this file: handling requests about the log
 //! - `first_view`: where the first view comes from; `served`: the view in effect
+//! - `founding`: joins or founds the cluster of a node that has `peers`
 //! - `propose`: turns a change into the next epoch, and completes unfinished epochs
 //! - `recover`: forced reconfiguration, when an operator declares the voters lost
 //! - `resync`: recovers lost votes and records after a torn write-ahead log
@@ -16,6 +17,7 @@
 pub(crate) mod features;
 pub(crate) mod first_view;
 pub(crate) mod follow;
+pub(crate) mod founding;
 pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod reconcile;

@@ -9,11 +9,11 @@ use crate::disk::Disk;
 use crate::error::{FolderError, ServerError};
 use crate::http::{State, accept};
 use crate::metadata::first_view::FirstView;
-use crate::metadata::membership::Membership;
+use crate::metadata::founding::Notice;
+use crate::metadata::membership::{self, Membership};
 use crate::metadata::served::{Current, ServedView};
 use crate::metadata::{self, Ended, Metadata};
 use crate::metrics::Metrics;
-use crate::net;
 use crate::peers::incarnation::KnownIncarnations;
 use crate::peers::link::Links;
 use crate::peers::{self, Peers};
@@ -36,6 +36,7 @@ use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Replica;
 use annulet_replica::storage::{Batch, Store, StoreError};
 use futures_util::future::select_all;
+use port::Port;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+mod port;
 #[cfg(test)]
 mod tests;
 
@@ -77,7 +79,8 @@ impl std::fmt::Debug for Server {
 
 impl Server {
     /// Reads the files of a configuration, opens the data and listens. It blocks while it reads;
-    /// nothing else is to be done yet.
+    /// nothing else is to be done yet. A node with `peers` answers health checks meanwhile, and
+    /// without data it waits for its peers without limit.
     ///
     /// # Errors
     /// Says what to do before the next start.
@@ -110,25 +113,18 @@ impl Server {
         }
         let (cluster, level) = (first.cluster(), first.feature_level());
         let tls = Tls::load(config.tls_files(), cluster, config.advertised());
-        let tls = tls.map_err(ServerError::Tls)?;
-        let owner = Owner {
-            cluster,
-            claim: first.claim()?,
-            incarnation: Incarnation(random::bytes()?),
-            start: Incarnation(random::bytes()?),
-            now_ms: clock::now_ms(),
-        };
-        let (mut folder, engine) = open(&config, owner)?;
+        let (tls, notice) = (Arc::new(tls.map_err(ServerError::Tls)?), Arc::default());
+        let port = Port::open(&config, listener, cluster, &tls, &notice)?;
+        let (mut folder, engine) = open(&config, owner(&first)?)?;
         let node = folder.identity().node;
         let marks = marks_of(&config, &first, folder.identity(), &*engine)?;
         suspect_metadata(folder.suspicion(), &*engine)?;
-        let chain = chain_of(&config, first, node, &tls, &*engine).await?;
+        let chain = chain_of(&config, first, &mut folder, &tls, &notice, &*engine).await?;
         let view = Arc::clone(chain.view());
         let membership = Membership::of(&config, folder.identity(), &view);
         let current = Arc::new(Current::new(first_served(&*engine, Arc::clone(&view))?));
-        let tls = Arc::new(tls);
-        let listener = listener.map_or_else(|| listen(&config.listen), Ok)?;
         let ranges = open_ranges(&mut folder, &*engine, &view)?;
+        let listener = port.into_listener(&config).await?;
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
         let parts = Parts {
@@ -157,7 +153,7 @@ impl Server {
             stopping: AtomicBool::new(false),
             epochs: Metadata::new(chain, current, Incarnation(random::bytes()?), level),
             limits: config.limits,
-            seeds: config.join,
+            seeds: [config.join, config.peers].concat(),
         };
         Ok(Self {
             listener,
@@ -342,6 +338,16 @@ fn finish(state: &State) -> Option<String> {
     None
 }
 
+fn owner(first: &FirstView) -> Result<Owner, ServerError> {
+    Ok(Owner {
+        cluster: first.cluster(),
+        claim: first.claim()?,
+        incarnation: Incarnation(random::bytes()?),
+        start: Incarnation(random::bytes()?),
+        now_ms: clock::now_ms(),
+    })
+}
+
 /// By which data the members are known, and this server, too. It is noted before the store has
 /// anything else, or an empty one might be taken for one that was in use.
 fn marks_of(
@@ -365,7 +371,7 @@ fn marks_of(
     let own = incarnation::at_start(
         noted,
         identity.incarnation,
-        is_empty && first.names_others(),
+        is_empty && first.needs_witnesses(),
     );
     // The others are told of it: a crash must not take it back. What was read may come from a log
     // that was never synced, so it is written once more.
@@ -375,13 +381,6 @@ fn marks_of(
     store.sync().map_err(failed)?;
     marks.set(node, own);
     Ok(marks)
-}
-
-fn listen(address: &str) -> Result<TcpListener, ServerError> {
-    net::listen(address).map_err(|source| ServerError::Listen {
-        address: address.into(),
-        source,
-    })
 }
 
 /// Marks the metadata log for recovery if it may have lost a synced write.
@@ -415,16 +414,25 @@ fn open_ranges(
 async fn chain_of(
     config: &Config,
     first: FirstView,
-    node: NodeId,
+    folder: &mut Folder,
     tls: &Tls,
+    notice: &Notice,
     engine: &dyn Engine,
 ) -> Result<MetadataLog, ServerError> {
+    let node = folder.identity().node;
     let (file, earlier) = match is_begun(&Plain(engine)).map_err(OpenError::Store)? {
         true => (first.of_file(), Batch::new()),
         false => {
-            let (view, earlier) = first.get(config, node, tls).await?;
+            let (view, earlier) = first.get(config, node, tls, notice).await?;
             // What could not be served is not begun: it stays as it is then.
             check_memory(config, &view)?;
+            if !config.peers.is_empty() {
+                folder.set_predecessor(membership::predecessor(
+                    &view,
+                    node,
+                    config.advertised(),
+                ))?;
+            }
             (Some(view), earlier)
         }
     };
@@ -452,9 +460,10 @@ fn begin_chain(
     }
     batch.extend(earlier);
     if !batch.is_empty() {
-        // It is durable before any vote: what is written later is not synced without it.
+        // A view that other nodes can fetch must survive a power failure.
         let failed = |error: StoreError| ServerError::StoreFailed(error.to_string());
         store.write(batch).map_err(failed)?;
+        store.sync().map_err(failed)?;
     }
     for what in ignored {
         tracing::warn!(

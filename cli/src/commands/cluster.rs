@@ -8,6 +8,7 @@ mod plan;
 mod recover;
 mod repair;
 pub(super) mod status;
+mod wait;
 
 use crate::args::Common;
 use crate::connect;
@@ -40,6 +41,11 @@ pub(crate) enum ClusterCommand {
 pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit, Failure> {
     if let ClusterCommand::Apply(args) = &command {
         args.check()?;
+    }
+    if let ClusterCommand::Status(args) = &command
+        && args.until.wait
+    {
+        return wait::run(&args.until, common).await;
     }
     let changes = matches!(
         command,

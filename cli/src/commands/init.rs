@@ -1,9 +1,321 @@
+//! `annulet init`: the CA, one bundle per server and an admin profile.
+
+mod host;
+
+use super::cert::{load_authority, write_pair};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
+use crate::files::{self, Access};
+use crate::pki::{Authority, Issued, Request, Role};
+use crate::{output, seeds};
+use annulet_protocol::ids::ClusterId;
+use annulet_server::Config;
+use annulet_server::config::PEERS_MAX;
+use host::Host;
+use serde_json::json;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use toml::Value;
 
 #[derive(clap::Args, Debug)]
-pub(crate) struct InitArgs {}
-
-pub(crate) fn run(_: &InitArgs, _: &Common) -> Result<Exit, Failure> {
-    Err(Failure::usage("not implemented"))
+pub(crate) struct InitArgs {
+    /// Address at which clients and other servers reach a server: `host`, or `host:port` if the
+    /// port is not 7400
+    #[arg(required = true, value_name = "HOST")]
+    hosts: Vec<Host>,
+    /// Directory to write to
+    #[arg(long, default_value = "cluster", value_name = "DIR")]
+    dir: PathBuf,
+    /// Data directory on each server. A relative path starts at the server's bundle
+    #[arg(long, default_value = "/var/lib/annulet", value_name = "DIR")]
+    data: String,
+    /// Write the bundles of additional servers for the cluster in --dir
+    #[arg(long)]
+    add: bool,
+    /// Zone (failure domain, such as a rack) of a server; can be repeated
+    #[arg(long, value_name = "HOST=ZONE", value_parser = assignment::<String>)]
+    zone: Vec<(Host, String)>,
+    /// Region (site, such as a datacentre) of a server; set it for all servers or for none
+    #[arg(long, value_name = "HOST=REGION", value_parser = assignment::<String>)]
+    region: Vec<(Host, String)>,
+    /// A server's share of the data, relative to the others; can be repeated [default: 1]
+    #[arg(long, value_name = "HOST=N", value_parser = assignment::<NonZeroU32>)]
+    capacity: Vec<(Host, NonZeroU32)>,
 }
+
+/// The files of one server.
+struct Bundle {
+    address: String,
+    directory: PathBuf,
+    config: String,
+    issued: Issued,
+}
+
+pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
+    args.check()?;
+    let certs = args.dir.join("certs");
+    let (authority, new_ca, known) = if args.add {
+        let known = read_seeds(&certs)?;
+        (load_authority(&certs)?, None, known)
+    } else {
+        refuse_existing_cluster(&args.dir)?;
+        let (authority, ca) = Authority::create(ClusterId(seeds::draw()?), CA_DAYS)?;
+        (authority, Some(ca), Vec::new())
+    };
+    let mut peers = known.clone();
+    let added = args.hosts.iter().map(Host::to_string);
+    peers.extend(added.filter(|address| !known.contains(address)));
+    // A server that is not in the list can still join through it.
+    peers.truncate(PEERS_MAX);
+    // Nothing is written until all input has proved valid.
+    let bundles = args
+        .hosts
+        .iter()
+        .map(|host| bundle(args, host, &peers, &authority));
+    let bundles = bundles.collect::<Result<Vec<_>, _>>()?;
+    if let Some(ca) = &new_ca {
+        write_pair(&certs, "ca", ca, false)?;
+        write_admin(&args.dir, &peers, &authority)?;
+    }
+    let ca = files::read_text(&certs.join("ca.pem"))?;
+    let updated = update_peers(&args.dir, &known, &peers)?;
+    for bundle in &bundles {
+        write_pair(&bundle.directory, "node", &bundle.issued, false)?;
+        for (name, text) in [("ca.pem", &ca), (CONFIG, &bundle.config)] {
+            files::write_new(&bundle.directory.join(name), text, Access::Public, false)?;
+        }
+    }
+    files::write_new(
+        &certs.join(SEEDS),
+        &(peers.join("\n") + "\n"),
+        Access::Public,
+        true,
+    )?;
+    report(args, authority.cluster(), &bundles, &updated, common.json)?;
+    Ok(Exit::Done)
+}
+
+impl InitArgs {
+    fn check(&self) -> Result<(), Failure> {
+        if self.hosts.len() > PEERS_MAX {
+            let why = format!("at most {PEERS_MAX} servers can be given at once");
+            return Err(Failure::usage(why).advise("add the others with `annulet init --add`"));
+        }
+        if self.data.is_empty() {
+            return Err(Failure::usage("--data is empty"));
+        }
+        for (at, host) in self.hosts.iter().enumerate() {
+            if self.hosts[..at]
+                .iter()
+                .any(|other| other.name() == host.name())
+            {
+                return Err(Failure::usage(format!("`{}` is given twice", host.name())));
+            }
+        }
+        let named = self.zone.iter().chain(&self.region).map(|(host, _)| host);
+        let mut named = named.chain(self.capacity.iter().map(|(host, _)| host));
+        if let Some(host) = named.find(|host| !self.hosts.contains(host)) {
+            return Err(Failure::usage(format!(
+                "--zone, --region or --capacity names `{host}`, which is not one of the servers"
+            )));
+        }
+        match self
+            .hosts
+            .iter()
+            .find(|host| value_for(&self.region, host).is_none())
+        {
+            Some(host) if !self.region.is_empty() => {
+                Err(Failure::usage(format!("`{host}` has no region"))
+                    .advise("set --region for all servers or for none"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn assignment<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<(Host, T), String> {
+    let parts = text.split_once('=').filter(|(_, value)| !value.is_empty());
+    let (host, value) = parts.ok_or("expected HOST=VALUE")?;
+    Ok((
+        host.parse()?,
+        value.parse().map_err(|error: T::Err| error.to_string())?,
+    ))
+}
+
+fn value_for<'a, T>(assignments: &'a [(Host, T)], host: &Host) -> Option<&'a T> {
+    let last = assignments.iter().rfind(|(named, _)| named == host);
+    last.map(|(_, value)| value)
+}
+
+/// There is no `--force`: a lost CA key cannot be restored.
+fn refuse_existing_cluster(dir: &Path) -> Result<(), Failure> {
+    let paths = ["certs", "servers", PROFILE].map(|name| dir.join(name));
+    match paths.iter().find(|path| path.exists()) {
+        None => Ok(()),
+        Some(path) => Err(Failure::usage(format!("{} already exists", path.display()))
+            .advise("add servers to that cluster with --add, or choose another --dir")),
+    }
+}
+
+fn read_seeds(certs: &Path) -> Result<Vec<String>, Failure> {
+    let advice = "set --dir to the directory that `annulet init` wrote";
+    let path = certs.join(SEEDS);
+    let text = files::read_text(&path).map_err(|failure| failure.advise(advice))?;
+    let lines = text.trim_start_matches('\u{feff}').split_whitespace();
+    let hosts = lines.map(|line| line.parse::<Host>().map(|host| host.to_string()));
+    let invalid = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    match hosts.collect::<Result<Vec<_>, _>>().map_err(invalid)? {
+        // The added servers would found a cluster of their own.
+        none if none.is_empty() => Err(invalid("the file lists no server".into())),
+        hosts => Ok(hosts),
+    }
+}
+
+fn bundle(
+    args: &InitArgs,
+    host: &Host,
+    peers: &[String],
+    authority: &Authority,
+) -> Result<Bundle, Failure> {
+    let mut name = host.name();
+    let directory = args.dir.join("servers").join(&name);
+    if directory.exists() {
+        return Err(
+            Failure::usage(format!("{} already exists", directory.display()))
+                .advise("use that bundle, or delete it to have a new one written"),
+        );
+    }
+    let text = |text: &String| Value::from(text.as_str());
+    let capacity = value_for(&args.capacity, host);
+    let settings = [
+        ("data", Some(text(&args.data))),
+        ("listen", Some(host.listen().into())),
+        ("advertise", Some(host.to_string().into())),
+        ("peers", Some(peers.to_vec().into())),
+        ("zone", value_for(&args.zone, host).map(text)),
+        ("region", value_for(&args.region, host).map(text)),
+        ("capacity", capacity.map(|capacity| capacity.get().into())),
+        ("ca", Some("ca.pem".into())),
+        ("cert", Some("node.pem".into())),
+        ("key", Some("node.key".into())),
+    ];
+    let lines = settings
+        .into_iter()
+        .filter_map(|(key, value)| Some(line(key, value?)));
+    let config: String = lines.collect();
+    Config::parse(&config).map_err(|why| Failure::usage(format!("server `{host}`: {why}")))?;
+    name.truncate(COMMON_NAME_BYTES_MAX);
+    let issued = authority.issue(&Request {
+        role: Role::Peer,
+        name: &name,
+        hosts: &[host.without_port().to_owned()],
+        days: CERTIFICATE_DAYS,
+    })?;
+    Ok(Bundle {
+        address: host.to_string(),
+        directory,
+        config,
+        issued,
+    })
+}
+
+fn line(key: &str, value: impl Into<Value>) -> String {
+    format!("{key} = {}\n", value.into())
+}
+
+fn write_admin(dir: &Path, seeds: &[String], authority: &Authority) -> Result<(), Failure> {
+    let issued = authority.issue(&Request {
+        role: Role::Admin,
+        name: "admin",
+        hosts: &[],
+        days: CERTIFICATE_DAYS,
+    })?;
+    write_pair(&dir.join("certs"), "admin", &issued, false)?;
+    let lines = [
+        line("seeds", seeds.to_vec()),
+        line("ca", "certs/ca.pem"),
+        line("cert", "certs/admin.pem"),
+        line("key", "certs/admin.key"),
+    ];
+    files::write_new(&dir.join(PROFILE), &lines.concat(), Access::Public, false)
+}
+
+/// Extends `peers` in the bundles that have the list as it was written, and leaves all other lines
+/// alone. Returns the files that changed.
+fn update_peers(dir: &Path, known: &[String], peers: &[String]) -> Result<Vec<PathBuf>, Failure> {
+    let (old, new) = (line("peers", known.to_vec()), line("peers", peers.to_vec()));
+    let mut updated = Vec::new();
+    for host in known
+        .iter()
+        .filter_map(|address| address.parse::<Host>().ok())
+    {
+        let path = dir.join("servers").join(host.name()).join(CONFIG);
+        // The operator may have moved the bundle to its server.
+        let text = files::read_text(&path).unwrap_or_default();
+        let changed = text.replacen(old.trim_end(), new.trim_end(), 1);
+        if changed != text {
+            files::write_new(&path, &changed, Access::Public, true)?;
+            updated.push(path);
+        }
+    }
+    Ok(updated)
+}
+
+fn report(
+    args: &InitArgs,
+    cluster: ClusterId,
+    bundles: &[Bundle],
+    updated: &[PathBuf],
+    json: bool,
+) -> Result<(), Failure> {
+    let profile = args.dir.join(PROFILE);
+    if json {
+        let servers = bundles.iter().map(|bundle| {
+            let config = bundle.directory.join(CONFIG);
+            json!({ "address": bundle.address, "config": config.to_string_lossy() })
+        });
+        return output::json(&json!({
+            "cluster": cluster,
+            "profile": profile.to_string_lossy(),
+            "servers": servers.collect::<Vec<_>>(),
+        }));
+    }
+    let mut rows = vec![vec!["SERVER".to_owned(), "BUNDLE".to_owned()]];
+    let row = |one: &Bundle| vec![one.address.clone(), one.directory.display().to_string()];
+    rows.extend(bundles.iter().map(row));
+    output::table(&rows)?;
+    output::line(&format!(
+        "\nCopy each bundle to /etc/annulet on its server, and start the servers in any order:\n  \
+         annulet serve --config /etc/annulet/{CONFIG}\nThen wait for the cluster:\n  \
+         annulet --profile {} cluster status --wait\nKeep {} private, and back it up.",
+        profile.display(),
+        args.dir.join("certs/ca.key").display(),
+    ))?;
+    if !updated.is_empty() {
+        output::line(&format!(
+            "The earlier bundles now list the new servers in `peers`. Copy their {CONFIG} too, so \
+             that those servers\ncannot found a second cluster if all of them lose their data. No \
+             restart is needed."
+        ))?;
+    }
+    let shares_host = |(at, host): (usize, &Host)| {
+        let mut earlier = args.hosts[..at].iter();
+        earlier.any(|other| other.without_port() == host.without_port())
+    };
+    if Path::new(&args.data).is_absolute() && args.hosts.iter().enumerate().any(shares_host) {
+        output::note(
+            "note: servers on one host need separate data directories: change `data` in their \
+             bundles, or use a relative path such as `--data data`",
+        );
+    }
+    Ok(())
+}
+
+const CONFIG: &str = "server.toml";
+const PROFILE: &str = "admin.toml";
+const SEEDS: &str = "seeds";
+const CA_DAYS: u32 = 3650;
+const CERTIFICATE_DAYS: u32 = 825;
+/// The limit of X.509.
+const COMMON_NAME_BYTES_MAX: usize = 64;

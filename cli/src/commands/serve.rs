@@ -8,8 +8,9 @@ use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{output, units};
 use annulet::admin::NodeId;
+use annulet_server::config::environment::{Environment, PREFIX};
 use annulet_server::log::LogQueue;
-use annulet_server::{Config, Server, ServerError, TlsFiles};
+use annulet_server::{Config, Server, ServerError};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use std::io::Read;
@@ -19,15 +20,16 @@ use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
 #[derive(Args, Debug)]
+#[command(after_help = HELP)]
 pub(crate) struct ServeArgs {
     /// Read the settings from a TOML file instead of flags
     #[arg(long, value_name = "FILE", conflicts_with_all = SETTINGS)]
     config: Option<PathBuf>,
     /// Data directory of this node
-    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Host and port to listen on
-    #[arg(long, value_name = "ADDR", required_unless_present = "config")]
+    #[arg(long, value_name = "ADDR")]
     listen: Option<String>,
     /// Host and port that clients and other nodes connect to, if different from --listen
     #[arg(long, value_name = "ADDR")]
@@ -35,6 +37,10 @@ pub(crate) struct ServeArgs {
     /// Cluster file with a static list of nodes and buckets, identical on every node
     #[arg(long, value_name = "FILE", group = "membership")]
     cluster: Option<PathBuf>,
+    /// Advertised addresses of all nodes, identical on every node. A node without data joins their
+    /// cluster, or founds it with them if all are up and none has data
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', group = "membership")]
+    peers: Vec<String>,
     /// Join the cluster through the node at this address; multiple addresses are tried in order. A
     /// node that already has data resumes as a member
     #[arg(long, value_name = "ADDR", value_delimiter = ',', group = "membership")]
@@ -46,7 +52,7 @@ pub(crate) struct ServeArgs {
     bootstrap: bool,
     /// Replace this node, which is then decommissioned. Use this to retire a node or when its data
     /// is lost
-    #[arg(long, value_name = "ID", requires = "join")]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["cluster", "bootstrap"])]
     replace: Option<NodeId>,
     /// Share of the data relative to the other nodes, set when the node joins [default: 1]
     #[arg(long, value_name = "N", conflicts_with = "cluster",
@@ -62,13 +68,13 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     cache: Option<usize>,
     /// CA certificate of the cluster (PEM)
-    #[arg(long, value_name = "F", required_unless_present = "config")]
+    #[arg(long, value_name = "F")]
     ca: Option<PathBuf>,
     /// Certificate of this node (PEM)
-    #[arg(long, value_name = "F", required_unless_present = "config")]
+    #[arg(long, value_name = "F")]
     cert: Option<PathBuf>,
     /// Private key of the certificate (PEM)
-    #[arg(long, value_name = "F", required_unless_present = "config")]
+    #[arg(long, value_name = "F")]
     key: Option<PathBuf>,
     /// Format of the log on standard error
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
@@ -134,32 +140,63 @@ fn announce(line: String) -> Result<(), Failure> {
 }
 
 fn config(args: ServeArgs) -> Result<Config, Failure> {
+    let environment = Environment::of(std::env::vars_os()).map_err(Failure::usage)?;
+    for variable in environment.unknown() {
+        tracing::warn!(
+            variable,
+            "ignoring an environment variable that names no setting"
+        );
+    }
     if let Some(path) = &args.config {
-        return Config::read(path).map_err(Failure::usage);
+        return Config::read_with(path, &environment).map_err(Failure::usage);
     }
-    let (Some(data), Some(listen)) = (args.data, args.listen) else {
-        return Err(Failure::usage("--data and --listen are required"));
+    let base = environment.over_defaults().map_err(Failure::usage)?;
+    let list = |flag: Vec<String>, base| if flag.is_empty() { base } else { flag };
+    let config = Config {
+        data: args.data.unwrap_or(base.data),
+        listen: args.listen.unwrap_or(base.listen),
+        advertise: args.advertise.or(base.advertise),
+        cluster: args.cluster.or(base.cluster),
+        peers: list(args.peers, base.peers),
+        join: list(args.join, base.join),
+        bootstrap: args.bootstrap || base.bootstrap,
+        replace: args.replace.or(base.replace),
+        capacity: args.capacity.unwrap_or(base.capacity),
+        zone: args.zone.unwrap_or(base.zone),
+        region: args.region.unwrap_or(base.region),
+        cache_bytes: args.cache.or(base.cache_bytes),
+        ca: args.ca.unwrap_or(base.ca),
+        cert: args.cert.unwrap_or(base.cert),
+        key: args.key.unwrap_or(base.key),
+        ..base
     };
-    let (Some(ca), Some(cert), Some(key)) = (args.ca, args.cert, args.key) else {
-        return Err(Failure::usage("--ca, --cert and --key are required"));
-    };
-    if args.cluster.is_none() && args.join.is_empty() && !args.bootstrap {
-        return Err(Failure::usage(
-            "one of --join ADDR, --bootstrap and --cluster FILE is required",
-        ));
-    }
-    let mut config = Config::new(data, listen, TlsFiles { ca, cert, key });
-    config.advertise = args.advertise;
-    config.cluster = args.cluster;
-    config.join = args.join;
-    config.bootstrap = args.bootstrap;
-    config.replace = args.replace;
-    config.capacity = args.capacity.unwrap_or(config.capacity);
-    config.zone = args.zone.unwrap_or_default();
-    config.region = args.region.unwrap_or_default();
-    config.cache_bytes = args.cache;
+    check_required(&config)?;
     config.validate().map_err(Failure::usage)?;
     Ok(config)
+}
+
+fn check_required(config: &Config) -> Result<(), Failure> {
+    let required = [
+        ("data", config.data.as_os_str()),
+        ("listen", config.listen.as_ref()),
+        ("ca", config.ca.as_os_str()),
+        ("cert", config.cert.as_os_str()),
+        ("key", config.key.as_os_str()),
+    ];
+    let missing = required.iter().filter(|(_, value)| value.is_empty());
+    let missing = missing.map(|(name, _)| format!("--{name} or {PREFIX}{}", name.to_uppercase()));
+    let mut missing: Vec<_> = missing.collect();
+    let has_seeds = !(config.peers.is_empty() && config.join.is_empty());
+    if !(has_seeds || config.bootstrap || config.cluster.is_some()) {
+        missing.push("one of --peers, --join, --bootstrap and --cluster".into());
+    }
+    match missing.is_empty() {
+        true => Ok(()),
+        false => Err(
+            Failure::usage(format!("missing settings: {}", missing.join("; ")))
+                .advise("set them, or use --config with a file such as `annulet init` writes"),
+        ),
+    }
 }
 
 fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
@@ -206,11 +243,16 @@ fn refused(error: &ServerError) -> Failure {
     }
 }
 
-const SETTINGS: [&str; 14] = [
+const HELP: &str = "Every setting of the configuration file can also come from the environment, as \
+    ANNULET_SERVER_<SETTING> or ANNULET_SERVER_LIMITS_<NAME>. Variables override the file, and \
+    flags override variables.";
+
+const SETTINGS: [&str; 15] = [
     "data",
     "listen",
     "advertise",
     "cluster",
+    "peers",
     "join",
     "bootstrap",
     "replace",

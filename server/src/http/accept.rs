@@ -32,16 +32,16 @@ const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 /// Longest frame: long values in fewer pieces.
 const FRAME_BYTES_MAX: u32 = 64 << 10;
-const HEADER_BYTES_MAX: u32 = 16 << 10;
+pub(super) const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// Bytes of one reply that wait for the connection.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// How often a silent connection is asked whether it is alive, and how long it has to answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// How long to wait before accepting again after the system refused: it has no descriptor or no
 /// memory, and will have some when connections end.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
+pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 /// Concurrent requests of a connection whose holder may ask only how the server is.
-const STRANGER_STREAMS: u32 = 16;
+pub(super) const STRANGER_STREAMS: u32 = 16;
 /// Requests that a client may have cancelled before the node has looked at them; more end the
 /// connection. Clients cancel hedged and timed-out reads, which pile up while a node is paused.
 /// Strangers keep h2's limit of 20.

@@ -15,7 +15,7 @@ pub(crate) type Response = http::Response<Bytes>;
 pub(crate) struct Refused {
     status: StatusCode,
     failure: Failure,
-    allow: Option<Method>,
+    allow: Option<String>,
 }
 
 impl Refused {
@@ -23,9 +23,7 @@ impl Refused {
         let body = codec::encode(&self.failure).into();
         let mut response = of(self.status, codec::CONTENT_TYPE, body);
         let headers = response.headers_mut();
-        let allow = self
-            .allow
-            .and_then(|m| HeaderValue::from_str(m.as_str()).ok());
+        let allow = self.allow.and_then(|m| HeaderValue::from_str(&m).ok());
         if let Some(allow) = allow {
             headers.insert(header::ALLOW, allow);
         }
@@ -34,11 +32,6 @@ impl Refused {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1000)));
         }
         response
-    }
-
-    pub(crate) fn allowing(mut self, method: Method) -> Self {
-        self.allow = Some(method);
-        self
     }
 }
 
@@ -88,6 +81,26 @@ pub(crate) fn wrong_cluster(theirs: ClusterId, ours: ClusterId) -> Refused {
         FailureKind::WrongCluster,
         why,
     )
+}
+
+pub(crate) fn wrong_method(allowed: impl Iterator<Item = Method>) -> Refused {
+    let allowed: Vec<_> = allowed.map(|method| method.to_string()).collect();
+    let why = format!("this endpoint accepts only {}", allowed.join(" and "));
+    Refused {
+        allow: Some(allowed.join(", ")),
+        ..refusal(StatusCode::METHOD_NOT_ALLOWED, FailureKind::NotFound, why)
+    }
+}
+
+/// Drops the body of a response to `HEAD`, which hyper does only for HTTP/1.1.
+pub(crate) fn to_method(method: &Method, mut response: Response) -> Response {
+    if method == Method::HEAD {
+        let length = std::mem::take(response.body_mut()).len();
+        response
+            .headers_mut()
+            .insert(header::CONTENT_LENGTH, length.into());
+    }
+    response
 }
 
 pub(crate) fn plain(status: StatusCode, text: &'static str) -> Response {

@@ -1,6 +1,7 @@
 //! Obtains a node's first view: from the cluster file, from a node of the cluster that it joins, or
-//! by creating one when it bootstraps a cluster. Later starts continue from the stored log.
+//! by creating one when it founds a cluster. Later starts continue from the stored log.
 
+use super::founding::{self, Notice};
 use crate::cluster_file::{ClusterFile, MemberEntry};
 use crate::config::Config;
 use crate::error::ServerError;
@@ -42,6 +43,8 @@ pub(crate) enum FirstView {
     Join(ClusterId),
     /// Of nobody but this server, in the cluster whose certificate it has.
     Bootstrap(ClusterId),
+    /// The view that the `peers` have, or else one of all of them.
+    Peers(ClusterId),
 }
 
 impl FirstView {
@@ -54,6 +57,7 @@ impl FirstView {
         let cluster = tls::cluster_of(&config.tls_files()).map_err(ServerError::Tls)?;
         Ok(match config.bootstrap {
             true => Self::Bootstrap(cluster),
+            false if !config.peers.is_empty() => Self::Peers(cluster),
             false => Self::Join(cluster),
         })
     }
@@ -61,7 +65,7 @@ impl FirstView {
     pub(crate) fn cluster(&self) -> ClusterId {
         match self {
             Self::File(view, ..) => view.cluster,
-            Self::Join(cluster) | Self::Bootstrap(cluster) => *cluster,
+            Self::Join(cluster) | Self::Bootstrap(cluster) | Self::Peers(cluster) => *cluster,
         }
     }
 
@@ -69,14 +73,21 @@ impl FirstView {
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             Self::File(_, _, Some(level_max)) => SUPPORTED.min(*level_max),
-            Self::File(_, _, None) | Self::Join(_) | Self::Bootstrap(_) => SUPPORTED,
+            Self::File(_, _, None) | Self::Join(_) | Self::Bootstrap(_) | Self::Peers(_) => {
+                SUPPORTED
+            }
         }
     }
 
-    /// Whether it tells others of this server's id, so that the member may have had other data
-    /// than is in a new folder. An id that is drawn with the folder has had none.
-    pub(crate) fn names_others(&self) -> bool {
-        matches!(self, Self::File(view, ..) if view.members.len() > 1)
+    /// Whether a node with a new directory serves only once half of the others have answered it.
+    /// Under an id from a cluster file, it may have had other data. As a founder, it may be the
+    /// only node with the view, and another cluster would be founded if it lost its disk.
+    pub(crate) fn needs_witnesses(&self) -> bool {
+        match self {
+            Self::File(view, ..) => view.members.len() > 1,
+            Self::Peers(_) => true,
+            Self::Join(_) | Self::Bootstrap(_) => false,
+        }
     }
 
     /// The member whose data folder it is.
@@ -86,7 +97,7 @@ impl FirstView {
     pub(crate) fn claim(&self) -> Result<Claim, ServerError> {
         Ok(match self {
             Self::File(_, node, _) => Claim::Is(*node),
-            Self::Join(_) | Self::Bootstrap(_) => {
+            Self::Join(_) | Self::Bootstrap(_) | Self::Peers(_) => {
                 let [a, b, c, d, e, f, g, h, ..] = random::bytes()?;
                 Claim::New(NodeId(u64::from_be_bytes([a, b, c, d, e, f, g, h])))
             }
@@ -97,7 +108,7 @@ impl FirstView {
     pub(crate) fn of_file(self) -> Option<View> {
         match self {
             Self::File(view, ..) => Some(*view),
-            Self::Join(_) | Self::Bootstrap(_) => None,
+            Self::Join(_) | Self::Bootstrap(_) | Self::Peers(_) => None,
         }
     }
 
@@ -111,10 +122,14 @@ impl FirstView {
         config: &Config,
         node: NodeId,
         tls: &Tls,
+        notice: &Notice,
     ) -> Result<(View, Batch), ServerError> {
         let view = match self {
             Self::File(view, ..) => *view,
             Self::Join(cluster) => return join(cluster, &config.join, tls).await,
+            Self::Peers(cluster) => {
+                return founding::first_view(cluster, config, node, tls, notice).await;
+            }
             Self::Bootstrap(cluster) => bootstrap(cluster, config, node)?,
         };
         Ok((view, Batch::new()))
@@ -143,21 +158,35 @@ fn of_file(config: &Config) -> Result<FirstView, ServerError> {
     Ok(FirstView::File(Box::new(view), member.id, level_max))
 }
 
-/// A view of this server alone. Its seed is drawn, so that no two clusters place keys alike.
+/// A view of this server alone.
 fn bootstrap(cluster: ClusterId, config: &Config, node: NodeId) -> Result<View, ServerError> {
-    let member = MemberEntry {
+    create(cluster, config, vec![member(config, node)], SUPPORTED)
+}
+
+/// This node as a founder.
+pub(super) fn member(config: &Config, node: NodeId) -> MemberEntry {
+    MemberEntry {
         id: node,
         address: config.advertised().to_owned(),
         capacity: config.capacity,
         zone: config.zone.clone(),
         region: config.region.clone(),
-    };
-    let mut file = ClusterFile::new(cluster, NAME, vec![member]);
+    }
+}
+
+/// The first view of a new cluster. Its seed is drawn, so that no two clusters place keys alike.
+pub(super) fn create(
+    cluster: ClusterId,
+    config: &Config,
+    members: Vec<MemberEntry>,
+    feature_level: u32,
+) -> Result<View, ServerError> {
+    let mut file = ClusterFile::new(cluster, NAME, members);
     file.seed = random::spread() >> 1;
     file.value_bytes_max = config.value_bytes_max.unwrap_or(file.value_bytes_max);
     let mut view = file.view().map_err(ServerError::Config)?;
     // No other node computes this view, so it needs no epoch to reach its level.
-    view.tip.features.set_level(SUPPORTED);
+    view.tip.features.set_level(feature_level);
     Ok(annulet_ring::metadata::begin(view))
 }
 
@@ -186,7 +215,7 @@ async fn join(
 
 /// What the first server gives that can, or what is wrong with each. The next one is asked as soon
 /// as one fails or is slow.
-async fn first_given(
+pub(super) async fn first_given(
     cluster: ClusterId,
     seeds: &[String],
     tls: &Tls,
@@ -232,7 +261,10 @@ async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Ba
         ));
     }
     let mut records = Vec::new();
-    if let Err(why) = records_before(&view, &mut link, &mut records).await {
+    // A founder would not answer for its log until other founders have the first view.
+    if view.epoch > 1
+        && let Err(why) = records_before(&view, &mut link, &mut records).await
+    {
         // They only help who is asked again for a change of long ago.
         tracing::info!(%why, "failed to fetch all earlier epochs");
     }

@@ -39,6 +39,10 @@ pub(crate) struct JoinRequest {
     /// Names the change that admits it, at every start the same.
     change: ChangeId,
     replaces: Option<NodeId>,
+    /// Whether it has `peers`, and so replaces any member at its address when it joins.
+    takes_address: bool,
+    /// See [`Identity::predecessor`].
+    predecessor: Option<NodeId>,
     /// Whether it was a member under the view that was stored when it started.
     was_member: bool,
 }
@@ -61,9 +65,36 @@ impl Membership {
             member,
             change: ChangeId(identity.incarnation.0),
             replaces: config.replace,
+            takes_address: !config.peers.is_empty(),
+            predecessor: identity.predecessor,
             was_member: stored.member(identity.node).is_some(),
         })
     }
+
+    /// Whether the node is configured with `peers`.
+    pub(crate) fn has_peers(&self) -> bool {
+        matches!(self, Self::Joins(wish) if wish.takes_address)
+    }
+}
+
+impl JoinRequest {
+    /// The member that its join names as replaced.
+    fn replaced(&self, view: &View) -> Option<NodeId> {
+        let there = predecessor(view, self.member.id, &self.member.address);
+        there.filter(|_| self.takes_address).or(self.replaces)
+    }
+}
+
+/// The member whose address a node takes by joining, preferably one that is not leaving yet.
+pub(crate) fn predecessor(view: &View, node: NodeId, address: &str) -> Option<NodeId> {
+    let there = view
+        .members
+        .iter()
+        .filter(|member| member.address == address);
+    let first = there.min_by_key(|member| member.state.is_to_go());
+    first
+        .map(|member| member.id)
+        .filter(|_| view.member(node).is_none())
 }
 
 /// What is to be done next.
@@ -89,17 +120,24 @@ fn is_at(id: NodeId, address: &str) -> SetMember {
 /// What a view lacks of what a server is to be in it.
 fn next(view: &View, wish: &JoinRequest) -> Next {
     let Some(member) = view.member(wish.member.id) else {
-        return Next::Join;
+        // Only the recorded predecessor is remembered after the join, so any other member at this
+        // address leaves first. There is one if a replacement lost its disk as well.
+        let other = view.members.iter().find(|other| {
+            let is_there = other.address == wish.member.address && !other.state.is_to_go();
+            wish.takes_address && is_there && Some(other.id) != wish.predecessor
+        });
+        return other.map_or(Next::Join, |other| {
+            Next::Replace(LeaveMember { id: other.id })
+        });
     };
     if member.address != wish.member.address {
         return Next::Move(is_at(member.id, &wish.member.address));
     }
-    let replaced = wish.replaces.and_then(|id| view.member(id));
-    match (member.state, replaced) {
+    let replaced = wish.predecessor.into_iter().chain(wish.replaces);
+    let mut replaced = replaced.filter_map(|id| view.member(id));
+    match (member.state, replaced.find(|old| !old.state.is_to_go())) {
         (MemberState::Joining, _) => Next::Wait,
-        (MemberState::Active, Some(old)) if !old.state.is_to_go() => {
-            Next::Replace(LeaveMember { id: old.id })
-        }
+        (MemberState::Active, Some(old)) => Next::Replace(LeaveMember { id: old.id }),
         (MemberState::Active | MemberState::Leaving | MemberState::Lost, _) => Next::Nothing,
     }
 }
@@ -187,7 +225,12 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
                 tokio::time::sleep(AGAIN).await;
             }
             Err(NotMade::Unavailable { why, .. }) => {
-                tracing::warn!(why, ?next, "membership change could not be decided");
+                tracing::warn!(
+                    why,
+                    ?next,
+                    "membership change could not be decided; if a majority of the metadata voters \
+                     is permanently lost, run `annulet cluster recover`"
+                );
                 tokio::time::sleep(AGAIN).await;
             }
         }
@@ -195,7 +238,8 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
 }
 
 async fn join(state: &Arc<State>, wish: &JoinRequest) -> Result<(), NotMade> {
-    let own = |view: &View| metadata::propose_join(view, wish.change, &wish.member, wish.replaces);
+    let own =
+        |view: &View| metadata::propose_join(view, wish.change, &wish.member, wish.replaced(view));
     propose::make(state, wish.change, own).await.map(drop)
 }
 
@@ -281,6 +325,8 @@ mod tests {
             },
             change: ChangeId::default(),
             replaces: None,
+            takes_address: false,
+            predecessor: None,
             was_member: false,
         }
     }
@@ -307,6 +353,35 @@ mod tests {
             ..SetMember::default()
         };
         assert_eq!(next(&view, &wish), Next::Move(moved));
+    }
+
+    #[test]
+    fn a_node_with_peers_replaces_the_members_that_had_its_address() {
+        let mut view = view();
+        let mut wish = wish(&view, 9);
+        wish.takes_address = true;
+        wish.predecessor = predecessor(&view, NodeId(9), &wish.member.address);
+        let leave = |id| Next::Replace(LeaveMember { id: NodeId(id) });
+        assert_eq!(next(&view, &wish), Next::Join);
+        assert_eq!(wish.replaced(&view), Some(NodeId(1)));
+        view.members[1].address = wish.member.address.clone();
+        assert_eq!(next(&view, &wish), leave(2));
+        view.members[1].state = MemberState::Leaving;
+        assert_eq!(next(&view, &wish), Next::Join);
+        assert!(metadata::taken_by(&view, &wish.member, wish.replaced(&view)).is_none());
+        view.members[2].address = wish.member.address.clone();
+        wish.member.id = NodeId(3);
+        assert_eq!(next(&view, &wish), leave(1));
+    }
+
+    #[test]
+    fn a_member_that_moves_to_the_address_of_another_does_not_replace_it() {
+        let mut view = view();
+        let mut wish = wish(&view, 2);
+        wish.takes_address = true;
+        view.members[1].address = wish.member.address.clone();
+        assert_eq!(predecessor(&view, NodeId(2), &wish.member.address), None);
+        assert_eq!(next(&view, &wish), Next::Nothing);
     }
 
     #[test]

@@ -84,9 +84,31 @@ fn sought_instead(view: &View, own: NodeId, theirs: &Hello) -> Option<NodeId> {
     sought.filter(|sought| is_alone && has_gone_on && *sought != own)
 }
 
+/// The member that a node of an older cluster expects at this address, if this node has just
+/// founded a cluster. All of its `peers` had lost their data, but that
+/// node, which is not on the list, had not.
+fn sought_by_stranger(view: &View, theirs: &Hello) -> Option<NodeId> {
+    let is_stranger = |node: &NodeId| view.member(*node).is_none();
+    let is_older = view.ordinal() == 1 && theirs.point().ordinal() > 1;
+    let sought = theirs.known.map(|known| known.node);
+    sought.filter(|sought| is_older && is_stranger(sought) && is_stranger(&theirs.node))
+}
+
 /// Whether a member knows this server's own member by other data than is here, or another one in
 /// its place: then it ends.
 fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
+    if state.membership.has_peers()
+        && let Some(sought) = sought_by_stranger(&state.view(), theirs)
+    {
+        let why = format!(
+            "it founded a new cluster, but node {} of an existing cluster has node {sought} at \
+             its address. If its disk was lost, move the data directory away, add the address of \
+             a surviving node to `peers`, and start it again. If the existing cluster was \
+             abandoned, stop its nodes, then start this node again",
+            theirs.node
+        );
+        return refuse(state, why);
+    }
     if let Some(sought) = sought_instead(&state.view(), state.node, theirs) {
         let why = format!(
             "it bootstrapped a new cluster, but an existing cluster has node {sought} at its \
@@ -95,9 +117,7 @@ fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
              was abandoned, stop its node {}, then start this node again",
             theirs.node
         );
-        tracing::error!(why, "this node must not serve requests");
-        end(state, Ended::Refused(why.clone()), why);
-        return Err(Failed);
+        return refuse(state, why);
     }
     let own = state.known.of(state.node);
     let objection = theirs
@@ -111,6 +131,12 @@ fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
     tracing::error!(%why, by, "this node's data was lost or rolled back; it must not serve \
                                requests");
     end(state, Ended::Lost { why, by }, why.to_string());
+    Err(Failed)
+}
+
+fn refuse(state: &State, why: String) -> Result<(), Failed> {
+    tracing::error!(why, "this node must not serve requests");
+    end(state, Ended::Refused(why.clone()), why);
     Err(Failed)
 }
 

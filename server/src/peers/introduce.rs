@@ -47,8 +47,8 @@ async fn wait(state: &Arc<State>, tls: &Arc<Tls>) {
     while round(state, tls).await.is_none() {
         if !told {
             tracing::info!(
-                "this node has no data yet, and will serve once half of the other nodes confirm \
-                 that it never had any; start them too"
+                "this node has no data yet, and will serve once half of the other nodes have \
+                 answered it; start them too"
             );
             told = true;
         }

@@ -187,6 +187,18 @@ impl Link {
         self.ask(Method::GET, path, Bytes::new(), most).await?
     }
 
+    /// As [`Self::get`], but `None` if the peer answers with an error status.
+    ///
+    /// # Errors
+    /// If no answer comes.
+    pub(crate) async fn get_unless_refused(
+        &mut self,
+        path: &str,
+        most: usize,
+    ) -> Result<Option<Bytes>, String> {
+        Ok(self.ask(Method::GET, path, Bytes::new(), most).await?.ok())
+    }
+
     /// Fails if no answer comes.
     async fn ask(
         &mut self,

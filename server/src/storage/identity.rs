@@ -48,6 +48,9 @@ pub struct Identity {
     /// Whether a server has started on it and has not yet made its final sync.
     #[serde(default)]
     pub running: bool,
+    /// The member that had this node's address when it first got a view, and that it replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessor: Option<NodeId>,
     /// Why the store may lack writes, until the server has recorded that in the store.
     #[serde(default, flatten)]
     pub suspicion: Suspicion,
@@ -140,6 +143,7 @@ impl Folder {
                     start: owner.start,
                     born_ms: None,
                     running: false,
+                    predecessor: None,
                     suspicion: Suspicion::default(),
                 };
                 write(path, &identity).map_err(io)?;
@@ -196,6 +200,15 @@ impl Folder {
         }
         self.identity.format = FORMAT;
         self.identity.suspicion.torn_tail |= torn_tail;
+        self.save()
+    }
+
+    /// Records the member that this node replaces.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn set_predecessor(&mut self, predecessor: Option<NodeId>) -> Result<(), FolderError> {
+        self.identity.predecessor = predecessor;
         self.save()
     }
 

@@ -12,6 +12,7 @@ mod lost_data;
 mod members;
 mod metadata;
 mod space;
+mod starting;
 mod storage;
 mod support;
 mod wal;

@@ -32,6 +32,8 @@ pub(crate) struct StatusArgs {
         value_parser = units::duration
     )]
     watch: Option<Duration>,
+    #[command(flatten)]
+    pub(super) until: super::wait::WaitArgs,
 }
 
 /// Most moves that are listed for people.
@@ -65,7 +67,7 @@ pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Resul
     }
 }
 
-async fn show(client: &Client, json: bool) -> Result<(), Failure> {
+pub(super) async fn show(client: &Client, json: bool) -> Result<(), Failure> {
     let (members, repairs, features) = ask(client).await;
     let view = client.view();
     let progress = Progress::of(&view, &members);

@@ -2,6 +2,7 @@
 
 use super::layout::Node;
 use crate::failure::Failure;
+use annulet_server::config::environment::PREFIX;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -47,7 +48,14 @@ impl Server {
         let failed = |why: String| Failure::failed(format!("cannot start node {number}: {why}"));
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
         let log_file = File::create(&log).map_err(|error| Failure::unwritable(&log, &error))?;
-        let mut child = Command::new(program)
+        let mut command = Command::new(program);
+        // Settings that are meant for another server would override those of every node here.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
+                command.env_remove(name);
+            }
+        }
+        let mut child = command
             .args(["serve", "--exit-with-stdin", "--config"])
             .arg(&config)
             .stdin(Stdio::piped())

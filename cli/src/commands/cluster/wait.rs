@@ -1,0 +1,145 @@
+//! `annulet cluster status --wait`: waits until the cluster is healthy and balanced.
+
+use super::status::{self, counted, listed};
+use crate::args::Common;
+use crate::failure::{Exit, Failure};
+use crate::{clock, connect, output, units};
+use annulet::admin::{MemberState, MemberStatus, Progress, View};
+use annulet::{Client, Error, ErrorKind};
+use clap::Args;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+#[derive(Args, Debug)]
+pub(crate) struct WaitArgs {
+    /// First wait until every node is up, none is joining, leaving or recovering, and no rebalance
+    /// is pending. The nodes do not have to be running yet
+    #[arg(long, conflicts_with = "watch")]
+    pub(super) wait: bool,
+    /// With --wait: also wait until the cluster has at least this many nodes
+    #[arg(long, value_name = "N", requires = "wait")]
+    nodes: Option<usize>,
+    /// With --wait: fail after this time, such as 90s or 10m [default: no limit]
+    #[arg(long, value_name = "D", requires = "wait", value_parser = units::duration)]
+    timeout: Option<Duration>,
+}
+
+pub(super) async fn run(args: &WaitArgs, common: &Common) -> Result<Exit, Failure> {
+    let mut why = String::from("no node has answered");
+    let limit = args.timeout.unwrap_or(Duration::MAX);
+    let Ok(client) = timeout(limit, wait(args, common, &mut why)).await else {
+        let limit = humantime::format_duration(limit);
+        let why = format!("the cluster is not healthy and balanced after {limit}: {why}");
+        return Err(Failure::from(Error::new(ErrorKind::Timeout, why))
+            .advise("see `annulet cluster status` and the logs of the nodes, or raise --timeout"));
+    };
+    let client = client?;
+    let shown = status::show(&client, common.json).await;
+    client.close().await;
+    shown.map(|()| Exit::Done)
+}
+
+/// Returns a client of the healthy cluster. Until then, `why` holds the latest reason to wait.
+async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Client, Failure> {
+    annulet_server::raise_open_files();
+    let options = connect::options(common)?;
+    let mut noted = (String::new(), None);
+    let mut note = |reason: String| {
+        let is_due = noted.1.is_none_or(|at| clock::now() - at >= NOTE_EVERY);
+        if !common.json && is_due && reason != noted.0 {
+            output::note(&format!("waiting: {reason}"));
+            noted = (reason.clone(), Some(clock::now()));
+        }
+        *why = reason;
+    };
+    let client = loop {
+        match options.clone().connect().await {
+            Ok(client) => break client,
+            Err(error) => note(transient(error)?),
+        }
+        sleep(PAUSE).await;
+    };
+    loop {
+        match obstacle(&client, args.nodes.unwrap_or(1)).await {
+            Ok(None) => return Ok(client),
+            Ok(Some(reason)) => note(reason),
+            Err(error) => note(transient(error)?),
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// The message of an error that waiting can cure.
+fn transient(error: Error) -> Result<String, Failure> {
+    match error.kind() {
+        ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Overloaded => {
+            Ok(error.message().to_owned())
+        }
+        _ => Err(error.into()),
+    }
+}
+
+/// The first reason why the cluster is not healthy and balanced.
+async fn obstacle(client: &Client, nodes: usize) -> Result<Option<String>, Error> {
+    let before = client.newest_view().await?;
+    let members = client.members().await;
+    let view = client.view();
+    let unwell = members.iter().filter(|member| member.state != "up");
+    let unwell = unwell.map(|member| format!("{} is {}", member.address, member.state));
+    let progress = Progress::of(&view, &members);
+    let found = membership_obstacle(&view, nodes)
+        .or_else(|| some_of(unwell))
+        .or_else(|| (!progress.is_still()).then(|| rebalancing(&progress, &members)))
+        .or_else(|| (view.point() != before.point()).then(|| "the cluster is changing".into()));
+    if found.is_some() {
+        return Ok(found);
+    }
+    let repairs = client.repair_status().await;
+    let recovering = repairs.members.iter().filter(|member| {
+        let report = member.report.as_ref();
+        report.is_ok_and(|report| report.recovering_ranges > 0)
+    });
+    Ok(some_of(
+        recovering.map(|member| format!("{} is recovering", member.address)),
+    ))
+}
+
+fn membership_obstacle(view: &View, nodes: usize) -> Option<String> {
+    let changing = view
+        .members
+        .iter()
+        .filter(|member| member.state != MemberState::Active);
+    let changing = changing.map(|member| {
+        format!(
+            "node {} ({}) is {}",
+            member.id,
+            member.address,
+            member.state.as_str()
+        )
+    });
+    let count = view.members.len();
+    some_of(changing).or_else(|| {
+        let has = counted(count as u64, "node");
+        (count < nodes).then(|| format!("the cluster has {has}, not {nodes}"))
+    })
+}
+
+/// What is left to move, and the warnings of nodes, such as a filling disk, that can block it.
+fn rebalancing(progress: &Progress, members: &[MemberStatus]) -> String {
+    let left = status::still_to_do(progress);
+    let warnings = members.iter().filter_map(|member| {
+        let warning = member.error.as_ref()?;
+        Some(format!("{}: {warning}", member.address))
+    });
+    some_of(warnings).map_or(left.clone(), |warnings| format!("{left}; {warnings}"))
+}
+
+fn some_of(reasons: impl Iterator<Item = String>) -> Option<String> {
+    let reasons: Vec<_> = reasons.collect();
+    (!reasons.is_empty()).then(|| listed(&reasons))
+}
+
+/// The pause between two checks.
+const PAUSE: Duration = Duration::from_millis(300);
+/// The shortest time between two notes.
+const NOTE_EVERY: Duration = Duration::from_secs(2);

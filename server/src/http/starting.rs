@@ -1,0 +1,163 @@
+//! Answers on the port of a node with `peers` until the node serves: while it replays its log,
+//! migrates its store, or waits to join or found the cluster.
+//!
+//! It has its own thread, so that health checks pass while the node's threads wait for the disk.
+
+use super::accept::{ACCEPT_AGAIN, HEADER_BYTES_MAX, STRANGER_STREAMS};
+use super::respond::{self, Refused, Response, plain, refusal};
+use super::{Endpoint, admit, handshake};
+use crate::metadata::founding::{self, Notice};
+use crate::tls::role::{Caller, Role};
+use crate::tls::{ALPN_H2, Tls};
+use annulet_protocol::ids::ClusterId;
+use annulet_protocol::message::FailureKind;
+use http::{Method, Request, StatusCode};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+/// The thread that answers. Dropping this value stops it.
+pub(crate) struct Starting {
+    stop: oneshot::Sender<()>,
+    returned: oneshot::Receiver<io::Result<std::net::TcpListener>>,
+}
+
+/// What the answers depend on.
+struct Context {
+    cluster: ClusterId,
+    tls: Arc<Tls>,
+    notice: Arc<Notice>,
+}
+
+impl Starting {
+    /// # Errors
+    /// If the system provides no thread.
+    pub(crate) fn serve(
+        listener: TcpListener,
+        cluster: ClusterId,
+        tls: Arc<Tls>,
+        notice: Arc<Notice>,
+    ) -> io::Result<Self> {
+        let listener = listener.into_std()?;
+        let context = Arc::new(Context {
+            cluster,
+            tls,
+            notice,
+        });
+        let (stop, stopped) = oneshot::channel();
+        let (give_back, returned) = oneshot::channel();
+        let serve = move || {
+            let mut runtime = tokio::runtime::Builder::new_current_thread();
+            runtime.enable_all().build()?.block_on(async {
+                let listener = TcpListener::from_std(listener)?;
+                tokio::select! {
+                    _ = stopped => {}
+                    () = accept(&listener, &context) => {}
+                }
+                listener.into_std()
+            })
+        };
+        let thread = std::thread::Builder::new().name("starting".to_owned());
+        // Nobody takes the listener back if the node failed to start.
+        thread.spawn(move || drop(give_back.send(serve())))?;
+        Ok(Self { stop, returned })
+    }
+
+    /// Closes the open connections and returns the listener. New connections wait in its backlog.
+    ///
+    /// # Errors
+    /// If the thread failed.
+    pub(crate) async fn finish(self) -> io::Result<TcpListener> {
+        drop(self.stop);
+        TcpListener::from_std(self.returned.await.map_err(io::Error::other)??)
+    }
+}
+
+async fn accept(listener: &TcpListener, context: &Arc<Context>) {
+    let mut open = VecDeque::<JoinHandle<_>>::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            sleep(ACCEPT_AGAIN).await;
+            continue;
+        };
+        open.retain(|connection| !connection.is_finished());
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = open.pop_front()
+        {
+            oldest.abort();
+        }
+        let served = timeout(CONNECTION_TIME_MAX, connection(stream, Arc::clone(context)));
+        open.push_back(tokio::spawn(super::IN_REQUEST.scope((), served)));
+    }
+}
+
+async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> {
+    let stream = handshake::perform(stream, Arc::clone(&context.tls)).await?;
+    let (_, session) = stream.get_ref();
+    let caller = Caller::of(session.peer_certificates(), context.cluster);
+    let is_h2 = session.alpn_protocol() == Some(ALPN_H2);
+    let service = service_fn(|request: Request<Incoming>| {
+        let response = answer(&context.notice, &caller, &request);
+        let response = response.unwrap_or_else(Refused::into_response);
+        let response = respond::to_method(request.method(), response);
+        std::future::ready(Ok::<_, Infallible>(response.map(Full::new)))
+    });
+    let io = TokioIo::new(stream);
+    let served = if is_h2 {
+        let mut settings = http2::Builder::new(TokioExecutor::new());
+        settings.max_concurrent_streams(STRANGER_STREAMS);
+        settings.max_header_list_size(HEADER_BYTES_MAX);
+        settings.serve_connection(io, service).await
+    } else {
+        let mut settings = http1::Builder::new();
+        settings.half_close(true);
+        settings.max_buf_size(HEADER_BYTES_MAX as usize);
+        settings.serve_connection(io, service).await
+    };
+    served.map_err(io::Error::other)
+}
+
+fn answer(
+    notice: &Notice,
+    caller: &Caller,
+    request: &Request<Incoming>,
+) -> Result<Response, Refused> {
+    let unavailable = |why: String| {
+        refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            FailureKind::Unavailable,
+            why,
+        )
+    };
+    let path = request.uri().path();
+    if path == founding::PATH && request.method() == Method::GET {
+        admit(caller, &[Role::Peer])?;
+        let text = toml::to_string(&notice.standing());
+        let text = text.map_err(|error| unavailable(error.to_string()))?;
+        return Ok(respond::of(StatusCode::OK, "application/toml", text.into()));
+    }
+    match Endpoint::at(path) {
+        Some(Endpoint::Health) => return Ok(plain(StatusCode::OK, "ok\n")),
+        Some(Endpoint::Ready) => return Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n")),
+        Some(Endpoint::Hello) if super::is_peer(caller) => notice.note_heartbeat(),
+        _ => {}
+    }
+    let why = "this node is starting; its log shows what it is waiting for";
+    Err(unavailable(why.into()))
+}
+
+/// At this many connections, the oldest is closed to admit a new one.
+const CONNECTIONS_MAX: usize = 256;
+/// Every answer is immediate, so no caller needs a connection for longer.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);

@@ -1,0 +1,145 @@
+//! Obtains the first view of a node that has `peers` and no data: it joins the cluster that its
+//! peers run, or founds one with them. [`rules`] makes the decision; this module supplies timers
+//! and connections.
+
+pub(crate) mod rules;
+
+use super::first_view::{self, first_given};
+use crate::clock;
+use crate::config::Config;
+use crate::error::ServerError;
+use crate::peers::link::Link;
+use crate::tls::Tls;
+use annulet_protocol::features::SUPPORTED;
+use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::view::View;
+use annulet_replica::storage::Batch;
+use futures_util::future::join_all;
+use rules::{Answer, Candidate, Decision, Founding, Standing};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// The route at which a starting node reports its [`Standing`]. A running node does not have it.
+pub(crate) const PATH: &str = "/v1/peer/founding";
+
+/// What a starting node tells its peers.
+#[derive(Debug, Default)]
+pub(crate) struct Notice {
+    standing: Mutex<Standing>,
+    /// When a member of a cluster last sent a heartbeat to this address.
+    greeted: Mutex<Option<Instant>>,
+}
+
+impl Notice {
+    pub(crate) fn standing(&self) -> Standing {
+        let mut standing = lock(&self.standing).clone();
+        if let Standing::Empty(candidate) = &mut standing {
+            let greeted = *lock(&self.greeted);
+            candidate.is_sought = greeted.is_some_and(|at| clock::since(at) < HEARTBEAT_KEPT);
+        }
+        standing
+    }
+
+    pub(crate) fn note_heartbeat(&self) {
+        *lock(&self.greeted) = Some(clock::now());
+    }
+
+    fn set(&self, standing: Standing) {
+        *lock(&self.standing) = standing;
+    }
+}
+
+/// Waits without limit until this node can join or found the cluster. Returns its first view, and
+/// the records of the epochs before that view.
+///
+/// # Errors
+/// If the settings of the founders do not form a valid view.
+pub(super) async fn first_view(
+    cluster: ClusterId,
+    config: &Config,
+    node: NodeId,
+    tls: &Tls,
+    notice: &Notice,
+) -> Result<(View, Batch), ServerError> {
+    let own = candidate(config, node);
+    let mut founding = Founding::new(own.clone());
+    let (started, mut logged) = (clock::now(), None);
+    loop {
+        notice.set(Standing::Empty(own.clone()));
+        let addresses = founding.addresses();
+        let asked = addresses.iter().map(|address| ask(cluster, address, tls));
+        let answers = join_all(asked).await;
+        let why = match founding.handle_answers(addresses.into_iter().zip(answers).collect()) {
+            Decision::Confirm => continue,
+            Decision::Found { members, level } => {
+                notice.set(Standing::Starting);
+                tracing::info!(
+                    nodes = members.len(),
+                    "no peer has data; founding the cluster"
+                );
+                let view = first_view::create(cluster, config, members, level)?;
+                return Ok((view, Batch::new()));
+            }
+            Decision::Join(running) => {
+                // A node must not count as empty while a view may be on its way to it.
+                notice.set(Standing::Starting);
+                match first_given(cluster, &running, tls).await {
+                    Ok(given) => return Ok(given),
+                    Err(errors) => format!("cannot get the view from {}", errors.join("; ")),
+                }
+            }
+            Decision::Wait(why) => why,
+        };
+        notice.set(Standing::Empty(own.clone()));
+        let is_logged = |(last, at): &(String, Instant)| *last == why && clock::since(*at) < REMIND;
+        if !logged.as_ref().is_some_and(is_logged) {
+            tracing::info!(
+                why,
+                "this node has no data, and waits to join or found the cluster"
+            );
+            logged = Some((why, clock::now()));
+        }
+        sleep((clock::since(started) / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+fn candidate(config: &Config, node: NodeId) -> Candidate {
+    Candidate {
+        member: first_view::member(config, node),
+        peers: config.peers.iter().cloned().collect(),
+        value_bytes_max: config.value_bytes_max,
+        feature_level: SUPPORTED,
+        is_sought: false,
+    }
+}
+
+async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
+    let asked = async {
+        let mut link = Link::open(cluster, tls, address).await?;
+        let Some(body) = link.get_unless_refused(PATH, STANDING_BYTES_MAX).await? else {
+            return Ok(Answer::Running);
+        };
+        let standing = toml::from_slice(&body).map_err(|error| error.message().to_owned());
+        standing.map(Answer::Stands)
+    };
+    let answer = timeout(ASK, asked).await;
+    let answer = answer.unwrap_or_else(|_| Err("timed out".into()));
+    answer.unwrap_or_else(Answer::Unreachable)
+}
+
+/// Each value is replaced whole, so a poisoned lock is still good.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The time that a peer has to answer.
+const ASK: Duration = Duration::from_secs(3);
+/// The pause between two rounds grows from the first of these to the second.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The interval at which an unchanged reason for waiting is logged again.
+const REMIND: Duration = Duration::from_secs(30);
+/// How long a heartbeat prevents founding: three intervals at the default `limits.hello_ms`.
+const HEARTBEAT_KEPT: Duration = Duration::from_secs(15);
+const STANDING_BYTES_MAX: usize = 64 << 10;
