@@ -1,0 +1,71 @@
+"""The Compose file: its services run as local processes, with the bundles of `annulet init`."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+from containers import SMALL_DISK, Container, Engine, member_ids, wait_arguments
+from harness import ROOT, execute, wait_for
+
+
+def container(service, name, engine):
+    """A service, with a copy of its bundle that is valid for its address on loopback."""
+    (port,) = service["ports"]
+    limits = {f"ANNULET_SERVER_LIMITS_{key.upper()}": str(n) for key, n in SMALL_DISK.items()}
+    env = service["environment"] | limits
+    made = Container(f"{name}:{port['target']}", service["command"], env, {})
+    for volume in service["volumes"]:
+        made.mounts[volume["target"]] = engine.root / "mounts" / name / volume["type"]
+        if volume["type"] == "bind":
+            shutil.copytree(volume["source"], made.mounts[volume["target"]])
+    bundle, certs = made.mounts["/etc/annulet"], engine.root / "cluster/certs"
+    config = bundle / "server.toml"
+    config.write_text(engine.translate(made, config.read_text()))
+    engine.build.run("cert", "peer", name, "--host", "127.0.0.1", "--dir", certs)
+    for suffix in ["pem", "key"]:
+        shutil.copy(certs / f"{name}.{suffix}", bundle / f"node.{suffix}")
+    return made
+
+
+def test_the_services_start_restart_and_scale_out(current, tool, tmp_path: Path):
+    file = shutil.copy(ROOT / "deploy/compose/compose.yaml", tmp_path)
+
+    def services(*flags):
+        command = [tool("docker-compose"), "--file", file, *flags, "config", "--format", "json"]
+        return json.loads(execute(command).stdout)["services"]
+
+    first, every = services(), services("--profile", "scale-out")
+    version = current.run("--version").stdout.split()[1]
+    assert {service["image"] for service in every.values()} == {f"annulet:{version}"}
+    assert len({service["ports"][0]["published"] for service in every.values()}) == 4
+    current.run("init", *first, "--dir", tmp_path / "cluster")
+
+    with Engine(current, tmp_path, [f"{name}:7400" for name in every]) as engine:
+        profile = tmp_path / "cluster/admin.toml"
+        text = profile.read_text()
+        for inside, outside in engine.local.items():
+            text = text.replace(inside, outside)
+        profile.write_text(text)
+
+        def cli(*args):
+            return current.run(*args, profile=profile).stdout
+
+        nodes = [container(service, name, engine) for name, service in first.items()]
+        for node in reversed(nodes):
+            engine.start(node)
+        ids = member_ids(cli(*wait_arguments(3)))
+        cli("put", "k", "v")
+
+        for node, service in zip(nodes, first.values(), strict=True):
+            engine.stop(node, int(service["stop_grace_period"].removesuffix("s")))
+            assert cli("get", "k") == "v"
+            engine.start(node)
+            wait_for("readiness", lambda node=node: engine.get(node, "/readyz", 5) == 200)
+        assert member_ids(cli(*wait_arguments(3))) == ids
+
+        current.run("init", "--add", "kv-4", "--dir", tmp_path / "cluster")
+        engine.start(container(every["kv-4"], "kv-4", engine))
+        assert member_ids(cli(*wait_arguments(4))) > ids
+        assert cli("get", "k", "--level", "all") == "v"

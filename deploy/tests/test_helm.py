@@ -1,0 +1,225 @@
+"""The Helm chart: its manifests are validated, and its pods run as local processes."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from containers import SMALL_DISK, Container, Engine, member_ids, wait_arguments
+from harness import ROOT, execute, wait_for
+
+CHART = str(ROOT / "deploy/helm/annulet")
+DOMAIN = "annulet.shop.svc.cluster.local"
+EVERY_VALUE = {
+    "replicas": 70,
+    "image": {"repository": "registry.example.net/annulet", "tag": "1"},
+    "imagePullSecrets": [{"name": "registry"}],
+    "tlsSecret": "certificates",
+    "listenHost": "[::]",
+    "storage": {"className": "fast"},
+    "settings": {"cache_bytes": 1 << 30, "zone": 'a "b"', "limits": {"streams": 5}},
+    "extraEnv": [{"name": "RUST_LOG", "value": "debug"}],
+    "antiAffinity": "soft",
+    "topologySpreadConstraints": [
+        {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}
+    ],
+    "nodeSelector": {"disk": "ssd"},
+    "tolerations": [{"key": "storage", "operator": "Exists"}],
+    "podAnnotations": {"team": "shop"},
+}
+
+
+@pytest.fixture(scope="session")
+def yaml():
+    directory = ROOT / "target/deploy-tools/pyyaml-6.0.5"
+    if not directory.exists():
+        pip = [sys.executable, "-m", "pip", "install", "--target", str(directory)]
+        execute([*pip, "PyYAML==6.0.5"])
+    sys.path.append(str(directory))
+    return importlib.import_module("yaml")
+
+
+@pytest.fixture
+def render(tool, yaml, tmp_path):
+    """A function that lints the chart, and returns its validated manifests by kind."""
+
+    def render(values):
+        file, rendered = tmp_path / "values.json", tmp_path / "rendered.yaml"
+        file.write_text(json.dumps(values))
+        flags = [CHART, "--namespace", "shop", "--values", str(file)]
+        execute([tool("helm"), "lint", "--strict", *flags])
+        rendered.write_text(execute([tool("helm"), "template", "annulet", *flags]).stdout)
+        validated = execute([tool("kubernetes-validate"), "--strict", str(rendered)]).stdout
+        manifests = {one["kind"]: one for one in yaml.safe_load_all(rendered.read_text())}
+        assert validated.count("Validated") == len(manifests), validated
+        return manifests
+
+    return render
+
+
+def pod_spec(manifests):
+    return manifests["StatefulSet"]["spec"]["template"]["spec"]
+
+
+def test_the_manifests_are_valid_and_no_pod_waits_for_another(render, current):
+    manifests = render({})
+    stateful, service = manifests["StatefulSet"]["spec"], manifests["Service"]
+    assert stateful["podManagementPolicy"] == "Parallel"
+    assert stateful["serviceName"] == service["metadata"]["name"]
+    assert service["spec"]["clusterIP"] == "None"
+    assert service["spec"]["publishNotReadyAddresses"] is True
+    budget = manifests["PodDisruptionBudget"]["spec"]
+    assert budget["maxUnavailable"] == 1
+    for selector in [budget["selector"]["matchLabels"], service["spec"]["selector"]]:
+        assert selector.items() <= stateful["template"]["metadata"]["labels"].items()
+    version = current.run("--version").stdout.split()[1]
+    assert pod_spec(manifests)["containers"][0]["image"] == f"annulet:{version}"
+
+
+def test_every_value_renders(render):
+    manifests = render(EVERY_VALUE)
+    env = {one["name"]: one.get("value") for one in pod_spec(manifests)["containers"][0]["env"]}
+    assert env["ANNULET_SERVER_CACHE_BYTES"] == "1073741824"
+    assert env["ANNULET_SERVER_ZONE"] == 'a "b"'
+    assert env["ANNULET_SERVER_LIMITS_STREAMS"] == "5"
+    assert len(manifests["ConfigMap"]["data"]["ANNULET_SERVER_PEERS"].split(",")) == 64
+
+
+@pytest.mark.parametrize("value", ["settings.bootstrap=true", "replicas=0"])
+def test_an_unsafe_value_is_refused(tool, value):
+    done = execute([tool("helm"), "template", "annulet", CHART, "--set", value], code=1)
+    assert "schema" in done.stderr
+
+
+class Kubelet:
+    """Starts and probes the pods of the StatefulSet."""
+
+    def __init__(self, engine, manifests):
+        self.engine = engine
+        self.manifests = manifests
+        certs = engine.root / "certs"
+        engine.build.run("cert", "ca", "--dir", certs)
+        hosts = ["--host", f"*.{DOMAIN}", "--host", "127.0.0.1"]
+        engine.build.run("cert", "peer", "node", *hosts, "--dir", certs)
+        secret = engine.root / "annulet-tls"
+        secret.mkdir()
+        for key, file in {"ca.crt": "ca.pem", "tls.crt": "node.pem", "tls.key": "node.key"}.items():
+            shutil.copy(certs / file, secret / key)
+
+    def pod(self, number):
+        spec, name = pod_spec(self.manifests), f"annulet-{number}"
+        (container,) = spec["containers"]
+        config = self.manifests["ConfigMap"]
+        assert container["envFrom"] == [{"configMapRef": {"name": config["metadata"]["name"]}}]
+        env = dict(config["data"])
+        for variable in container["env"]:
+            if "valueFrom" in variable:
+                assert variable["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}
+            value = variable.get("value", name)
+            env[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: env[found[1]], value)
+        volumes = {one["name"]: one["secret"]["secretName"] for one in spec["volumes"]}
+        for claim in self.manifests["StatefulSet"]["spec"]["volumeClaimTemplates"]:
+            volumes[claim["metadata"]["name"]] = f"{claim['metadata']['name']}-{name}"
+        mounts = {
+            mount["mountPath"]: self.engine.root / volumes[mount["name"]]
+            for mount in container["volumeMounts"]
+        }
+        (port,) = container["ports"]
+        return Container(f"{name}.{DOMAIN}:{port['containerPort']}", container["args"], env, mounts)
+
+    def volume(self, number) -> Path:
+        return self.pod(number).mounts["/var/lib/annulet"]
+
+    def passes(self, number, kind):
+        (container,) = pod_spec(self.manifests)["containers"]
+        probe = container[kind]
+        request = probe["httpGet"]
+        assert (request["scheme"], request["port"]) == ("HTTPS", container["ports"][0]["name"])
+        return self.engine.get(self.pod(number), request["path"], probe["timeoutSeconds"]) == 200
+
+    def start(self, *numbers):
+        for number in numbers:
+            self.engine.start(self.pod(number))
+            wait_for("liveness", lambda number=number: self.passes(number, "livenessProbe"))
+
+    def await_ready(self, *numbers):
+        for number in numbers:
+            wait_for("readiness", lambda number=number: self.passes(number, "readinessProbe"))
+
+    def await_waiting(self, number):
+        log = self.engine.log(self.pod(number))
+        wait_for("a reason in the log", lambda: "is unreachable" in log.read_text())
+        assert self.passes(number, "livenessProbe")
+        assert not self.passes(number, "readinessProbe")
+
+    def exec(self, *args):
+        return self.engine.exec(self.pod(0), *args)
+
+
+@pytest.fixture
+def kubelet(current, render, tmp_path):
+    addresses = [f"annulet-{number}.{DOMAIN}:7400" for number in range(5)]
+    with Engine(current, tmp_path, addresses) as engine:
+        yield Kubelet(engine, render({"settings": {"limits": SMALL_DISK}}))
+
+
+def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, render):
+    engine = kubelet.engine
+    kubelet.start(1, 0)
+    kubelet.await_waiting(0)
+    kubelet.start(2)
+    kubelet.await_ready(0, 1, 2)
+    ids = member_ids(kubelet.exec(*wait_arguments(3)))
+    kubelet.exec("put", "k", "v")
+
+    grace_seconds = pod_spec(kubelet.manifests)["terminationGracePeriodSeconds"]
+    for number in [2, 1, 0]:
+        engine.stop(kubelet.pod(number), grace_seconds)
+        engine.exec(kubelet.pod((number + 1) % 3), "put", f"missed-by-{number}", "v")
+        kubelet.start(number)
+        kubelet.await_ready(number)
+    assert member_ids(kubelet.exec(*wait_arguments(3))) == ids
+
+    template = kubelet.manifests["StatefulSet"]["spec"]["template"]
+    kubelet.manifests = render({"replicas": 5, "settings": {"limits": SMALL_DISK}})
+    assert kubelet.manifests["StatefulSet"]["spec"]["template"] == template, "pods would restart"
+    kubelet.start(3, 4)
+    kubelet.await_ready(3, 4)
+    grown = member_ids(kubelet.exec(*wait_arguments(5)))
+    assert grown > ids
+
+    for number in range(5):
+        engine.kill(kubelet.pod(number))
+    shutil.rmtree(kubelet.volume(0))
+    engine.log(kubelet.pod(0)).unlink()
+    kubelet.start(0)
+    kubelet.await_waiting(0)
+    kubelet.start(1, 2, 3, 4)
+    kubelet.await_ready(*range(5))
+    replaced = member_ids(kubelet.exec(*wait_arguments(5)))
+    assert (len(replaced), len(replaced & grown)) == (5, 4)
+    for key in ["k", *(f"missed-by-{number}" for number in range(3))]:
+        assert kubelet.exec("get", key, "--level", "all") == "v"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="sets the CPU affinity")
+def test_a_pod_with_one_cpu_is_alive_while_it_opens_its_store(kubelet):
+    # Reading a FIFO blocks the node's only runtime thread, as a long migration does.
+    kubelet.volume(0).mkdir()
+    os.mkfifo(kubelet.volume(0) / "identity.toml")
+    cpus = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, {min(cpus)})
+    try:
+        kubelet.start(0)
+    finally:
+        os.sched_setaffinity(0, cpus)
+    with (kubelet.volume(0) / "identity.toml").open("w"):
+        assert kubelet.passes(0, "livenessProbe")
+        assert not kubelet.passes(0, "readinessProbe")
