@@ -172,6 +172,7 @@ mod tests {
         (all.advertise, all.cluster) = (Some("a:1".into()), Some("c.toml".into()));
         (all.cache_bytes, all.value_bytes_max) = (Some(7), Some(8));
         (all.replace, all.limits.open_files) = ("0000000000000001".parse().ok(), Some(9));
+        all.cluster_id = "1".repeat(32).parse().ok();
         let mut settings = Table::try_from(&all).unwrap();
         let limits = settings.remove("limits").unwrap();
         let limits = limits.as_table().unwrap().iter();
@@ -202,6 +203,15 @@ mod tests {
             let limits = config(&[("LIMITS_STOP_MS", "7"), ("LIMITS", table)]).limits;
             assert_eq!((limits.streams, limits.stop_ms), (5, 7));
         }
+    }
+
+    #[test]
+    fn an_array_of_tables_is_toml_text() {
+        let inline = config(&[("IDENTITY", "[{ dns = 'a', role = 'admin' }]")]);
+        let as_in_file = config(&[("IDENTITY", "[[identity]]\ndns = 'a'\nrole = 'admin'\n")]);
+        assert_eq!((inline.identity.len(), inline), (1, as_in_file));
+        let error = of(&[("IDENTITY", "[{ host = 'a' }]")]).unwrap_err();
+        assert!(error.contains("unknown field `host`"), "{error}");
     }
 
     #[test]

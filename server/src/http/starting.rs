@@ -105,7 +105,9 @@ async fn accept(listener: &TcpListener, context: &Arc<Context>) {
 async fn connection(stream: TcpStream, context: Arc<Context>) -> io::Result<()> {
     let stream = handshake::perform(stream, Arc::clone(&context.tls)).await?;
     let (_, session) = stream.get_ref();
-    let caller = Caller::of(session.peer_certificates(), context.cluster);
+    let caller = context
+        .tls
+        .identify(session.peer_certificates(), context.cluster);
     let is_h2 = session.alpn_protocol() == Some(ALPN_H2);
     let service = service_fn(|request: Request<Incoming>| {
         let response = answer(&context.notice, &caller, &request);
