@@ -127,6 +127,12 @@ pub(super) async fn recover(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
+    // A replacement that waits at a lost voter's address sends the client on to the next node.
+    if state.view().member(state.node).is_none() {
+        let why = "this node is not a member, so it cannot run a recovery";
+        let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
+        return Err(refusal(status, kind, why));
+    }
     // It goes on if the caller does not wait: members that are sealed need an end.
     let recovering = Arc::clone(state);
     let recovered = tokio::spawn(async move { recover::recover(&recovering, request).await });
