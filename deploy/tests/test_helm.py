@@ -58,7 +58,7 @@ def render(tool, yaml, tmp_path):
         rendered.write_text(execute([tool("helm"), "template", "annulet", *flags]).stdout)
         validated = execute([tool("kubernetes-validate"), "--strict", str(rendered)]).stdout
         manifests = {one["kind"]: one for one in yaml.safe_load_all(rendered.read_text())}
-        assert validated.count("Validated") == len(manifests), validated
+        assert validated.count("passed for resource") == len(manifests), validated
         return manifests
 
     return render

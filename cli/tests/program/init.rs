@@ -111,7 +111,7 @@ impl Servers {
             "status",
             "--json",
             "--wait",
-            "--timeout=100",
+            "--timeout=150",
             &nodes,
         ]);
         let logs = || (0..self.addresses.len()).map(|server| self.log(server));

@@ -66,8 +66,9 @@ fn two_servers_without_their_disks_wait_for_the_third_that_is_cut_off() {
     [0, 1]
         .iter()
         .for_each(|&server| servers.await_log(server, "next=Replace"));
+    let lost = format!("--accept-loss={},{}", ids[0], ids[1]);
     servers
-        .run(&["cluster", "recover", "--yes", "--accept-loss", &ids[0]])
+        .run(&["cluster", "recover", "--yes", &lost])
         .expect(0);
     servers.check_replaced(&[0, 1], &ids);
 }
