@@ -54,7 +54,7 @@ impl Servers {
             .command(&["serve", "--config", &self.configs[server]]);
         command.env(
             "ANNULET_SERVER_LIMITS",
-            "{ disk_ballast_bytes = 0, disk_soft_percent = 100, hello_ms = 500 }",
+            "{ disk_ballast_bytes = 0, disk_soft_percent = 100, hello_ms = 2000 }",
         );
         command.env("ANNULET_SERVER_LIMITS_DISK_RESERVE_BYTES", "16777216");
         command.stderr(File::create(self.place.path(&format!("{server}.log"))).unwrap());

@@ -52,12 +52,14 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
         }
         *why = reason;
     };
+    let started = clock::now();
+    let pause = || sleep(((clock::now() - started) / 10).clamp(PAUSE_MIN, PAUSE_MAX));
     let client = loop {
         match options.clone().connect().await {
             Ok(client) => break client,
             Err(error) => note(transient(error)?),
         }
-        sleep(PAUSE).await;
+        pause().await;
     };
     loop {
         match obstacle(&client, args.nodes.unwrap_or(1)).await {
@@ -65,7 +67,7 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
             Ok(Some(reason)) => note(reason),
             Err(error) => note(transient(error)?),
         }
-        sleep(PAUSE).await;
+        pause().await;
     }
 }
 
@@ -139,7 +141,9 @@ fn some_of(reasons: impl Iterator<Item = String>) -> Option<String> {
     (!reasons.is_empty()).then(|| listed(&reasons))
 }
 
-/// The pause between two checks.
-const PAUSE: Duration = Duration::from_millis(300);
+/// The pause between two checks grows from the first of these to the second, because each check
+/// connects to every node and plans the rebalance.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The shortest time between two notes.
 const NOTE_EVERY: Duration = Duration::from_secs(2);
