@@ -114,7 +114,7 @@ test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
 	        test test-adapters-python test-adapters-node test-doc test-swift test-semver \
-	        test-openapi test-deploy lint-doc || \
+	        test-openapi test-deploy test-packages lint-doc || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -185,12 +185,22 @@ test-semver: setup-rust ## The Rust API against the released one
 test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
+PACKAGE_TESTS := deploy/tests/packages
 .PHONY: test-deploy
 test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S3, with real tools
-	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest deploy
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest deploy \
+	    --ignore $(PACKAGE_TESTS)
+
+# The same packages as `make packages`, around the binaries of the tests.
+.PHONY: test-packages
+test-packages: export ANNULET_DIST := $(BUILT)/packages
+test-packages: setup built ## The packages, installs from git, and a new user's walk-through
+	PACKAGE_PROFILE=$(PROFILE) PREBUILT_CLI=$(BUILT)/annulet $(STAGE) $@-build scripts/packages.sh
+	$(STAGE) $@ scripts/python.sh run pytest $(PACKAGE_TESTS)
 
 .PHONY: test-swift
 test-swift: built ## The Swift package, against real servers
+	$(STAGE) $@-generated scripts/swift.sh check $(PROFILE)
 	$(STAGE) $@-build scripts/swift.sh install $(PROFILE)
 	SWIFT_PACKAGE=examples/swift/sessions $(STAGE) $@-example scripts/swift.sh build
 	$(STAGE) $@ $(SCENE) scripts/swift.sh test \
@@ -230,18 +240,20 @@ lint-format: setup-lint
 # libFuzzer need not be built: it is said to be elsewhere.
 lint-clippy: setup-lint rocksdb
 	CUSTOM_LIBFUZZER_PATH=elsewhere/libfuzzer.a $(STAGE) $@ cargo clippy --profile $(PROFILE) \
-	    --workspace --exclude annulet-bench-peers --lib --bins --tests --benches \
+	    --workspace --exclude annulet-bench-peers --lib --bins --tests --benches --examples \
 	    --all-features -- -D warnings
 lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := benchmarks bindings/python compat deploy examples
+PYTHON := benchmarks bindings/python compat deploy examples scripts/packages
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
 	$(STAGE) $@-types scripts/python.sh run mypy --config-file compat/pyproject.toml
 	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file benchmarks/pyproject.toml
+	MYPYPATH=compat $(STAGE) $@-packages scripts/python.sh run mypy --strict \
+	    scripts/packages $(PACKAGE_TESTS)/installs.py
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources
 # With private items: a module's text may name its internals, and those links are checked as well.
@@ -258,8 +270,10 @@ fmt: ## Format the code
 ##@ Build
 
 .PHONY: packages
-packages: setup rocksdb ## Build what users install into dist/, install it and use it
+packages: setup rocksdb ## Build the packages into dist/, then install and use each one
 	$(STAGE) $@ scripts/packages.sh
+	$(STAGE) $@-test scripts/python.sh run pytest $(PACKAGE_TESTS) \
+	    $(addprefix --ignore $(PACKAGE_TESTS)/,test_sources.py test_walkthrough.py)
 
 PREFIX ?= /usr/local
 .PHONY: install-swift-lib

@@ -12,7 +12,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 corpus=tests/corpus
 work=target/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
-program=$work/build/$host/checked/annulet-fuzz
+program=$work/build/$host/checked/examples/annulet-fuzz
 
 # With a folder of its own, since other flags would compile everything else anew; and for a named
 # system, so that the flags reach neither build scripts nor macros.
@@ -23,7 +23,8 @@ build() {
         flags+=("-Cllvm-args=-sanitizer-coverage-$option")
     done
     CARGO_INCREMENTAL=0 RUSTFLAGS="${flags[*]}" cargo build --quiet --profile checked \
-        --package annulet-fuzz --features libfuzzer --target "$host" --target-dir "$work/build"
+        --package annulet-fuzz --example annulet-fuzz --features libfuzzer \
+        --target "$host" --target-dir "$work/build"
 }
 
 # The decoders to take: one that is named, or all that have a folder.

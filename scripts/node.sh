@@ -18,7 +18,8 @@ prepare() { # folder
     printf '%s\n' "$wanted" >"$1/node_modules/.tools"
 }
 
-prepare "$package"
+# The native module needs no npm packages, so an install from git fetches none.
+[[ ${1:-} == install ]] || prepare "$package"
 export PATH=$package/node_modules/.bin:$PATH
 case "${1:-}" in
 install | copy)

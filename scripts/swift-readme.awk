@@ -1,5 +1,5 @@
 # Makes tests of what the README of the Swift package shows: of its program, and of all other parts,
-# one after the other, where a client is connected. Its `Package.swift` is what `packages.sh` uses.
+# one after the other, where a client is connected. The package tests use its `Package.swift`.
 
 /^```/ {
     begins = ($0 == "```swift")

@@ -32,8 +32,6 @@ build() { # slice rust-target...
 }
 
 cd "$root"
-# What the package calls is written from a library of this machine.
-scripts/swift.sh install release "$work/prefix"
 build macos aarch64-apple-darwin x86_64-apple-darwin
 build ios aarch64-apple-ios
 build ios-simulator aarch64-apple-ios-sim x86_64-apple-ios

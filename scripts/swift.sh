@@ -2,8 +2,10 @@
 # The Swift package, with a toolchain of its own where the machine has none.
 #
 #   scripts/swift.sh install PROFILE [PREFIX]
-#                        build the native library, write the code that calls it into the package,
-#                        and put the library where pkg-config finds it: below target/, or PREFIX
+#                        build the native library, and put it where pkg-config finds it: below
+#                        target/, or PREFIX
+#   scripts/swift.sh generate|check PROFILE
+#                        write the committed code that calls the library, or check that it is current
 #   scripts/swift.sh build|test|run ARGS...
 #                        run Swift's own command in the package's folder, or in SWIFT_PACKAGE's
 #
@@ -15,18 +17,15 @@ package=$root/bindings/swift
 target=${CARGO_TARGET_DIR:-$root/target}
 home=$target/swift
 
+output_of() { # profile
+    echo "$target/$([[ $1 == dev ]] && echo debug || echo "$1")"
+}
+
 install() { # profile prefix
-    local folder generator
+    local folder
     cd "$root"
     cargo build --locked --profile "$1" -p annulet-swift
-    folder=$target/$([[ $1 == dev ]] && echo debug || echo "$1")
-    # In a call of its own, so that the library is built without what only this needs.
-    cargo build --locked --profile "$1" -p annulet-swift-generator
-    generator=$folder/annulet-swift-generator
-    # The library's own description of what it exports is what the code is made of.
-    generate "$generator" "$folder/libannulet_swift.a" "$package/Sources/AnnuletCore" --swift-sources
-    generate "$generator" "$folder/libannulet_swift.a" "$package/Sources/annuletFFI" \
-        --headers --modulemap --module-name annuletFFI --modulemap-filename module.modulemap
+    folder=$(output_of "$1")
     # What the README shows is compiled and run with the other tests.
     awk -f "$root/scripts/swift-readme.awk" "$package/README.md" \
         >"$package/Tests/AnnuletTests/ReadmeTests.swift"
@@ -40,12 +39,20 @@ install() { # profile prefix
     rm -rf "$home"/*/*/*/*.xctest "$home"/*/*/*/{bench,sessions}
 }
 
-generate() { # generator library folder option...
-    local generator=$1 library=$2 folder=$3
-    shift 3
-    rm -rf "$folder"
-    mkdir -p "$folder"
-    "$generator" "$library" "$folder" "$@"
+# Writes the modules AnnuletCore and annuletFFI, from the library's description of its exports.
+generate() { # profile directory
+    local generator library
+    cd "$root"
+    cargo build --locked --profile "$1" -p annulet-swift
+    # In a call of its own, so that the library is built without what only this needs.
+    cargo build --locked --profile "$1" -p annulet-swift-generator
+    generator=$(output_of "$1")/annulet-swift-generator
+    library=$(output_of "$1")/libannulet_swift.a
+    rm -rf "$2/AnnuletCore" "$2/annuletFFI"
+    mkdir -p "$2/AnnuletCore" "$2/annuletFFI"
+    "$generator" "$library" "$2/AnnuletCore" --swift-sources
+    "$generator" "$library" "$2/annuletFFI" \
+        --headers --modulemap --module-name annuletFFI --modulemap-filename module.modulemap
 }
 
 describe() {
@@ -72,6 +79,18 @@ install)
     }
     install "$2" "$(cd "$prefix" && pwd)"
     ;;
+generate)
+    generate "$2" "$package/Sources"
+    ;;
+check)
+    generate "$2" "$home/generated"
+    for module in AnnuletCore annuletFFI; do
+        diff -ru "$package/Sources/$module" "$home/generated/$module" || {
+            echo "swift.sh: $module is out of date: run \`scripts/swift.sh generate $2\`" >&2
+            exit 1
+        }
+    done
+    ;;
 build | test | run)
     folder=$(cd "${SWIFT_PACKAGE:-$package}" && pwd -P)
     # A toolchain of its own sees these only. What was built may lie elsewhere, and the files of the
@@ -88,7 +107,7 @@ build | test | run)
         --configuration "${SWIFT_CONFIGURATION:-debug}" "$@"
     ;;
 *)
-    sed -n '2,11s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,12s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

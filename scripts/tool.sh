@@ -11,6 +11,7 @@ program=${1:-}
 case $program in
 buildah | chromium | lintian | prometheus) source=debian package=$program ;;
 promtool) source=debian package=prometheus ;;
+systemd-analyze) source=debian package=systemd ;;
 actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 minio) source=conda package=minio-server ;;

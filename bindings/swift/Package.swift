@@ -1,13 +1,20 @@
 // swift-tools-version:6.0
+import Foundation
 import PackageDescription
 
-// The native library is the client core, which is written in Rust. On Linux it is found by
-// pkg-config, on Apple's systems it comes as an XCFramework.
+// The native library is the Rust client. It comes from an XCFramework if the package has one, which
+// iOS requires, and otherwise from pkg-config.
+let framework = "annuletFFI.xcframework"
 #if os(Linux)
-    let native = Target.systemLibrary(name: "annuletFFI", pkgConfig: "annulet-swift")
+    let hasFramework = false
 #else
-    let native = Target.binaryTarget(name: "annuletFFI", path: "annuletFFI.xcframework")
+    let hasFramework = FileManager.default.fileExists(
+        atPath: Context.packageDirectory + "/" + framework)
 #endif
+let native: Target =
+    hasFramework
+    ? .binaryTarget(name: "annuletFFI", path: framework)
+    : .systemLibrary(name: "annuletFFI", pkgConfig: "annulet-swift")
 
 let package = Package(
     name: "annulet",

@@ -511,7 +511,7 @@ fn source_files() -> Vec<TextFile> {
     };
     tracked_files()
         .into_iter()
-        .filter(|file| is_source(&file.path))
+        .filter(|file| is_source(&file.path) && !file.path.starts_with(GENERATED_SWIFT))
         .collect()
 }
 
@@ -677,6 +677,7 @@ fn starts_dependency(line: &str) -> bool {
 
 const FILE_LINES_MAX: usize = 800;
 const LINE_COLUMNS_MAX: usize = 100;
+const GENERATED_SWIFT: &str = "bindings/swift/Sources/AnnuletCore/";
 
 const PURE_CRATES: [&str; 5] = [
     "annulet-coordinator",

@@ -206,4 +206,5 @@ timeout_ms = 600_000
 view_cache = "view.cache"
 "#;
 
-const GOLDEN_HISTORY: &str = include_str!("../../../../history/src/lines/golden.jsonl");
+// A link into the history crate, because `cargo package` copies no file from outside a crate.
+const GOLDEN_HISTORY: &str = include_str!("golden.jsonl");

@@ -1,0 +1,54 @@
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness import PATIENCE, running
+from installs import SMALL_DISK, VERSION, Project, linux_only, needs_root, package, single_node
+
+pytestmark = [linux_only, needs_root]
+
+
+@pytest.fixture
+def host(tmp_path):
+    yield Project(tmp_path)
+    shutil.rmtree(tmp_path)
+
+
+@pytest.fixture
+def buildah(host, tool):
+    storage = ["--storage-driver=vfs", f"--root={host.path}/storage", f"--runroot={host.path}/run"]
+    return lambda *args: host.run(tool("buildah"), *storage, *args).strip()
+
+
+@pytest.mark.parametrize("transport", ["oci-archive", "docker-archive"])
+def test_the_archive_loads_under_its_name(transport, buildah):
+    buildah("pull", f"{transport}:{package('*.oci.tar')}")
+    (image,) = json.loads(buildah("images", "--json"))
+    assert image["names"][0].endswith(f"/annulet:{VERSION}")
+
+
+def test_the_default_command_serves_as_an_unprivileged_user(host, buildah):
+    container = buildah("from", f"oci-archive:{package('*.oci.tar')}")
+    config = json.loads(buildah("inspect", container))["OCIv1"]["config"]
+    assert config["User"] == "65532:65532"
+    assert list(config["Volumes"]) == ["/var/lib/annulet"]
+    assert list(config["ExposedPorts"]) == ["7400/tcp"]
+    root = Path(buildah("mount", container))
+    assert [path.name for path in root.glob("**/bin/*")] == ["annulet"]
+    chroot = [shutil.which("chroot"), f"--userspec={config['User']}", str(root)]
+    limits = [f"{name}={value}" for name, value in SMALL_DISK.items()]
+    annulet = ["env", "-i", *config["Env"], *limits, *chroot, *config["Entrypoint"]]
+
+    with single_node(host, root / "usr/bin/annulet") as bundle:
+        shutil.copytree(bundle, root / "etc/annulet", dirs_exist_ok=True)
+        shutil.copytree(host.path / "cluster", root / "tmp/cluster")
+        host.run("chown", "-R", config["User"], root / "etc/annulet", root / "tmp/cluster")
+        with running([*annulet, *config["Cmd"]], host.path / "server") as server:
+            client = [*annulet, "--profile", "/tmp/cluster/admin.toml"]
+            host.run(*client, "cluster", "status", "--wait", f"--timeout={PATIENCE}s")
+            host.check_cli(*client)
+            server.terminate()
+            assert server.wait(PATIENCE) == 0
+    assert {path.stat().st_uid for path in (root / "var/lib/annulet").iterdir()} == {65532}

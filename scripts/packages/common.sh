@@ -1,0 +1,59 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2034 # The scripts that source this file use its variables.
+# Settings and helpers of the package scripts.
+#
+#   ANNULET_DIST      the output directory (dist/)
+#   PACKAGE_PROFILE   the Cargo profile (release)
+#   PREBUILT_CLI      an `annulet` binary to package instead of building one
+#   PREBUILT_NODE     the same for the Node native module
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+mkdir -p "${ANNULET_DIST:-$root/dist}"
+dist=$(cd "${ANNULET_DIST:-$root/dist}" && pwd)
+profile=${PACKAGE_PROFILE:-release}
+target=${CARGO_TARGET_DIR:-$root/target}
+built=$target/$([[ $profile == dev ]] && echo debug || echo "$profile")
+version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
+os=$(uname -s | tr '[:upper:]' '[:lower:]')
+system=$os-$(uname -m)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT TERM
+umask 022
+
+# Copies the `annulet` binary, and strips it if options for `strip` are given.
+copy_cli() { # destination [strip-option...]
+    local destination=$1
+    shift
+    [[ -n ${PREBUILT_CLI:-} ]] || "$root/scripts/packages/build-cli.sh"
+    mkdir -p "$(dirname "$destination")"
+    install -m 755 "${PREBUILT_CLI:-$built/annulet}" "$destination"
+    [[ $# -eq 0 ]] || strip "$@" "$destination"
+}
+
+# Writes LICENSE, and LICENSE-THIRD-PARTY for the libraries that a crate links.
+copy_licenses() { # crate directory
+    mkdir -p "$2"
+    install -m 644 "$root/LICENSE" "$2/"
+    {
+        [[ $1 != annulet-cli || $os != linux ]] || printf '%s\n' \
+            "The binary includes GCC's C++ library (GPL-3.0 with the GCC Runtime Library Exception)." ""
+        "$root/scripts/licenses.py" "$1"
+        if [[ $1 == annulet-cli ]]; then
+            printf '\n%s\nuPlot, in the dashboard:\n\n' "$(printf '=%.0s' {1..80})"
+            cat "$root/cli/src/commands/ui/assets/vendor/uPlot.LICENSE"
+        fi
+    } >"$2/LICENSE-THIRD-PARTY"
+}
+
+# Packs a directory of $work as NAME.tar.gz, owned by root instead of the user who built it.
+pack_tarball() { # name
+    COPYFILE_DISABLE=1 tar -C "$work" --owner=0 --group=0 --numeric-owner \
+        -czf "$dist/$1.tar.gz" "$1"
+}
+
+# Writes the manifest of an npm package into its directory, and packs it.
+pack_npm() { # main|native|cli directory
+    node "$root/scripts/packages/npm-manifest.mjs" "$1" >"$2/package.json"
+    (cd "$2" && npm pack --loglevel=error --pack-destination "$dist" >/dev/null)
+}
