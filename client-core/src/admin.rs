@@ -52,6 +52,7 @@ mod metrics;
 mod plan;
 mod recover;
 mod repair;
+mod revoke;
 
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
@@ -72,6 +73,8 @@ pub use annulet_protocol::placement::Joint;
 pub use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport,
 };
+#[doc(inline)]
+pub use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 #[doc(inline)]
 pub use annulet_protocol::status::{
     CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,

@@ -2,7 +2,7 @@
 //!
 //! | endpoint | who | answer |
 //! |---|---|---|
-//! | `POST /v1/ops` | client, admin, peer; anyone if data is open | a reply to a request |
+//! | `POST /v1/ops` | any role; anyone if data is open | a reply to a request |
 //! | `GET /v1/view` | the same | the view, compressed if the caller takes zstd |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
 //! | `POST /v1/buckets` | admin | a bucket that was made, changed or deleted |
@@ -16,15 +16,16 @@
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
-//! | `GET /metrics` | any role | the metrics as text |
-//! | `GET /healthz`, `GET /readyz` | anyone | 200, or 503 while it cannot serve |
+//! | `GET /metrics` | client, admin, peer | the metrics as text |
+//! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
 //! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `respond`: responses
+//! - `screen`: the operations that a scope permits; `respond`: responses
+//! - `starting`: the answers of a node that does not serve yet
 
 pub(crate) mod accept;
 mod body;
@@ -35,6 +36,8 @@ mod ops;
 mod repair;
 mod respond;
 mod room;
+mod screen;
+pub(crate) mod starting;
 mod status;
 mod tasks;
 mod unread;
@@ -189,6 +192,12 @@ impl Endpoint {
         }
     }
 
+    /// Its method, and `HEAD` for the health checks.
+    fn methods(self) -> impl Iterator<Item = Method> {
+        let head = matches!(self, Self::Health | Self::Ready).then_some(Method::HEAD);
+        [self.method()].into_iter().chain(head)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Ops => "ops",
@@ -228,7 +237,7 @@ impl Endpoint {
             Self::Ops | Self::View | Self::Chain if open_data => None,
             Self::Hints | Self::Status | Self::Stop if open_data => None,
             Self::Ops | Self::View | Self::Chain => Some(ANY_ROLE),
-            Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(ANY_ROLE),
+            Self::Hints | Self::Status | Self::Stop | Self::Metrics => Some(UNSCOPED_ROLES),
             Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
                 Some(&[Role::Admin])
             }
@@ -240,7 +249,9 @@ impl Endpoint {
     }
 }
 
-const ANY_ROLE: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
+const ANY_ROLE: &[Role] = &[Role::Client, Role::Scoped, Role::Admin, Role::Peer];
+/// Reports name keys and sizes of all buckets.
+const UNSCOPED_ROLES: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
 /// Longest time that a question about the chain waits for a server that has just started.
 const INTRODUCED: Duration = Duration::from_secs(2);
 
@@ -277,6 +288,7 @@ pub(crate) async fn handle(
     request: Request<Arriving>,
 ) -> Response {
     let endpoint = Endpoint::at(request.uri().path());
+    let method = request.method().clone();
     let mut counted = Counted {
         metrics: &state.metrics,
         endpoint: endpoint.map_or("unknown", Endpoint::name),
@@ -296,7 +308,7 @@ pub(crate) async fn handle(
     };
     let response = response.unwrap_or_else(Refused::into_response);
     counted.status = response.status().as_u16();
-    response
+    respond::to_method(&method, response)
 }
 
 async fn answer(
@@ -305,10 +317,8 @@ async fn answer(
     endpoint: Endpoint,
     request: Request<Arriving>,
 ) -> Result<Response, Refused> {
-    if request.method() != endpoint.method() {
-        let why = format!("this endpoint accepts only {}", endpoint.method());
-        let refused = refusal(StatusCode::METHOD_NOT_ALLOWED, FailureKind::NotFound, why);
-        return Err(refused.allowing(endpoint.method()));
+    if !endpoint.methods().any(|method| method == request.method()) {
+        return Err(respond::wrong_method(endpoint.methods()));
     }
     if let Some(roles) = endpoint.roles(state.open_data) {
         admit(caller, roles)?;
@@ -320,7 +330,7 @@ async fn answer(
         return Err(refusal(status, kind, why));
     }
     match endpoint {
-        Endpoint::Ops => ops::answer(state, request, is_peer(caller)).await,
+        Endpoint::Ops => ops::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Status => status::status(state).await,
@@ -338,6 +348,7 @@ async fn answer(
             let (under_way, usage) = (state.pipeline.under_way(), state.pipeline.engine().usage());
             let room = state.pipeline.disk().room().unwrap_or_default();
             state.metrics.repair.note(&state.upkeep.repair.report());
+            state.metrics.about.note(state.links.tls.expiry());
             let text = state.metrics.text(under_way, usage, room);
             Ok(respond::of(
                 StatusCode::OK,
