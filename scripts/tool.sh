@@ -14,6 +14,7 @@ buildah | chromium | lintian) source=debian package=$program ;;
 prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
+systemd-analyze) source=debian package=systemd ;;
 minio) source=conda package=minio-server ;;
 kubernetes-validate) source=pypi package=kubernetes-validate==1.37.0 ;;
 *)
