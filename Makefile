@@ -69,12 +69,14 @@ bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARG
 bench-memory: release-bindings ## What processes of other languages hold over two million operations
 	scripts/bench-bindings.sh memory
 
-# These two use the `quick` profile: it keeps the assertions, and the released version that
+# These use the `quick` profile: it keeps the assertions, and the released version that
 # `bench-storage` compares with is built with it.
 MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=compat scripts/python.sh run python -u
-.PHONY: bench-storage soak quick-python
+.PHONY: bench-storage bench-backup soak quick-python
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
 	$(MEASURE) benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
+bench-backup: quick-python ## Time and memory of backup and restore; SIZES="100 1000" in MB
+	$(MEASURE) benchmarks/backup.py $(SIZES)
 soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement benchmarks/requirements.txt

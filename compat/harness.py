@@ -110,6 +110,7 @@ class Build:
 
     def env(self, profile: Path | None = None) -> dict[str, str]:
         env = {name: value for name, value in os.environ.items() if name not in USER_SETTINGS}
+        env = {name: env[name] for name in env if not name.startswith("ANNULET_SERVER_")}
         # Always set, so that no command can fall back to the user's own cluster.
         env["ANNULET_PROFILE"] = str(profile or os.devnull)
         if self.python:

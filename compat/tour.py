@@ -82,6 +82,7 @@ class Tour:
             if self.client.is_current:
                 self.counters()
                 self.gateway()
+                self.ui()
             self.transfers()
             self.loads()
             self.outage(cluster)
@@ -161,6 +162,13 @@ class Tour:
                     caller.request("GET", path)
                     printed.append({"(response)": json.load(caller.getresponse())})
             self.record("gateway", printed)
+
+    def ui(self) -> None:
+        """Its HTTP routes are private to its page, so only its output is recorded."""
+        command = self.client.command("--json", "ui", "--listen", "127.0.0.1:0")
+        log = self.work / "ui"
+        with running(command, log, self.client.env(self.profile)) as process:
+            self.record("ui", await_output(process, log, '"url"'))
 
     def transfers(self) -> None:
         exported = self.work / "export.jsonl"
