@@ -37,6 +37,8 @@ def test_the_tour_runs_every_command(found):
     leaves = {name for name in commands if not any(c.startswith(f"{name} ") for c in commands)}
     toured = {"annulet " + name.partition(":")[0] for name in found["json"]}
     assert leaves
+    # These print no JSON.
+    toured |= {"annulet generate completions", "annulet generate man"}
     assert not leaves - toured, "add these commands to tour.py"
 
 

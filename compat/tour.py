@@ -83,6 +83,8 @@ class Tour:
                 self.counters()
                 self.gateway()
                 self.ui()
+                self.backups()
+                self.setup()
             self.transfers()
             self.loads()
             self.outage(cluster)
@@ -169,6 +171,21 @@ class Tour:
         log = self.work / "ui"
         with running(command, log, self.client.env(self.profile)) as process:
             self.record("ui", await_output(process, log, '"url"'))
+
+    def backups(self) -> None:
+        backup = self.work / "backup"
+        self.cli("backup --bucket default", backup)
+        verified = self.client.run("--json", "backup", "verify", backup)
+        self.record("backup verify", [json.loads(verified.stdout)])
+        assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
+
+    def setup(self) -> None:
+        """Commands that prepare files, and revocation."""
+        self.cli("init kv-1.example.net --dir", self.work / "init")
+        certs = self.profile.parent / "certs"
+        self.cli("cert client revoked --seed 127.0.0.1:1 --dir", certs)
+        self.cli("cert revoke", certs / "revoked.pem")
+        wait_for("the revocation", lambda: self.cli("cert revoked"))
 
     def transfers(self) -> None:
         exported = self.work / "export.jsonl"

@@ -161,7 +161,10 @@ pub(crate) fn is_scoped(certificate: &str) -> bool {
         let (_, pem) = x509_parser::pem::parse_x509_pem(certificate.as_bytes()).ok()?;
         let certificate = pem.parse_x509().ok()?;
         let names = certificate.subject_alternative_name().ok()??;
-        let is_scoped = |name: &GeneralName<'_>| matches!(name, GeneralName::URI(uri) if uri.split('/').nth(3) == Some("scoped"));
+        let is_scoped = |name: &GeneralName<'_>| match name {
+            GeneralName::URI(uri) => uri.split('/').nth(3) == Some("scoped"),
+            _ => false,
+        };
         Some(names.value.general_names.iter().any(is_scoped))
     };
     scoped().unwrap_or(false)

@@ -118,7 +118,7 @@ pub struct EpochRecord {
     pub feature_level: Option<u32>,
     /// A certificate that is revoked from this epoch on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revoke: Option<Revoke>,
+    pub revoke: Option<Box<Revoke>>,
 }
 
 tagged! {

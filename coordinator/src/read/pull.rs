@@ -1,5 +1,5 @@
-//! Read repair by a read-only client. In place of the newest record, it sends each stale replica the
-//! nodes that have that record, and the replica pulls it from them.
+//! Read repair by a read-only client. In place of the newest record, it sends each stale replica
+//! the nodes that have that record, and the replica pulls it from them.
 //!
 //! A node's record only moves forward. A replica that has pulled therefore holds what the client
 //! saw or something newer, which is all that the acknowledgement of a repair write promises.

@@ -235,7 +235,7 @@ fn member_record(
             });
         }
         MemberCommand::Revoke(revoke) => {
-            let revoke = Some(revoke.clone());
+            let revoke = Some(Box::new(revoke.clone()));
             return Ok(EpochRecord { revoke, ..record });
         }
         MemberCommand::Unknown => return Err(unknown()),

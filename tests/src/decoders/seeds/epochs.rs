@@ -129,7 +129,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let raised = EpochRecord {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
         feature_level: Some(PURGE),
-        revoke: Some(revoke()),
+        revoke: Some(Box::new(revoke())),
         ..record()
     };
     seeds.add("epoch_record", "level_and_grace", encode(&raised));
