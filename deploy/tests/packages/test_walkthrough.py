@@ -16,12 +16,12 @@ page, expect = test_ui.page, test_ui.expect
 FILL = """
 import annulet.sync
 
-with annulet.sync.connect("cluster/admin.toml") as admin:
+with annulet.sync.connect(profile="cluster/admin.toml") as admin:
     admin.create_bucket("sessions", mode="lww", ttl=86400)
     admin.create_bucket("carts", mode="siblings")
     admin.create_bucket("counters", mode="strong")
 
-with annulet.sync.connect("cluster/certs/shop.toml") as client:
+with annulet.sync.connect(profile="cluster/certs/shop.toml") as client:
     users = client.bucket("default")
     users.multi_put({f"user:{number}": f"User {number}" for number in range(2000)})
     users.put(bytes(range(256)), bytes(range(256)) * 2000)
