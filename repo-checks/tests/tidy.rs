@@ -278,6 +278,8 @@ fn members_take_every_dependency_from_the_workspace() {
 fn the_operators_guide_names_every_metric_and_every_limit() {
     let pages = tracked_files().into_iter();
     let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
+    // The file names on that page look like metrics.
+    let pages = pages.filter(|file| !file.path.ends_with("/packages.md"));
     let guide: String = pages.map(|file| file.text).collect();
     let reference = read(&root().join("docs/operations/reference.md"));
     let sources = rust_files().into_iter();

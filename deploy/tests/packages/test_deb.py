@@ -19,12 +19,12 @@ UNIT = "lib/systemd/system/annulet.service"
 # Runs a script in a copy-on-write view of this system, which disappears with the script.
 # /run is not shared, so the maintainer scripts cannot reach this system's service manager.
 IN_OVERLAY = """
-mkdir scratch && mount -t tmpfs tmpfs scratch && mkdir scratch/{upper,work,root}
-mount -t overlay overlay -o lowerdir=/,upperdir=scratch/upper,workdir=scratch/work scratch/root
-mount -t tmpfs tmpfs scratch/root/run
-mount --rbind /dev scratch/root/dev && mount --rbind /proc scratch/root/proc
-mount --bind . scratch/root/mnt
-exec chroot scratch/root env --chdir=/mnt -u TMPDIR bash -euxo pipefail -c "$0"
+mkdir scratch && mount -t tmpfs tmpfs scratch && mkdir scratch/{upper,work,merged}
+mount -t overlay overlay -o lowerdir=/,upperdir=scratch/upper,workdir=scratch/work scratch/merged
+mount -t tmpfs tmpfs scratch/merged/run
+mount --rbind /dev scratch/merged/dev && mount --rbind /proc scratch/merged/proc
+mount --bind . scratch/merged/mnt
+exec chroot scratch/merged env --chdir=/mnt -u TMPDIR bash -euxo pipefail -c "$0"
 """
 
 
