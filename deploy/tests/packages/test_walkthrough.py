@@ -5,7 +5,6 @@ import shutil
 from contextlib import ExitStack, contextmanager
 
 import test_ui
-
 from harness import PATIENCE, await_output, running
 from installs import Project, documented, free_ports
 
