@@ -278,8 +278,6 @@ fn members_take_every_dependency_from_the_workspace() {
 fn the_operators_guide_names_every_metric_and_every_limit() {
     let pages = tracked_files().into_iter();
     let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
-    // The file names on that page look like metrics.
-    let pages = pages.filter(|file| !file.path.ends_with("/packages.md"));
     let guide: String = pages.map(|file| file.text).collect();
     let reference = read(&root().join("docs/operations/reference.md"));
     let sources = rust_files().into_iter();
@@ -299,7 +297,9 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let all: Vec<_> = metrics.chain(fields).collect();
     assert!(all.len() > 50, "{all:?}");
     let words = guide.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
-    let named = words.filter(|word| word.starts_with("annulet_"));
+    // The names of two package files, and a field of a backup's manifest.
+    let others = ["annulet_", "annulet_cli", "annulet_version"];
+    let named = words.filter(|word| word.starts_with("annulet_") && !others.contains(word));
     let is_unknown = |word: &&str| {
         let name = word.strip_suffix("_total").unwrap_or(word);
         !all.iter().any(|known| known == name)
