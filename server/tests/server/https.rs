@@ -649,15 +649,17 @@ async fn a_stopping_server_finishes_what_it_has_begun() {
     let (frames, queue) = tokio::sync::mpsc::channel(1);
     let whole = Bytes::from(codec::encode(&request(vec![put("a", "1")])));
     frames.send(whole.slice(..10)).await.unwrap();
-    let begun = http::Request::post("/v1/ops")
+    let mut begun = http::Request::post("/v1/ops")
         .header("host", "localhost")
         .header("content-type", codec::CONTENT_TYPE)
+        .header("expect", "100-continue")
         .body(Frames(queue))
         .unwrap();
+    // The server answers 100 once it reads the body. Before that, the connection counts as idle.
+    let (reading, mut is_reading) = tokio::sync::watch::channel(());
+    hyper::ext::on_informational(&mut begun, move |_| reading.send_replace(()));
     let answer = tokio::spawn(async move { sender.send_request(begun).await });
-    // The second chunk fits into the channel when the first was sent.
-    frames.send(whole.slice(10..20)).await.unwrap();
-    frames.send(whole.slice(20..30)).await.unwrap();
+    is_reading.changed().await.unwrap();
 
     let address = cluster.server.address;
     cluster.server.begin_stop();
@@ -665,7 +667,7 @@ async fn a_stopping_server_finishes_what_it_has_begun() {
     let limit = std::time::Duration::from_millis(200);
     let attempt = || tokio::time::timeout(limit, crate::support::try_connect(address));
     eventually(async || matches!(attempt().await, Ok(Err(_)))).await;
-    frames.send(whole.slice(30..)).await.unwrap();
+    frames.send(whole.slice(10..)).await.unwrap();
     drop(frames);
     let response = answer.await.unwrap().unwrap();
     assert_eq!(response.status(), 200);
