@@ -300,8 +300,6 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     // The names of two package files, and a field of a backup's manifest.
     let others = ["annulet_", "annulet_cli", "annulet_version"];
     let named = words.filter(|word| word.starts_with("annulet_") && !others.contains(word));
-    // A field of a backup manifest.
-    let named = named.filter(|word| *word != "annulet_version");
     let is_unknown = |word: &&str| {
         let name = word.strip_suffix("_total").unwrap_or(word);
         !all.iter().any(|known| known == name)
