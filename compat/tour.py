@@ -84,7 +84,8 @@ class Tour:
                 self.gateway()
                 self.ui()
                 self.backups()
-                self.setup()
+            if self.client.is_current and self.server.is_current:
+                self.setup(root / "certs")
             self.transfers()
             self.loads()
             self.outage(cluster)
@@ -179,10 +180,9 @@ class Tour:
         self.record("backup verify", [json.loads(verified.stdout)])
         assert self.cli("restore --bucket default --as restored", backup)["keys"] == 2
 
-    def setup(self) -> None:
+    def setup(self, certs: Path) -> None:
         """Commands that prepare files, and revocation."""
         self.cli("init kv-1.example.net --dir", self.work / "init")
-        certs = self.profile.parent / "certs"
         self.cli("cert client revoked --seed 127.0.0.1:1 --dir", certs)
         self.cli("cert revoke", certs / "revoked.pem")
         wait_for("the revocation", lambda: self.cli("cert revoked"))
