@@ -419,7 +419,7 @@ impl AntiEntropy {
             return;
         };
         let concluded = self.full.as_mut();
-        let mut hurry = findings.hurry;
+        let (hurry, mut is_awaited) = (findings.hurry, false);
         if let Some(full) = concluded.filter(|own| Some(own.report.number) == full) {
             let unpulled = findings.unpulled.values().flatten();
             let failed: BTreeSet<_> = unpulled.filter(|range| full.includes(**range)).collect();
@@ -436,15 +436,18 @@ impl AntiEntropy {
             let is_stalled = progressed_ms + STALL_MS <= local.mono_ms;
             full.report.finished =
                 failed.is_empty() || full.passes >= FULL_PASSES_MAX || is_stalled;
-            hurry |= !full.report.finished;
+            is_awaited = !full.report.finished;
         }
         self.peers.end_cycle(&findings);
         self.delays = findings.delays;
         self.list_scans(local);
         self.maintenance.push_back(Maintenance::Tidy);
         self.ended_ms = Some(local.mono_ms);
+        // A long interval must not hold up a recovery, or the operator's full repair.
+        let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
         self.pause_ms = match (local.recovering_ranges() > 0, hurry) {
-            (true, _) => self.timing.interval_ms / HURRY_RECOVERY,
+            (true, _) => short_ms / HURRY_RECOVERY,
+            (false, _) if is_awaited => short_ms / HURRY,
             (false, true) => self.timing.interval_ms / HURRY,
             (false, false) => self.timing.interval_ms,
         };

@@ -194,3 +194,17 @@ fn a_range_that_a_peer_never_indexes_fails_a_full_repair_and_shows_as_a_delay() 
         [PurgeDelay::new(LWW, cause, Some(NodeId(3)))]
     );
 }
+
+#[test]
+fn a_full_repair_does_not_wait_for_a_long_interval_between_its_passes() {
+    let mut cluster = filled(10);
+    cluster.node(1).logic.timing.interval_ms = 3_600_000;
+    cluster.node(3).is_up = false;
+    cluster.node(1).logic.start_full_repair(None);
+    cluster.run(1);
+    assert!(!cluster.report(1).full_repair.unwrap().finished);
+    cluster.node(3).is_up = true;
+    cluster.run(3);
+    let full = cluster.report(1).full_repair.unwrap();
+    assert_eq!((full.finished, full.failed), (true, 0));
+}
