@@ -639,6 +639,7 @@ async fn requests_that_clients_give_up_are_counted_and_timed() {
 #[tokio::test]
 async fn a_stopping_server_finishes_what_it_has_begun() {
     let mut cluster = Cluster::start().await;
+    eventually(async || cluster.caller("").await.get("/readyz").await.status == 200).await;
     let identity = cluster.authority.issue(CLUSTER, "client");
     let client = cluster.authority.client(Some(&identity), HTTP1).into();
     let stream = cluster.server.tls(&client).await.unwrap();

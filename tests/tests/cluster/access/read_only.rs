@@ -58,12 +58,12 @@ async fn diverge(cluster: &Cluster, node: usize, key: &'static str, value: Optio
 }
 
 async fn stored(cluster: &Cluster, node: usize, bucket: u32, key: &'static str) -> Answer {
-    at(
-        cluster,
-        node,
-        Operation::Read(Read::new(bucket, key.into())),
-    )
-    .await
+    // The header has the value's checksum, and a half-closed connection can lose a long reply.
+    let read = Read {
+        value_bytes_max: Some(1_000),
+        ..Read::new(bucket, key.into())
+    };
+    at(cluster, node, Operation::Read(read)).await
 }
 
 /// The nodes count each operation that a scope forbids, so none was sent.
