@@ -69,7 +69,7 @@ impl Starting {
             })
         };
         let thread = std::thread::Builder::new().name("starting".to_owned());
-        // Nobody takes the listener back if the node failed to start.
+        // The receiver is gone if the node failed to start.
         thread.spawn(move || drop(give_back.send(serve())))?;
         Ok(Self { stop, returned })
     }
