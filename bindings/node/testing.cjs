@@ -31,27 +31,27 @@ async function startCluster(options = {}) {
   }
   checkRange('nodes', nodes, NODES_MAX)
   checkRange('timeoutMs', timeoutMs, TIMEOUT_MS_MAX)
-  const supervisor = new Supervisor(findBinary(), nodes)
+  const dev = new DevCommand(findBinary(), nodes)
   try {
-    const ready = await supervisor.ready(timeoutMs)
-    return cluster(supervisor, ready, await connect({ profile: ready.profile }))
+    const ready = await dev.ready(timeoutMs)
+    return cluster(dev, ready, await connect({ profile: ready.profile }))
   } catch (error) {
-    await supervisor.stop()
+    await dev.stop()
     throw error
   }
 }
 
 /**
- * @param {Supervisor} supervisor
+ * @param {DevCommand} dev
  * @param {Ready} ready
  * @param {Client} client
  * @returns {LocalCluster}
  */
-function cluster(supervisor, ready, client) {
+function cluster(dev, ready, client) {
   const clients = [client]
   const stop = async () => {
     await Promise.allSettled(clients.splice(0).map((client) => client.close()))
-    await supervisor.stop()
+    await dev.stop()
   }
   return {
     ...ready,
@@ -73,10 +73,10 @@ function cluster(supervisor, ready, client) {
   }
 }
 
-/** `annulet dev`, under a shell that stops it and removes its files when this process is gone. */
-class Supervisor {
+/** `annulet dev`, which stops and removes its files when its standard input closes. */
+class DevCommand {
   #binary
-  #shell
+  #process
   /** @type {Promise<string>} How it ended. */
   #ended
 
@@ -85,17 +85,18 @@ class Supervisor {
    * @param {number} nodes
    */
   constructor(binary, nodes) {
-    const command = [binary, '--json', 'dev', '--ephemeral', '--port', '0', '--nodes', `${nodes}`]
+    const options = ['--ephemeral', '--exit-with-stdin', '--port', '0', '--nodes', `${nodes}`]
     // Settings that are meant for a real server must not reach these nodes.
     const variables = Object.entries(process.env).filter(([name]) => !name.startsWith('ANNULET_'))
     this.#binary = binary
-    this.#shell = spawn('/bin/sh', ['-c', SUPERVISOR, 'annulet-testing', ...command], {
+    // With its own session, it is still there to clean up when this process group is killed.
+    this.#process = spawn(binary, ['--json', 'dev', ...options], {
       detached: true,
       env: Object.fromEntries(variables),
     })
     this.#ended = new Promise((resolve) => {
-      this.#shell.on('error', ({ message }) => resolve(`could not be run (${message})`))
-      this.#shell.on('close', (code, signal) => resolve(`exited with status ${code ?? signal}`))
+      this.#process.on('error', ({ message }) => resolve(`could not be run (${message})`))
+      this.#process.on('close', (code, signal) => resolve(`exited with status ${code ?? signal}`))
     })
   }
 
@@ -129,9 +130,12 @@ class Supervisor {
           messages.splice(0, messages.length - MESSAGES_MAX)
         }
       }
-      const timer = setTimeout(fail, timeoutMs, `was not ready after ${timeoutMs} ms`)
+      const timer = setTimeout(() => {
+        fail(`was not ready after ${timeoutMs} ms`)
+        this.#terminate()
+      }, timeoutMs)
       this.#ended.then((how) => fail(`${how} before it was ready`))
-      for (const input of [this.#shell.stdout, this.#shell.stderr]) {
+      for (const input of [this.#process.stdout, this.#process.stderr]) {
         createInterface({ input }).on('line', read)
       }
     })
@@ -139,13 +143,22 @@ class Supervisor {
 
   async stop() {
     for (const handle of this.#handles()) handle.ref()
-    this.#shell.stdin.destroy()
+    this.#process.stdin.destroy()
     await this.#ended
   }
 
+  /** Stops a program that does not watch its input. */
+  #terminate() {
+    try {
+      if (this.#process.pid) process.kill(-this.#process.pid)
+    } catch {
+      // It has exited already.
+    }
+  }
+
   #handles() {
-    const pipes = /** @type {Socket[]} */ (this.#shell.stdio.slice(0, 3))
-    return [this.#shell, ...pipes.filter((pipe) => !pipe.destroyed)]
+    const pipes = /** @type {Socket[]} */ (this.#process.stdio.slice(0, 3))
+    return [this.#process, ...pipes.filter((pipe) => !pipe.destroyed)]
   }
 }
 
@@ -206,24 +219,5 @@ function parse(line) {
 const NODES_MAX = 64
 const TIMEOUT_MS_MAX = 3_600_000
 const MESSAGES_MAX = 40
-
-// Runs a command with a temporary directory of its own, until standard input closes. The system
-// closes that pipe however this process dies, and the supervisor has its own session, so it is
-// still there to clean up. The second `rm` is for nodes that are still writing after the command
-// was killed. The Python package has the same script.
-const SUPERVISOR = `
-TMPDIR=$(mktemp -d "\${TMPDIR:-/tmp}/annulet-test-XXXXXX") || exit
-export TMPDIR
-exec 3<&0
-"$@" </dev/null 3<&- &
-command=$!
-trap '' PIPE TERM
-{ read -r _ <&3; kill -s TERM -- -$$; } >/dev/null 2>&1 &
-wait $command
-status=$?
-kill -s KILL $! 2>/dev/null
-rm -rf "$TMPDIR" || { sleep 2; rm -rf "$TMPDIR"; }
-exit $status
-`
 
 module.exports = { startCluster }

@@ -1,7 +1,9 @@
 //! Being asked to stop.
 
 use crate::failure::Failure;
+use std::io::Read;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc;
 
 /// The signals that ask a process to stop. They are caught from when this is made, so make it
 /// before there is something to clean up.
@@ -10,6 +12,8 @@ pub(crate) struct StopSignals {
     terminate: Signal,
     /// `None`: it was ignored when this process was started, and stays so.
     hangup: Option<Signal>,
+    /// Receives one message when standard input ends.
+    input_ended: Option<mpsc::Receiver<()>>,
 }
 
 impl StopSignals {
@@ -26,7 +30,15 @@ impl StopSignals {
                 true => None,
                 false => Some(listen(SignalKind::hangup())?),
             },
+            input_ended: None,
         })
+    }
+
+    /// Makes the end of standard input a request to stop. The system closes a pipe however its
+    /// writer dies, so this ties a process to its parent.
+    pub(crate) fn watch_stdin(&mut self) -> Result<(), Failure> {
+        self.input_ended = Some(end_of_input()?);
+        Ok(())
     }
 
     /// Waits for one of them and names it. Dropping the future loses nothing.
@@ -35,13 +47,32 @@ impl StopSignals {
             interrupt,
             terminate,
             hangup,
+            input_ended,
         } = self;
         tokio::select! {
             _ = interrupt.recv() => "SIGINT",
             _ = terminate.recv() => "SIGTERM",
             Some(()) = async { hangup.as_mut()?.recv().await } => "SIGHUP",
+            Some(()) = async { input_ended.as_mut()?.recv().await } => "end of standard input",
         }
     }
+}
+
+/// Receives one message when standard input ends. Reading blocks, so it has a thread, which the
+/// process does not wait for.
+pub(crate) fn end_of_input() -> Result<mpsc::Receiver<()>, Failure> {
+    let (sender, receiver) = mpsc::channel(1);
+    let watch = move || {
+        let mut ignored = [0; 64];
+        let mut input = std::io::stdin().lock();
+        while input.read(&mut ignored).is_ok_and(|read| read > 0) {}
+        // The process may be stopping already.
+        sender.blocking_send(()).ok();
+    };
+    let thread = std::thread::Builder::new().name("stdin".to_owned());
+    let started = thread.spawn(watch);
+    started.map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
+    Ok(receiver)
 }
 
 /// Whether a process ignores SIGHUP, by what Linux says of it: started by `nohup`, it goes on when

@@ -38,11 +38,11 @@ afterEach(async () => {
   files.rmSync(project, { recursive: true })
 })
 
-/** Temporary files, and the processes that have their temporary directory among them. */
+/** Temporary files, and the processes that were started with that temporary directory. */
 function leftovers() {
   const isOurs = (pid) => {
     try {
-      return files.readFileSync(`/proc/${pid}/environ`).includes(`TMPDIR=${process.env.TMPDIR}/`)
+      return files.readFileSync(`/proc/${pid}/environ`).includes(`TMPDIR=${process.env.TMPDIR}\0`)
     } catch {
       return false
     }

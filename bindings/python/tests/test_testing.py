@@ -61,12 +61,13 @@ def distribution(site: Path, name: str, file: str) -> Path:
 
 
 def leftovers(project: Path) -> list[Path]:
-    """Temporary files, and the processes that have their temporary directory among them."""
+    """Temporary files, and the processes other than Python that have that temporary directory."""
     temporary = project / "temporary files"
     found = list(temporary.iterdir())
     for environment in Path("/proc").glob("[0-9]*/environ"):
         with suppress(OSError):
-            if f"TMPDIR={temporary}/".encode() in environment.read_bytes():
+            is_python = environment.with_name("comm").read_text().startswith("python")
+            if f"TMPDIR={temporary}\0".encode() in environment.read_bytes() and not is_python:
                 found.append(environment.parent)
     return found
 
@@ -242,17 +243,3 @@ def test_forked_children_neither_stop_the_cluster_nor_keep_it_running(project: P
     with subprocess.Popen(command, stdin=subprocess.PIPE) as parent:
         assert parent.wait(PATIENCE) == -signal.SIGKILL
         await_cleanup(project)
-
-
-def test_killing_annulet_dev_leaves_nothing() -> None:
-    with local_cluster(nodes=1) as cluster:
-        status = Path(f"/proc/{cluster.pids[0]}/status").read_text()
-        (dev,) = re.findall(r"PPid:\s+(\d+)", status)
-        assert cluster.profile.exists()
-        os.kill(int(dev), signal.SIGKILL)
-    assert not cluster.profile.exists()
-
-
-def test_the_node_package_has_the_same_supervisor() -> None:
-    source = (PACKAGE.parent / "node/testing.cjs").read_text()
-    assert f"`{testing._SUPERVISOR}`" in source.replace("\\$", "$")

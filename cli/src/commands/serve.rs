@@ -13,7 +13,6 @@ use annulet_server::log::LogQueue;
 use annulet_server::{Config, Server, ServerError};
 use clap::{Args, ValueEnum};
 use serde_json::json;
-use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -202,33 +201,16 @@ fn check_required(config: &Config) -> Result<(), Failure> {
 fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&args.log)
         .map_err(|error| Failure::usage(format!("--log {}: {error}", args.log)))?;
+    // Internal errors would be written directly to standard error.
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // They would be written directly to standard error.
-.log_internal_errors(false)
-.with_writer(move || queue.clone());
+        .log_internal_errors(false)
+        .with_writer(move || queue.clone());
     match args.log_format {
         LogFormat::Text => log.with_ansi(false).init(),
         LogFormat::Json => log.json().init(),
     }
     Ok(())
-}
-
-/// Resolves when standard input ends. A thread of its own waits for that, since it blocks; the
-/// process ends without it.
-pub(crate) fn end_of_input() -> Result<oneshot::Receiver<()>, Failure> {
-    let (ended, end) = oneshot::channel();
-    std::thread::Builder::new()
-        .name("stdin".to_owned())
-        .spawn(move || {
-            let mut ignored = [0; 64];
-            let mut input = std::io::stdin().lock();
-            while input.read(&mut ignored).is_ok_and(|read| read > 0) {}
-            // Nobody waits any more if the server is stopping already.
-            ended.send(()).ok();
-        })
-        .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))?;
-    Ok(end)
 }
 
 /// What is wrong with the settings is bad usage, the rest is a failure.

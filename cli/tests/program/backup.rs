@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[test]
 fn a_restored_cluster_has_the_same_policies_and_contents() {
@@ -45,6 +46,53 @@ fn a_restored_cluster_has_the_same_policies_and_contents() {
     refused(run(&source, "--json backup busy"), 2, "another backup");
     refused(run(&source, "--json backup x --bucket no"), 2, "not exist");
     assert!(!source.place.path("x").exists());
+}
+
+#[test]
+fn a_read_only_backup_during_writes_holds_a_whole_recent_value_of_every_key() {
+    const KEYS: usize = 40;
+    let source = Dev::start_with(&[], Place::new());
+    run(&source, "bucket create locks --mode strong").expect(0);
+    let seed = &source.servers[0].1;
+    let issue = format!("cert client saver --read * --dir .annulet/certs --seed {seed}");
+    run(&source, &issue).expect(0);
+    let overwrite_all = async |client: &Client, round: u32| {
+        let value = Bytes::from(round.to_be_bytes().repeat(100));
+        for bucket in ["default", "locks"].map(|name| client.bucket(name)) {
+            let puts = (0..KEYS).map(|key| bucket.put(key.to_string(), value.clone()));
+            futures_util::future::try_join_all(puts).await.unwrap();
+        }
+    };
+    let saved = AtomicBool::new(false);
+    with_client(&source, async |client| {
+        overwrite_all(client, 0).await;
+        overwrite_all(client, 1).await;
+    });
+    let mut backup = source.place.command(&["backup", "saved", "--profile"]);
+    backup.arg(".annulet/certs/saver.toml");
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| {
+            let output = backup.output();
+            saved.store(true, Ordering::Relaxed);
+            output.unwrap()
+        });
+        with_client(&source, async |client| {
+            for round in (2..).take_while(|_| !saved.load(Ordering::Relaxed)) {
+                overwrite_all(client, round).await;
+            }
+        });
+        let output = backup.join().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    });
+
+    let target = one_node();
+    restore(&target, &source.place.path("saved"), "").expect(0);
+    let restored = contents(&target);
+    assert_eq!(restored.len(), 2 * KEYS);
+    for (key, (value, _)) in restored {
+        assert_eq!(value, value[..4].repeat(100), "{key:?}");
+        assert_ne!(value[..4], [0; 4], "{key:?} was overwritten before");
+    }
 }
 
 /// The fixture holds the data of `fill`, and the key `gone`, which has expired since.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sysconfig
 import threading
@@ -71,9 +72,11 @@ def local_cluster(*, nodes: int = 3, timeout: float = 120) -> Iterator[LocalClus
     if not 0 < timeout <= _TIMEOUT_MAX:
         raise ValueError(f"timeout must be above 0 and at most {_TIMEOUT_MAX} s, not {timeout!r}")
     binary = _find_binary()
-    command = [binary, "--json", "dev", "--ephemeral", "--port", "0", "--nodes", str(nodes)]
-    supervisor = subprocess.Popen(
-        ["/bin/sh", "-c", _SUPERVISOR, "annulet-testing", *command],
+    # The system closes standard input however this process dies. The command has its own session,
+    # so it is still there to clean up.
+    options = ["--ephemeral", "--exit-with-stdin", "--port", "0", "--nodes", str(nodes)]
+    dev = subprocess.Popen(
+        [binary, "--json", "dev", *options],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -81,17 +84,17 @@ def local_cluster(*, nodes: int = 3, timeout: float = 120) -> Iterator[LocalClus
         env={name: value for name, value in os.environ.items() if not name.startswith("ANNULET_")},
         start_new_session=True,
     )
-    assert supervisor.stdin, "it is a pipe"
-    _lifelines.add(supervisor.stdin)
+    assert dev.stdin, "it is a pipe"
+    _lifelines.add(dev.stdin)
     try:
-        yield _await_ready(supervisor, binary, timeout)
+        yield _await_ready(dev, binary, timeout)
     finally:
-        _lifelines.discard(supervisor.stdin)
-        supervisor.stdin.close()
-        # In a forked child this returns at once, because the supervisor is not its child.
-        supervisor.wait()
-        if supervisor.stdout:
-            supervisor.stdout.close()
+        _lifelines.discard(dev.stdin)
+        dev.stdin.close()
+        # In a forked child this returns at once, because the command is not its child.
+        dev.wait()
+        if dev.stdout:
+            dev.stdout.close()
 
 
 def _find_binary() -> str:
@@ -113,13 +116,19 @@ def _find_binary() -> str:
     )
 
 
-def _await_ready(supervisor: subprocess.Popen[bytes], binary: str, timeout: float) -> LocalCluster:
-    lifeline, output = supervisor.stdin, supervisor.stdout
+def _await_ready(dev: subprocess.Popen[bytes], binary: str, timeout: float) -> LocalCluster:
+    lifeline, output = dev.stdin, dev.stdout
     assert lifeline and output, "both are pipes"
     nodes: list[dict[str, Any]] = []
     messages: deque[str] = deque(maxlen=_MESSAGES_MAX)
-    # Closing the lifeline stops the command, which ends its output.
-    timer = threading.Timer(timeout, lifeline.close)
+
+    def give_up() -> None:
+        # This ends the output. The signal is for a program that does not watch its input.
+        lifeline.close()
+        with suppress(ProcessLookupError):
+            os.killpg(dev.pid, signal.SIGTERM)
+
+    timer = threading.Timer(timeout, give_up)
     timer.start()
     try:
         while line := output.readline(_LINE_BYTES_MAX).decode(errors="replace"):
@@ -139,7 +148,7 @@ def _await_ready(supervisor: subprocess.Popen[bytes], binary: str, timeout: floa
     if lifeline.closed:
         reason = f"was not ready after {timeout} s"
     else:
-        reason = f"exited with status {supervisor.wait()} before it was ready"
+        reason = f"exited with status {dev.wait()} before it was ready"
     raise StartError("\n".join([f"`{binary} dev` {reason}", *messages]))
 
 
@@ -163,22 +172,3 @@ _NODES_MAX = 64
 _TIMEOUT_MAX = 3600
 _MESSAGES_MAX = 40
 _LINE_BYTES_MAX = 65536
-
-# Runs a command with a temporary directory of its own, until standard input closes. The system
-# closes that pipe however this process dies, and the supervisor has its own session, so it is
-# still there to clean up. The second `rm` is for nodes that are still writing after the command
-# was killed. The Node package has the same script.
-_SUPERVISOR = """
-TMPDIR=$(mktemp -d "${TMPDIR:-/tmp}/annulet-test-XXXXXX") || exit
-export TMPDIR
-exec 3<&0
-"$@" </dev/null 3<&- &
-command=$!
-trap '' PIPE TERM
-{ read -r _ <&3; kill -s TERM -- -$$; } >/dev/null 2>&1 &
-wait $command
-status=$?
-kill -s KILL $! 2>/dev/null
-rm -rf "$TMPDIR" || { sleep 2; rm -rf "$TMPDIR"; }
-exit $status
-"""

@@ -5,9 +5,9 @@
 use super::BenchArgs;
 use super::tally::{Packed, Tally};
 use crate::args::Common;
-use crate::commands::serve::end_of_input;
 use crate::failure::Failure;
 use crate::output;
+use crate::signals::end_of_input;
 use std::ffi::OsString;
 use std::io::BufRead;
 use std::process::Stdio;
@@ -88,8 +88,8 @@ pub(super) fn wait_for_start() -> Result<(), Failure> {
 /// Nobody else would stop the load.
 pub(super) async fn orphaned() -> Failure {
     match end_of_input() {
-        Ok(end) => {
-            end.await.ok();
+        Ok(mut end) => {
+            end.recv().await;
             Failure::failed(ORPHANED)
         }
         Err(failure) => failure,

@@ -39,10 +39,16 @@ pub(crate) struct DevArgs {
     /// Use a temporary directory that is removed on exit
     #[arg(long)]
     ephemeral: bool,
+    /// Stop when standard input closes, so that a cluster does not outlive the test that runs it
+    #[arg(long)]
+    exit_with_stdin: bool,
 }
 
 pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure> {
     let mut signals = StopSignals::catch()?;
+    if args.exit_with_stdin {
+        signals.watch_stdin()?;
+    }
     // Removed when it is dropped, after the servers have stopped.
     let temporary = if args.ephemeral {
         Some(temporary_folder()?)

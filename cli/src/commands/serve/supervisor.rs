@@ -3,7 +3,6 @@
 //! The supervisor has its own thread and runtime, so it works while the server's threads are
 //! blocked on the disk.
 
-use super::end_of_input;
 use crate::clock;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
@@ -50,18 +49,19 @@ impl Supervisor {
         std::panic::set_hook(Box::new(move |panic| hook.handle_panic(&panic.to_string())));
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().map_err(no_thread)?;
-        let signals = {
+        let mut signals = {
             let _entered = runtime.enter();
-            StopSignals::catch()
+            StopSignals::catch()?
         };
-        let orphaned = exit_with_stdin.then(end_of_input).transpose();
+        if exit_with_stdin {
+            signals.watch_stdin()?;
+        }
         let (mut stop, stopped) = oneshot::channel();
         let supervisor = Arc::clone(self);
-        let (signals, orphaned) = (signals?, orphaned?);
         let supervise = move || {
             let asked = runtime.block_on(async {
                 tokio::select! {
-                    why = asked_to_stop(signals, orphaned) => {
+                    why = asked_to_stop(signals) => {
                         tracing::info!("shutting down on {why}");
                         true
                     }
@@ -140,22 +140,13 @@ impl Supervisor {
 }
 
 /// Waits for a request to stop, and names it.
-async fn asked_to_stop(
-    mut signals: StopSignals,
-    orphaned: Option<oneshot::Receiver<()>>,
-) -> &'static str {
-    let asked = async {
-        loop {
-            match signals.next().await {
-                // The server reloads its certificates.
-                "SIGHUP" => {}
-                signal => break signal,
-            }
+async fn asked_to_stop(mut signals: StopSignals) -> &'static str {
+    loop {
+        match signals.next().await {
+            // The server reloads its certificates.
+            "SIGHUP" => {}
+            reason => return reason,
         }
-    };
-    tokio::select! {
-        signal = asked => signal,
-        Some(_) = async { Some(orphaned?.await) } => "end of standard input",
     }
 }
 
