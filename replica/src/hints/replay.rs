@@ -221,12 +221,7 @@ impl Replayer {
                 owner: parcel.owner,
                 sent: item.sent,
             }),
-            // This server's view is the older one, or the newer: the owner or this server learns of
-            // it, and the record is looked at again. A record that the owner finds damaged will not
-            // become well, and neither will one that is too old; people must look at it.
-            Answer::Refused(refusal)
-                if matches!(refusal.kind, RefusalKind::BadChecksum | RefusalKind::Closed) =>
-            {
+            _ if is_rejected_for_good(answer) => {
                 let key = item.key.clone();
                 Some(Task::SetAside { key })
             }
@@ -287,6 +282,13 @@ impl HintBatch {
         }
         0
     }
+}
+
+/// Whether a replica will never take a hint, because it is corrupt or too old. After any other
+/// refusal, such as for an outdated view, the hint is tried again.
+pub(crate) fn is_rejected_for_good(answer: &Answer) -> bool {
+    use RefusalKind::{BadChecksum, Closed};
+    matches!(answer, Answer::Refused(refusal) if matches!(refusal.kind, BadChecksum | Closed))
 }
 
 /// Whether a node is an owner of a storage key.

@@ -2,6 +2,7 @@
 
 use super::draft::Draft;
 use super::{Admitted, Moment, Mutation, Place, Replica, Sent, Task, refusal};
+use crate::hints::replay::is_rejected_for_good;
 use crate::hints::store::{self, HintRecord, StoredHint};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ids::NodeId;
@@ -80,7 +81,11 @@ impl Replica {
             (Mutation::Task(Task::Reroute { to, .. }), _)
                 if to.is_empty() && !draft.wrote_last(1) =>
             {
-                Ok(written())
+                let aside = Task::SetAside { key: key.clone() };
+                match draft.answers.last().is_some_and(is_rejected_for_good) {
+                    true => note(store, key, &aside, current, draft),
+                    false => Ok(written()),
+                }
             }
             (Mutation::Task(task), _) => note(store, key, task, current, draft),
             (_, Some(place)) => self.keep(store, moment, (admitted, place), current, draft),

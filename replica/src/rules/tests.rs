@@ -49,6 +49,7 @@ struct Rig {
     stamp: Stamp,
     clock_trusted: bool,
     disk_full: bool,
+    marks: RangeMarks,
 }
 
 impl Rig {
@@ -62,6 +63,7 @@ impl Rig {
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,
+            marks: RangeMarks::default(),
         }
     }
 
@@ -73,7 +75,7 @@ impl Rig {
             disk_full: self.disk_full,
             view: &self.view,
             unready: &[],
-            marks: RangeMarks::NONE,
+            marks: &self.marks,
         }
     }
 

@@ -5,6 +5,7 @@ use super::*;
 use crate::hints::replay::Replayer;
 use crate::hints::store::{StoredHint, Tally, Waiting, waiting_for};
 use crate::rebalance::drain;
+use crate::repair::marks::Marks;
 
 /// A key of bucket 4 that server 2 owns.
 fn foreign(rig: &Rig) -> String {
@@ -379,6 +380,29 @@ fn of_long_values_that_this_server_takes_itself_few_are_in_memory_at_once() {
     assert_eq!(rig.tally().waiting, [(NodeId(2), 2)].into());
     assert_eq!(rig.deliver(&mut courier, &WRITTEN), []);
     assert_eq!(rig.tally(), Tally::default());
+}
+
+#[test]
+fn a_hint_that_is_too_old_for_its_holder_as_the_only_replica_is_quarantined() {
+    let mut rig = Rig::new();
+    let key = foreign(&rig);
+    assert_eq!(rig.keep(&hint(&key, NOW_MS, text("v"))), WRITTEN);
+    (0..2).for_each(|partition| rig.view.table.regions[0].set(partition, &[0, 1]));
+    let marks = Marks {
+        closed: Stamp::at(NOW_MS + 1),
+        ..Marks::default()
+    };
+    let all = (KeyHash(0), KeyHash(u64::MAX));
+    rig.marks.set(NARROW, all, marks, &mut Vec::new());
+    let parcel = Replayer::default().parcel(&rig.store, &rig.view, NodeId(1), NodeId(2));
+    let mut own = parcel.unwrap().own;
+    // The source at the feature level that closes ranges.
+    if let Mutation::Write(write) = &mut own[0] {
+        write.source = Source::Handoff;
+    }
+    rig.mutate_all(EPOCH, &own);
+    assert_eq!((rig.tally().aside, rig.tally().waiting.len()), (1, 0));
+    assert!(rig.kept(&key).is_some());
 }
 
 #[test]
