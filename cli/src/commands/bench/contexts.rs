@@ -5,7 +5,6 @@ use super::workload::Keys;
 use crate::connect::Session;
 use crate::failure::Failure;
 use annulet::{Context, WriteOptions};
-use annulet_protocol::bucket::Mode;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,9 +22,7 @@ type Seen = HashMap<String, Option<Context>>;
 impl Contexts {
     /// Reads so many keys, if they have contexts: reading is not to be measured.
     pub(super) async fn read(session: &Session, keys: u64) -> Result<Self, Failure> {
-        let view = session.client.view();
-        let bucket = view.bucket_named(&session.bucket_name);
-        if bucket.is_none_or(|bucket| bucket.mode != Mode::Siblings) {
+        if !super::has_siblings(session) {
             return Ok(Self::default());
         }
         let mut seen = HashMap::new();

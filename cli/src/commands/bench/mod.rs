@@ -32,9 +32,14 @@ pub(crate) struct BenchArgs {
     /// Workload to run
     #[arg(long, value_enum)]
     workload: Workload,
-    /// Number of concurrent callers, divided among the processes; each runs one operation at a time
+    /// Number of concurrent callers, divided among the processes; each makes one call at a time
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=65536))]
     concurrency: u32,
+    /// Keys per call. Above 1, each call is a multi-get or a multi-put, and each key counts as one
+    /// operation with the latency of its call
+    #[arg(long, default_value_t = 1, value_name = "N",
+          value_parser = clap::value_parser!(u32).range(1..=4096))]
+    batch: u32,
     /// Number of load-generating processes, each with its own client
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     processes: u32,
@@ -107,6 +112,11 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     args.seed = Some(seed);
     let session = Arc::new(connect::session(common, &args.target).await?);
     session.check_bucket().await?;
+    if args.batch > 1 && has_siblings(&session) {
+        return Err(Failure::usage(
+            "--batch does not work with a siblings bucket, because a multi-put passes no contexts",
+        ));
+    }
     let values = Values::new(args.value_size, seed);
     if !args.no_load {
         load(&args, &values, &session, common).await?;
@@ -147,12 +157,21 @@ fn share(args: &BenchArgs, values: Values, place: Place, seed: u64) -> Share {
         values,
         contexts: Contexts::default(),
         callers: place.part_of(args.concurrency as usize),
-        rate: args.rate.map(|rate| rate / place.of as f64),
+        batch: args.batch as usize,
+        rate: args
+            .rate
+            .map(|rate| rate / place.of as f64 / f64::from(args.batch)),
         warmup: args.warmup_time(),
         measured: args.measured_time(),
         // Callers add their own number: no two of them draw the same.
         seed: seed.wrapping_add(place.index << 32),
     }
+}
+
+fn has_siblings(session: &Session) -> bool {
+    let view = session.client.view();
+    let bucket = view.bucket_named(&session.bucket_name);
+    bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings)
 }
 
 /// Stores every key once, at the bucket's own level, whatever level is to be measured. It then has
@@ -169,7 +188,6 @@ async fn load(
     let view = session.client.view();
     let bucket = view.bucket_named(&session.bucket_name);
     let leveled = bucket.filter(|bucket| bucket.mode != Mode::Strong);
-    let has_siblings = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
     let options = WriteOptions {
         level: leveled.map(|bucket| bucket.write_level),
         timeout: Some(LOAD_TIMEOUT),
@@ -185,7 +203,7 @@ async fn load(
             (Bytes::from(Keys::name(number)), value)
         });
         let entries: Vec<_> = entries.collect();
-        if has_siblings {
+        if has_siblings(session) {
             let keys: Vec<_> = entries.iter().map(|(key, _)| key.clone()).collect();
             check_loaded(session.bucket.multi_delete_with(keys, &options).await)?;
         }
@@ -228,6 +246,7 @@ fn to_json(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Value 
         "bucket": bucket,
         "level": level,
         "concurrency": args.concurrency,
+        "batch": args.batch,
         "processes": args.processes,
         "rate": args.rate,
         "value_size": args.value_size,
@@ -236,6 +255,7 @@ fn to_json(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Value 
         "warmup_seconds": args.warmup,
         "seconds": tally.elapsed.as_secs_f64(),
         "operations": tally.operations(),
+        "warmup_operations": tally.warmup_operations,
         "errors": tally.error_count(),
         "errors_by_kind": tally.errors(),
         "first_errors": tally.reasons(),
@@ -254,12 +274,16 @@ fn to_json(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Value 
 fn text(args: &BenchArgs, tally: &Tally, bucket: &str, level: &str) -> Result<(), Failure> {
     output::line(&format!(
         "{} on bucket {bucket} at {level}, values of {} bytes, {} keys, {} callers in {} \
-         processes{}",
+         processes{}{}",
         args.workload.name(),
         args.value_size,
         args.keys,
         args.concurrency,
         args.processes,
+        match args.batch {
+            1 => String::new(),
+            batch => format!(", {batch} keys per call"),
+        },
         args.rate
             .map(|rate| format!(", {rate} operations a second"))
             .unwrap_or_default()

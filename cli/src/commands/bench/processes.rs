@@ -154,6 +154,7 @@ fn worker_arguments(args: &BenchArgs, common: &Common, place: Place) -> Vec<OsSt
     add("--worker", format!("{}/{}", place.index, place.of).into());
     add("--workload", args.workload.name().into());
     add("--concurrency", args.concurrency.to_string().into());
+    add("--batch", args.batch.to_string().into());
     add("--seconds", args.seconds.to_string().into());
     add("--warmup", args.warmup.to_string().into());
     add("--value-size", args.value_size.to_string().into());

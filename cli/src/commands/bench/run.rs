@@ -23,7 +23,9 @@ pub(super) struct Share {
     pub(super) values: Values,
     pub(super) contexts: Contexts,
     pub(super) callers: usize,
-    /// Operations a second of an open loop; a closed one if it is not given.
+    /// Keys per call.
+    pub(super) batch: usize,
+    /// Calls a second of an open loop; a closed one if it is not given.
     pub(super) rate: Option<f64>,
     pub(super) warmup: Duration,
     pub(super) measured: Duration,
@@ -95,7 +97,7 @@ pub(super) async fn run(share: Share, session: Arc<Session>) -> Result<Tally, Fa
         whole.merge(&tally.lock().unwrap_or_else(PoisonError::into_inner));
     }
     whole.elapsed = elapsed;
-    whole.unstarted = pace.map_or(0, |pace| pace.unstarted(from, end));
+    whole.unstarted = pace.map_or(0, |pace| pace.unstarted(from, end)) * share.batch as u64;
     Ok(whole)
 }
 
@@ -120,13 +122,26 @@ impl Caller {
                 Some(pace) => pace.next(self.from, self.end).await,
             };
             let Some(began) = began else { return };
-            let done = self.operate().await;
-            let latency = clock::now().saturating_duration_since(began);
-            if began < self.from {
-                continue;
+            match self.share.batch {
+                1 => {
+                    let result = self.operate().await;
+                    self.record(began, [result]);
+                }
+                _ => {
+                    let results = Box::pin(self.operate_on_batch()).await;
+                    self.record(began, results);
+                }
             }
-            let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-            match done {
+        }
+    }
+
+    /// Counts the results of a call that has just returned.
+    fn record(&self, began: Instant, results: impl IntoIterator<Item = annulet::Result<bool>>) {
+        let latency = clock::now().saturating_duration_since(began);
+        let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+        for result in results {
+            match result {
+                _ if began < self.from => tally.warmup_operations += 1,
                 Ok(found) => {
                     tally.record(latency);
                     tally.not_found += u64::from(!found);
@@ -134,6 +149,44 @@ impl Caller {
                 Err(error) => tally.record_error(error.kind().as_str(), || error.to_string()),
             }
         }
+    }
+
+    /// Does one kind of operation on a batch of keys. Says of each what [`Self::operate`] does.
+    async fn operate_on_batch(&mut self) -> Vec<annulet::Result<bool>> {
+        let (share, session, random) = (&self.share, &self.session, &mut self.random);
+        let operation = share.workload.operation(random);
+        let key = |_| match operation {
+            Operation::Insert => Bytes::from(share.keys.fresh(&self.taken)),
+            _ => Bytes::from(share.keys.existing(random)),
+        };
+        let mut keys: Vec<_> = (0..share.batch).map(key).collect();
+        let mut results = vec![Ok(true); share.batch];
+        if matches!(operation, Operation::Read | Operation::ReadThenUpdate) {
+            let asked = match operation {
+                Operation::Read => std::mem::take(&mut keys),
+                _ => keys.clone(),
+            };
+            let found = session
+                .bucket
+                .multi_get_with(asked, &session.reading())
+                .await;
+            for (result, entry) in results.iter_mut().zip(found) {
+                *result = entry.map(|entry| entry.is_some());
+            }
+        }
+        if operation != Operation::Read {
+            let entries = keys.into_iter().map(|key| (key, share.values.next(random)));
+            let (entries, options) = (entries.collect::<Vec<_>>(), session.writing(None));
+            let written = session.bucket.multi_put_with(entries, &options).await;
+            for (result, written) in results.iter_mut().zip(written) {
+                match written {
+                    Ok(_) if operation == Operation::Insert => share.keys.was_inserted(),
+                    Ok(_) => {}
+                    Err(error) => *result = Err(error),
+                }
+            }
+        }
+        results
     }
 
     /// Says whether what was read was there.

@@ -13,6 +13,8 @@ pub(super) struct Tally {
     errors: BTreeMap<String, u64>,
     /// What the first error of each kind said.
     reasons: BTreeMap<String, String>,
+    /// Operations before the measurement, to which some of the process's CPU time belongs.
+    pub(super) warmup_operations: u64,
     /// Reads that found nothing.
     pub(super) not_found: u64,
     /// Operations of an open loop whose time came, and that no caller was free to begin.
@@ -28,6 +30,7 @@ pub(super) struct Packed {
     latency: Vec<(u64, u64)>,
     errors: BTreeMap<String, u64>,
     reasons: BTreeMap<String, String>,
+    warmup_operations: u64,
     not_found: u64,
     unstarted: u64,
     elapsed_ns: u64,
@@ -41,6 +44,7 @@ impl Tally {
             latency,
             errors: BTreeMap::new(),
             reasons: BTreeMap::new(),
+            warmup_operations: 0,
             not_found: 0,
             unstarted: 0,
             elapsed: Duration::ZERO,
@@ -69,6 +73,7 @@ impl Tally {
             latency,
             errors,
             reasons,
+            warmup_operations,
             not_found,
             unstarted,
             elapsed,
@@ -84,6 +89,7 @@ impl Tally {
             let reasons = self.reasons.entry(kind.clone());
             reasons.or_insert_with(|| reason.clone());
         }
+        self.warmup_operations += warmup_operations;
         self.not_found += not_found;
         self.unstarted += unstarted;
         self.elapsed = self.elapsed.max(*elapsed);
@@ -133,6 +139,7 @@ impl Tally {
                 .collect(),
             errors: self.errors.clone(),
             reasons: self.reasons.clone(),
+            warmup_operations: self.warmup_operations,
             not_found: self.not_found,
             unstarted: self.unstarted,
             elapsed_ns: u64::try_from(self.elapsed.as_nanos()).unwrap_or(u64::MAX),
@@ -148,6 +155,7 @@ impl Packed {
         }
         tally.errors = self.errors;
         tally.reasons = self.reasons;
+        tally.warmup_operations = self.warmup_operations;
         tally.not_found = self.not_found;
         tally.unstarted = self.unstarted;
         tally.elapsed = Duration::from_nanos(self.elapsed_ns);

@@ -112,7 +112,13 @@ impl Keys {
 
     /// The key that was loaded, or is to be, under a number.
     pub(super) fn name(number: u64) -> String {
-        format!("bench-{number:012}")
+        // `format!` would be a noticeable part of the CPU time of a batched get.
+        let (mut digits, mut rest) = ([b'0'; 12], number);
+        for digit in digits.iter_mut().rev() {
+            *digit += (rest % 10) as u8;
+            rest /= 10;
+        }
+        ["bench-", str::from_utf8(&digits).unwrap_or_default()].concat()
     }
 
     /// A key that is there.
@@ -211,6 +217,11 @@ mod tests {
         let mut random = random();
         let drawn = (0..DRAWS).filter(|_| workload.operation(&mut random) == operation);
         drawn.count() as f64 / f64::from(DRAWS)
+    }
+
+    #[test]
+    fn keys_are_named_with_twelve_digits() {
+        assert_eq!(Keys::name(1_230_045), "bench-000001230045");
     }
 
     #[test]
