@@ -1,5 +1,6 @@
 //! The command line.
 
+use crate::workload::Workload;
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
 
@@ -31,6 +32,12 @@ pub(crate) struct Args {
     /// Seconds to measure, after the warm-up
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) seconds: u16,
+    /// Milliseconds of warm-up
+    #[arg(long, default_value_t = 1000, value_name = "MS")]
+    pub(crate) warmup_ms: u16,
+    /// Total operations per second (open loop). By default, callers run as fast as they can
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(crate) rate: Option<u32>,
     /// Bytes of each value
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) value_size: u32,
@@ -52,14 +59,8 @@ pub(crate) struct Args {
 pub(crate) enum Peer {
     /// Puts and linearizable gets
     Etcd,
-    /// SET and GET at one primary
+    /// SET and GET at one primary of Redis, Valkey or Kvrocks
     Redis,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Workload {
-    Get,
-    Put,
 }
 
 impl Peer {
@@ -75,15 +76,6 @@ impl Peer {
         match self {
             Self::Etcd => "linearizable",
             Self::Redis => "primary",
-        }
-    }
-}
-
-impl Workload {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Put => "put",
         }
     }
 }

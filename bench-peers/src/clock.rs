@@ -4,9 +4,14 @@
     reason = "measuring is all that this program does; everything else takes the time from here"
 )]
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The monotonic clock, for measuring.
 pub(crate) fn now() -> Instant {
     Instant::now()
+}
+
+/// Blocks the thread.
+pub(crate) fn pause(duration: Duration) {
+    std::thread::sleep(duration);
 }

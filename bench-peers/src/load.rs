@@ -1,12 +1,14 @@
-//! The closed loop: callers that each have one operation under way, and what they saw.
+//! Callers that each have one operation in flight, in a closed or an open loop.
 
-use crate::args::Workload;
 use crate::clock;
 use crate::connection::Connection;
+use crate::pace::Pace;
+use crate::workload::{Keys, Operation, Workload};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use rand::{Rng, RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -15,15 +17,22 @@ use tokio::task::JoinSet;
 pub(crate) struct Plan {
     pub(crate) workload: Workload,
     pub(crate) callers: usize,
+    /// Operations per second of an open loop. Without it, the loop is closed.
+    pub(crate) rate: Option<f64>,
+    pub(crate) warmup: Duration,
     pub(crate) measured: Duration,
     pub(crate) value_size: usize,
-    pub(crate) keys: u32,
+    pub(crate) keys: Keys,
 }
 
 /// What happened while it was measured.
 pub(crate) struct Outcome {
     /// Nanoseconds of each operation that succeeded.
     pub(crate) latencies: Histogram<u64>,
+    /// Operations before the measurement, which account for part of the process's CPU time.
+    pub(crate) warmup_operations: u64,
+    /// Operations of an open loop that were due and never began.
+    pub(crate) unstarted: u64,
     pub(crate) errors: u64,
     pub(crate) first_error: Option<String>,
     /// From the begin of measuring to the end of the last operation.
@@ -41,11 +50,11 @@ pub(crate) async fn store_keys<C: Connection>(
         let mut connection = connections[caller % connections.len()].clone();
         let values = values.clone();
         let mut random = ChaCha8Rng::seed_from_u64(caller as u64);
-        let numbers = (caller as u32..plan.keys).step_by(LOADERS);
+        let numbers = (caller as u64..plan.keys.count).step_by(LOADERS);
         callers.spawn(async move {
             for number in numbers {
                 connection
-                    .put(key(number), values.next(&mut random))
+                    .put(Keys::name(number), values.next(&mut random))
                     .await?;
             }
             Ok::<(), String>(())
@@ -64,8 +73,12 @@ pub(crate) async fn measure<C: Connection>(
     plan: &Plan,
 ) -> Result<Outcome, String> {
     let values = Values::new(plan.value_size);
-    let from = clock::now() + WARM_UP;
+    let start = clock::now();
+    let from = start + plan.warmup;
     let end = from + plan.measured;
+    let pace = plan
+        .rate
+        .map(|rate| Arc::new(Pace::new(start, from, end, rate)));
     let mut callers = JoinSet::new();
     for number in 0..plan.callers {
         let caller = Caller {
@@ -76,13 +89,19 @@ pub(crate) async fn measure<C: Connection>(
             from,
             end,
         };
-        callers.spawn(caller.run());
+        callers.spawn(caller.run(pace.clone()));
+    }
+    if let Some(pace) = pace.clone() {
+        let callers = plan.callers;
+        let pacer = tokio::task::spawn_blocking(move || pace.release(callers));
+        pacer.await.map_err(|error| error.to_string())?;
     }
     let mut total = Outcome::new()?;
     while let Some(ended) = callers.join_next().await {
         total.add(ended.map_err(|error| error.to_string())??)?;
     }
     total.elapsed = clock::now().max(end) - from;
+    total.unstarted = pace.map_or(0, |pace| pace.unstarted());
     Ok(total)
 }
 
@@ -98,32 +117,49 @@ struct Caller<C> {
 }
 
 impl<C: Connection> Caller<C> {
-    async fn run(mut self) -> Result<Outcome, String> {
+    async fn run(mut self, pace: Option<Arc<Pace>>) -> Result<Outcome, String> {
         let mut outcome = Outcome::new()?;
         loop {
-            let began = clock::now();
-            if began >= self.end {
+            // In an open loop, latency counts from the time at which the operation was due.
+            let began = match &pace {
+                None => Some(clock::now()).filter(|now| *now < self.end),
+                Some(pace) => pace.next().await,
+            };
+            let Some(began) = began else {
                 return Ok(outcome);
-            }
+            };
             let answer = self.operate().await;
             if began >= self.from {
-                outcome.record(answer, clock::now() - began)?;
+                outcome.record(answer, clock::now().saturating_duration_since(began))?;
+            } else {
+                outcome.warmup_operations += 1;
             }
         }
     }
 
     async fn operate(&mut self) -> Result<(), String> {
-        let key = key(self.random.random_range(0..self.plan.keys));
-        match self.plan.workload {
-            Workload::Put => {
-                let value = self.values.next(&mut self.random);
-                self.connection.put(key, value).await
+        let key = self.plan.keys.choose(&mut self.random);
+        match self.plan.workload.operation(&mut self.random) {
+            Operation::Read => self.read(key).await,
+            Operation::Update => self.update(key).await,
+            Operation::ReadThenUpdate => {
+                self.read(key.clone()).await?;
+                self.update(key).await
             }
-            Workload::Get => match self.connection.get(key).await? {
-                Some(length) if length == self.plan.value_size => Ok(()),
-                length => Err(format!("a value of {length:?} bytes was read")),
-            },
         }
+    }
+
+    async fn read(&mut self, key: Bytes) -> Result<(), String> {
+        match self.connection.get(key).await? {
+            Some(length) if length == self.plan.value_size => Ok(()),
+            Some(length) => Err(format!("a value has the wrong size, {length} bytes")),
+            None => Err("a key is missing".to_owned()),
+        }
+    }
+
+    async fn update(&mut self, key: Bytes) -> Result<(), String> {
+        let value = self.values.next(&mut self.random);
+        self.connection.put(key, value).await
     }
 }
 
@@ -131,6 +167,8 @@ impl Outcome {
     fn new() -> Result<Self, String> {
         Ok(Self {
             latencies: Histogram::new(SIGNIFICANT_DIGITS).map_err(|error| error.to_string())?,
+            warmup_operations: 0,
+            unstarted: 0,
             errors: 0,
             first_error: None,
             elapsed: Duration::ZERO,
@@ -154,6 +192,7 @@ impl Outcome {
     }
 
     fn add(&mut self, other: Self) -> Result<(), String> {
+        self.warmup_operations += other.warmup_operations;
         self.errors += other.errors;
         if self.first_error.is_none() {
             self.first_error = other.first_error;
@@ -186,13 +225,8 @@ impl Values {
     }
 }
 
-fn key(number: u32) -> Bytes {
-    Bytes::from(format!("bench-{number:012}"))
-}
-
 /// Callers that store the keys.
 const LOADERS: usize = 256;
-const WARM_UP: Duration = Duration::from_secs(1);
 const SIGNIFICANT_DIGITS: u8 = 3;
 /// Random bytes beyond one value: so many different values there are.
 const POOL_BYTES: usize = 64 << 10;

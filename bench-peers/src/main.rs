@@ -1,11 +1,12 @@
 //! Loads a store that the benchmark compares Annulet with, by that store's usual Rust client, and
 //! measures it as `annulet bench` measures Annulet: the same keys and values, the same closed
-//! loop, the same report.
+//! or open loop, the same report.
 //!
 //! # Layout
 //! - `args`: the command line
 //! - `connection`: what a store must offer; `etcd`, `redis`: the stores
-//! - `load`: callers, keys and values, and what was measured
+//! - `workload`: the mix of operations and the choice of keys
+//! - `load`: callers, values and measurements; `pace`: the schedule of an open loop
 //! - `clock`: the only reader of the system's clock
 #![forbid(unsafe_code)]
 
@@ -14,11 +15,14 @@ mod clock;
 mod connection;
 mod etcd;
 mod load;
+mod pace;
 mod redis;
+mod workload;
 
 use crate::args::{Args, Peer};
 use crate::connection::{ClientCredentials, Connection, Credentials};
 use crate::load::{Outcome, Plan};
+use crate::workload::Keys;
 use clap::Parser;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -81,9 +85,11 @@ async fn load_and_measure<C: Connection>(
     let plan = Plan {
         workload: args.workload,
         callers: args.concurrency.into(),
+        rate: args.rate.map(f64::from),
+        warmup: Duration::from_millis(args.warmup_ms.into()),
         measured: Duration::from_secs(args.seconds.into()),
         value_size: args.value_size as usize,
-        keys: args.keys,
+        keys: Keys::new(args.workload, args.keys.into()),
     };
     if !args.no_load {
         load::store_keys(connections, &plan).await?;
@@ -123,11 +129,14 @@ fn report(args: &Args, outcome: &Outcome) -> Value {
         "level": args.peer.level(),
         "concurrency": args.concurrency,
         "connections": args.connections,
+        "rate": args.rate,
         "value_size": args.value_size,
         "keys": args.keys,
         "seconds": seconds,
         "operations": operations,
+        "warmup_operations": outcome.warmup_operations,
         "errors": outcome.errors,
+        "unstarted": outcome.unstarted,
         "ops_per_second": (operations as f64 / seconds * 10.0).round() / 10.0,
         "p50_us": micros(0.5),
         "p99_us": micros(0.99),
