@@ -27,10 +27,20 @@ demo: rocksdb ## Start a small cluster on this machine and show what it does
 	cargo build --profile $(PROFILE) -p annulet-cli
 	ANNULET=$(BUILT)/annulet examples/demo.sh
 
-.PHONY: bench
-bench: rocksdb ## Measure; ROUNDS=1 SECONDS=2 is a quick look
+# The runner reads its other variables from the environment. Bash would change SECONDS on the way,
+# and its default in this file is that of `make fuzz`.
+COMPARE := PYTHONPATH=compat:benchmarks exec python3 -m compare
+BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
+.PHONY: bench bench-report bench-programs
+bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--help lists the options
+	@$(COMPARE) $(BENCH_SECONDS) $(ARGS)
+bench-report: ## Print the tables and draw the chart of the last `make bench` again
+	@$(COMPARE) --report
+# The peers' client needs protoc. Without the client, the runner names the peers that it skips.
+bench-programs: rocksdb
 	cargo build --release -p annulet-cli
-	scripts/bench.sh
+	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
+	    cargo build --release -p annulet-bench-peers; fi
 
 .PHONY: bench-tails
 bench-tails: rocksdb ## What one slow or stopped server does to everyone else
@@ -54,7 +64,7 @@ bench-contended: rocksdb ## What becomes of clients that all change one key
 
 .PHONY: bench-bindings
 bench-bindings: release-bindings ## What the packages of other languages do, beside clients of Redis
-	scripts/bench-bindings.sh
+	@$(COMPARE).bindings speed $(BENCH_SECONDS)
 
 .PHONY: bench-django
 bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
@@ -67,7 +77,7 @@ bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARG
 
 .PHONY: bench-memory
 bench-memory: release-bindings ## What processes of other languages hold over two million operations
-	scripts/bench-bindings.sh memory
+	@$(COMPARE).bindings memory
 
 # These use the `quick` profile: it keeps the assertions, and the released version that
 # `bench-storage` compares with is built with it.
@@ -100,6 +110,8 @@ scale: ## What the planner does with up to 50,000 servers
 .PHONY: bench-setup
 bench-setup: ## Install the stores the benchmark compares with
 	scripts/setup.sh --bench
+	scripts/tool.sh valkey-server
+	scripts/tool.sh kvrocks
 
 ##@ Test
 
@@ -110,7 +122,7 @@ export TIER
 by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 
 .PHONY: test test-long
-test: setup test-unit test-simulator test-cluster test-python test-node test-compat
+test: setup test-unit test-simulator test-cluster test-python test-node test-compat test-bench
 test: ## The quick tier: what every change must pass
 test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
@@ -178,6 +190,10 @@ test-compat: python-module node-module ## Compatibility with released data, name
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest compat \
 	    $(call by_tier,-m 'not long',)
+
+.PHONY: test-bench
+test-bench: setup ## The calculations and reports of the benchmark runner
+	$(STAGE) $@ scripts/python.sh run pytest benchmarks
 
 .PHONY: test-semver
 test-semver: setup-rust ## The Rust API against the released one

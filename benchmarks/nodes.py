@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import LIMITS, ROOT, Build, Cluster, lay_out
+from harness import LIMITS, ROOT, Build, Cluster, lay_out, substitute
 
 MIB = 1 << 20
 LOG_LINES_SHOWN = 20
@@ -32,6 +32,10 @@ class Nodes(Cluster):
 
     def all(self) -> list[int]:
         return list(self.addresses)
+
+    def pids(self) -> list[int]:
+        """The running nodes' process ids, in the order in which they started."""
+        return [process.pid for process in self._processes.values()]
 
     def disk(self, node: int) -> Disk:
         files = allocated = 0
@@ -74,9 +78,15 @@ class Nodes(Cluster):
 
 
 @contextmanager
-def cluster(build: Build, nodes: int = 3, limits: str = "") -> Iterator[Nodes]:
-    """Starts nodes with default settings but for `limits`, and deletes their data afterwards."""
-    parent = Path(os.environ.get("BENCH_DIR") or ROOT / "target").resolve()
+def cluster(
+    build: Build,
+    nodes: int = 3,
+    limits: str = "",
+    cache_bytes: int | None = None,
+    parent: Path | None = None,
+) -> Iterator[Nodes]:
+    """Starts nodes with default settings except those given, and deletes their data afterwards."""
+    parent = parent or Path(os.environ.get("BENCH_DIR") or ROOT / "target").resolve()
     parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="bench.", dir=parent) as directory:
         root = Path(directory, "cluster")
@@ -85,6 +95,8 @@ def cluster(build: Build, nodes: int = 3, limits: str = "") -> Iterator[Nodes]:
         for config in root.glob("node-*/server.toml"):
             text = config.read_text()
             config.write_text(text.replace(LIMITS, f"disk_ballast_bytes = 0\n{limits}"))
+            if cache_bytes:
+                substitute(config, r"(?m)^cache_bytes = \d+$", f"cache_bytes = {cache_bytes}")
         started = Nodes(build, root)
         with started:
             try:

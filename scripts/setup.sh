@@ -6,7 +6,7 @@
 #   scripts/setup.sh --lint   that, Python, ShellCheck and cargo-deny
 #   scripts/setup.sh --rust   what building and the tests of the crates need
 #   scripts/setup.sh          that, and what the packages of other languages need
-#   scripts/setup.sh --bench  that, and the stores the benchmark compares with
+#   scripts/setup.sh --bench  that, and the stores from Debian that the benchmarks compare with
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

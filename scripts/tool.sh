@@ -1,24 +1,33 @@
 #!/usr/bin/env bash
-# Prints the path of a program that a test needs. A program that is not on the PATH is installed:
-# from Debian, from conda-forge (with micromamba) or from PyPI, into the cache directory if possible.
+# Prints the path of a program that a test or a benchmark needs. A missing program is installed from
+# Debian, from conda-forge (with micromamba) or from PyPI, into the cache directory if possible.
 #
 #   scripts/tool.sh PROGRAM
+#   scripts/tool.sh --find PROGRAM  install nothing, and fail if the program is missing
 set -euo pipefail
 
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet/tools
+find_only=false
+if [[ ${1:-} == --find ]]; then
+    find_only=true
+    shift
+fi
 program=${1:-}
 
 case $program in
 buildah | chromium | lintian) source=debian package=$program ;;
+etcd) source=debian package=etcd-server ;;
 # Installing this package would start a system service.
 prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
 minio) source=conda package=minio-server ;;
+valkey-server) source=conda package=valkey-server=9.1 ;;
+kvrocks) source=conda package=kvrocks=2.14 ;;
 kubernetes-validate) source=pypi package=kubernetes-validate==1.37.0 ;;
 *)
-    sed -n '2,5s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac
@@ -53,5 +62,5 @@ install_tool() {
 }
 
 PATH=$PATH:$cache/$program/bin:$cache/$program/usr/bin
-command -v "$program" >/dev/null || install_tool >&2
+command -v "$program" >/dev/null || $find_only || install_tool >&2
 command -v "$program"

@@ -1,0 +1,132 @@
+"""The ratios between rows, and their targets."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from compare.options import Settings
+from compare.results import Results, Spread
+from compare.rows import (
+    COPIED_RECORDS,
+    FEW_RECORDS,
+    LARGE_VALUE_CALLERS,
+    MANY_RECORDS,
+    scaled,
+)
+
+VALKEY = "Valkey"
+KVROCKS = "Kvrocks"
+ETCD = "etcd"
+
+
+@dataclass(frozen=True)
+class Comparison:
+    workload: str
+    peer: str
+    # Row names.
+    ours: str
+    theirs: str
+    target: float | None = None
+    # The field of the samples to divide. Only for the rate is a higher ratio better.
+    figure: str = "rate"
+
+    def is_met(self, ratio: float) -> bool:
+        assert self.target is not None
+        return ratio >= self.target if self.figure == "rate" else ratio <= self.target
+
+
+@dataclass(frozen=True)
+class Outcome:
+    comparison: Comparison
+    ratio: Spread
+    ours: float
+    theirs: float
+    # False if either row had a problem in any round.
+    is_valid: bool
+
+
+def outcomes(results: Results) -> list[Outcome]:
+    """The comparisons whose rows were both measured. Each ratio is taken within one round."""
+    found = []
+    for comparison in every_comparison(results.settings):
+        names = (comparison.ours, comparison.theirs)
+        if any(name not in results.samples for name in names):
+            continue
+        figures = [[getattr(s, comparison.figure) for s in results.samples[n]] for n in names]
+        ratio = Spread.of(a / b for a, b in zip(*figures, strict=False) if a and b)
+        ours, theirs = map(Spread.of, figures)
+        if ratio and ours and theirs:
+            is_valid = not any(map(results.problems, names))
+            found.append(Outcome(comparison, ratio, ours.median, theirs.median, is_valid))
+    return found
+
+
+def every_comparison(settings: Settings) -> list[Comparison]:
+    many, large = settings.callers, LARGE_VALUE_CALLERS
+    rates = [
+        ("quorum put", many, "put quorum", VALKEY, "put always", 2.5),
+        ("quorum put, batched", many, "put quorum batched", VALKEY, "put always pipelined", 0.8),
+        ("get at one", many, "get one", VALKEY, "get", 4),
+        ("get at one, batched", many, "get one batched", VALKEY, "get pipelined", 1),
+        ("quorum put", 1, "put quorum", VALKEY, "put always", 1),
+        ("get at one", 1, "get one", VALKEY, "get", 0.7),
+        ("quorum put, 1 MiB", large, "put quorum 1 MiB", VALKEY, "put always 1 MiB", 1.2),
+        ("get at one, 1 MiB", large, "get one 1 MiB", VALKEY, "get 1 MiB", 1),
+        ("YCSB A at quorum", many, "ycsb-a quorum", VALKEY, "ycsb-a always", None),
+        ("YCSB B at quorum", many, "ycsb-b quorum", VALKEY, "ycsb-b always", None),
+        ("YCSB F at quorum", many, "ycsb-f quorum", VALKEY, "ycsb-f always", None),
+        ("quorum put", many, "put quorum", KVROCKS, "put sync", None),
+        ("get at one", many, "get one", KVROCKS, "get", None),
+        ("quorum put", 1, "put quorum", KVROCKS, "put sync", None),
+        ("get at one", 1, "get one", KVROCKS, "get", None),
+        ("quorum put", many, "put quorum", ETCD, "put", None),
+        ("strong put", many, "put strong", ETCD, "put", 3),
+        ("strong get", many, "get strong", ETCD, "get", 9.2),
+    ]
+    found = {}
+    for workload, callers, ours, peer, theirs, target in rates:
+        names = (f"{callers} annulet {ours}", f"{callers} {peer.lower()} {theirs}")
+        found[names] = Comparison(f"{workload}, {callers} in flight", peer, *names, target)
+    return [*found.values(), *_open_loops(many), *_large_data(settings)]
+
+
+def _open_loops(callers: int) -> list[Comparison]:
+    return [
+        Comparison(
+            f"p99 of {workload}, each store at half of its own peak",
+            VALKEY,
+            f"{callers} annulet {ours} at half peak",
+            f"{callers} valkey {theirs} at half peak",
+            figure="p99_us",
+        )
+        for workload, ours, theirs in [
+            ("quorum put", "put quorum", "put always"),
+            ("get at one", "get one", "get"),
+        ]
+    ]
+
+
+def _large_data(settings: Settings) -> list[Comparison]:
+    few, many, copied = (
+        f"{scaled(records, settings):,} records"
+        for records in (FEW_RECORDS, MANY_RECORDS, COPIED_RECORDS)
+    )
+    found = [
+        Comparison(
+            f"{workload} among {many} of 1 KiB, one node",
+            f"the same among {few}",
+            f"{settings.callers} annulet {workload} among {many}",
+            f"{settings.callers} annulet {workload} among {few}",
+            target=0.7,
+        )
+        for workload in ("get", "put")
+    ]
+    copy = Comparison(
+        f"time for a second node to copy {copied} of 1 KiB",
+        "`cp -r` and `sync`",
+        f"1 annulet copy {copied}",
+        f"1 cp copy {copied}",
+        target=2.5,
+        figure="seconds",
+    )
+    return [*found, copy]
