@@ -80,6 +80,11 @@ def test_a_probe_with_errors_is_never_the_fastest() -> None:
     assert fastest(probes[:1]) is None
 
 
+def test_a_repeated_probe_counts_with_its_lower_rate() -> None:
+    threads = [Sample(rate, tuning=Tuning(4, 2)) for rate in (9, 2)]
+    assert fastest([Sample(5, tuning=Tuning(4)), *threads]) == Tuning(4)
+
+
 @pytest.mark.parametrize("counter", ["errors", "not_found", "unstarted"])
 def test_a_row_with_a_problem_is_flagged_everywhere(counter: str) -> None:
     report = {"ops_per_second": 9, "seconds": 1, "p50_us": 1, "p99_us": 2, "operations": 9}

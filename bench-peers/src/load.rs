@@ -46,11 +46,12 @@ pub(crate) async fn store_keys<C: Connection>(
 ) -> Result<(), String> {
     let values = Values::new(plan.value_size);
     let mut callers = JoinSet::new();
-    for caller in 0..LOADERS {
+    let loaders = (LOAD_BYTES / plan.value_size).clamp(1, LOADERS);
+    for caller in 0..loaders {
         let mut connection = connections[caller % connections.len()].clone();
         let values = values.clone();
         let mut random = ChaCha8Rng::seed_from_u64(caller as u64);
-        let numbers = (caller as u64..plan.keys.count).step_by(LOADERS);
+        let numbers = (caller as u64..plan.keys.count).step_by(loaders);
         callers.spawn(async move {
             for number in numbers {
                 connection
@@ -227,6 +228,8 @@ impl Values {
 
 /// Callers that store the keys.
 const LOADERS: usize = 256;
+/// Bytes in flight while the keys are stored, so that large values do not time out in a queue.
+const LOAD_BYTES: usize = 4 << 20;
 const SIGNIFICANT_DIGITS: u8 = 3;
 /// Random bytes beyond one value: so many different values there are.
 const POOL_BYTES: usize = 64 << 10;

@@ -19,8 +19,8 @@ PEERS = {
 TEXT, FASTER, SLOWER = "#737d89", "#2f81d8", "#d1690f"
 WIDTH = 760
 LINE = 19
-PLOT_LEFT, PLOT_RIGHT = 225, 590
-RATE_COLUMNS = (680, 752)
+PLOT_LEFT, PLOT_RIGHT = 225, 565
+RATE_COLUMNS = (676, 752)
 TIMES = "\N{MULTIPLICATION SIGN}"
 
 
@@ -108,7 +108,7 @@ def _bar(outcome: Outcome, axis: Axis, y: int) -> list[str]:
     parts = [
         label,
         f'<path d="M{axis.x(1)} {y - 4}H{axis.x(spread.median)}" stroke="{colour}" '
-        'stroke-width="12"/>',
+        'stroke-width="12" opacity="0.7"/>',
         f'<path d="M{axis.x(spread.least)} {y - 7}v6m0-3H{axis.x(spread.most)}m0-3v6" '
         f'stroke="{TEXT}" fill="none"/>',
     ]

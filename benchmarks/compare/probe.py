@@ -35,8 +35,12 @@ def connection_counts(row: Row, wanted: list[int]) -> list[int]:
 
 
 def fastest(samples: list[Sample]) -> Tuning | None:
-    clean = [sample for sample in samples if not sample.problem]
-    return max(clean, key=lambda sample: sample.rate or 0).tuning if clean else None
+    """The tuning whose slowest probe is fastest. A probe with a problem rules its tuning out."""
+    rates: dict[Tuning | None, float] = {}
+    for sample in samples:
+        rate = 0 if sample.problem else sample.rate or 0
+        rates[sample.tuning] = min(rate, rates.get(sample.tuning, rate))
+    return max(rates, key=rates.__getitem__) if any(rates.values()) else None
 
 
 def _probe(row: Row, peer: Peer, counts: list[int]) -> list[Sample]:
@@ -52,4 +56,7 @@ def _probe(row: Row, peer: Peer, counts: list[int]) -> list[Sample]:
     # Threads share the work by connection, so they can make the highest count the best.
     for count in sorted({best.connections, counts[-1]}):
         samples += [measure(Tuning(count, threads)) for threads in peer.thread_counts()]
+    # On shared cores, threads that spin can win one probe by chance and then lose most rounds.
+    if (winner := fastest(samples)) and winner.threads:
+        samples.append(measure(winner))
     return samples

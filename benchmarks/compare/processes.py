@@ -52,7 +52,8 @@ def spawn(command: Sequence[object], **options: Any) -> Iterator[subprocess.Pope
     """Runs a process for the duration of the block, then kills it and its children."""
     words = list(map(str, command))
     options.setdefault("stdin", subprocess.DEVNULL)
-    with subprocess.Popen(words, text=True, start_new_session=True, **options) as process:
+    # Not a new session: Linux can share CPU time by session, which would favour these processes.
+    with subprocess.Popen(words, text=True, process_group=0, **options) as process:
         try:
             yield process
         finally:
