@@ -78,6 +78,9 @@ def main() -> int:
     if options.what == "speed" and not shutil.which("redis-server"):
         raise BenchError("redis-server is not installed; `make bench-setup` installs it")
     build = find_build(options.bin_dir or target_directory() / "release")
+    if "node" in options.languages:
+        progress("installing the Node packages")
+        run(["npm", "ci", "--no-audit", "--no-fund"], cwd=ROOT / "bindings/node/bench")
     with machine.work_directory(options.bench_dir) as work, ExitStack() as stack:
         store = Annulet(DATA, build, work, stack)
         store.nodes.cli("bucket", "create", "async", "--mode", "lww", "--durability", "async")
@@ -159,10 +162,9 @@ def _speed(
     store: Annulet, redis_port: int, certs: Path, options: argparse.Namespace
 ) -> Iterator[Measurement]:
     if "python" in options.languages:
+        progress("installing the Python packages")
         requirements = ROOT / "bindings/python/bench/requirements.txt"
         run([*PYTHON, "pip", "install", "--disable-pip-version-check", "-r", requirements])
-    if "node" in options.languages:
-        run(["npm", "ci", "--no-audit", "--no-fund"], cwd=ROOT / "bindings/node/bench")
     store.load(list(RUST_ROWS.values()))
     shared = flags({"redis": redis_port, "ca": certs / "ca.pem", "seconds": options.seconds})
     arguments = {
