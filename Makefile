@@ -31,6 +31,9 @@ demo: rocksdb ## Start a small cluster on this machine and show what it does
 # and its default in this file is that of `make fuzz`.
 COMPARE := PYTHONPATH=compat:benchmarks exec python3 -m compare
 BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
+# Make must not expand the `$` of a regular expression.
+override ROWS := $(value ROWS)
+export ROWS
 .PHONY: bench bench-report bench-programs
 bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--help lists the options
 	@$(COMPARE) $(BENCH_SECONDS) $(ARGS)
