@@ -119,6 +119,10 @@ pub struct Limits {
     /// Threads that read from disk, 1 to 64, and as many for pages of scans and copies. What is in
     /// memory is read without them.
     pub reader_threads: usize,
+    /// Threads that check, merge and encode writes, 1 to 64. Each takes a share of the keys.
+    pub write_shards: usize,
+    /// Threads for flushes and compactions, 2 to 64.
+    pub background_jobs: usize,
     /// Data files kept open, from 64. Where data has more files, some reads open one first. `None`:
     /// one for each 128 KiB of the cache, as far as the process may open so many beside its
     /// connections, and at least 512.
@@ -173,13 +177,16 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             connections: 16_384,
             streams: 512,
             operations_queued: 16_384,
             write_bytes_queued: 64 << 20,
             message_bytes: 256 << 20,
-            reader_threads: 2,
+            reader_threads: cores.clamp(2, 32),
+            write_shards: (cores / 2).clamp(1, 8),
+            background_jobs: cores.clamp(2, 8),
             open_files: None,
             handshake_ms: 10_000,
             request_ms: 30_000,
@@ -231,6 +238,8 @@ impl Limits {
                 usize::MAX,
             ),
             ("limits.reader_threads", self.reader_threads, 1, 64),
+            ("limits.write_shards", self.write_shards, 1, 64),
+            ("limits.background_jobs", self.background_jobs, 2, 64),
             time("limits.handshake_ms", self.handshake_ms, 1),
             time("limits.request_ms", self.request_ms, 1),
             time("limits.idle_ms", self.idle_ms, 1),

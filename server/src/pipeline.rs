@@ -2,28 +2,30 @@
 //!
 //! | lane | threads | bound |
 //! |---|---|---|
-//! | writes | one: it decides a batch, writes it, syncs it, answers it | operations and bytes |
-//! | reads | none where all is in memory; else a small pool | operations |
+//! | writes | one for each shard of the keys; they share a group commit | operations and bytes |
+//! | reads | none where all is in memory; else a pool | operations |
 //! | pages | a pool of their own: they take long, and no read waits for them | operations |
 //!
-//! What the server finds out by itself goes through the write lane like everything else; so does
-//! a new view, which takes effect between two batches: what was admitted under the old one is
-//! written before. An answer
-//! to a read may rest on a write that is not yet durable; then it waits in the lobby for
-//! the sync that the write waits for.
+//! The node's own background writes use the write lane too. So does a new view, which takes effect
+//! between two batches of every shard: a write that was decided under the old view is written
+//! first. A read that has seen a write that is not durable yet waits in the lobby for its sync.
 //!
 //! # Layout
-//! - `writer`: the thread of the write lane
+//! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
 //! - `readers`: the threads that read, and what is read without them
+//! - `prefetch`: reads the records of uncached keys before their writes are queued
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
 //! - `ranges`: purge marks and fingerprints
 //! - `delay`: what is refused since it would be done too late
 //! - `warnings`: of which bucket it is time to warn
 
+mod commit;
 mod delay;
 mod lobby;
+mod prefetch;
 pub(crate) mod ranges;
 mod readers;
+mod shards;
 mod split;
 #[cfg(test)]
 mod tests;
@@ -39,7 +41,7 @@ use crate::metrics::{Metrics, UnderWay};
 use crate::scheduling::run_soon;
 use crate::storage::Engine;
 use annulet_protocol::bucket::Durability;
-use annulet_protocol::clock::Stamp;
+use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::message::{Answer, DiskState, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Spread;
 use annulet_replica::rebalance::ownership::OwnershipChange;
@@ -49,19 +51,22 @@ use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Moment, Mutation, Replica};
 use annulet_replica::storage::{Batch, StoreError};
 use bytes::Bytes;
+use commit::GroupCommit;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use delay::Delay;
 use lobby::{Lobby, Rest};
 use ranges::Ranges;
 use readers::{Asked, Found, Readers, Warmth};
-use split::{Split, brings_again, size};
+use shards::{Shards, Submitted, Writes};
+use split::{Split, brings_again};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
-use writer::{Alone, Install, Job, WriteJob, Writer};
+use warnings::Warnings;
+use writer::{Alone, Install, Writer};
 
 /// What a pipeline is made of.
 pub(crate) struct Parts {
@@ -80,11 +85,18 @@ struct Shared {
     parts: Parts,
     lobby: Lobby,
     write_delay: Delay,
+    commits: GroupCommit,
+    /// Held by each shard for one batch; exclusively for work that may concern any key.
+    turn: RwLock<()>,
+    shards_running: AtomicUsize,
+    /// Stamps the siblings that this node creates.
+    stamps: Mutex<HybridClock>,
+    warnings: Mutex<Warnings>,
     /// How many batches were written, and how many of them are synced.
     written: AtomicU64,
     synced: watch::Sender<u64>,
-    /// Since when the write lane is at one batch; `None`: it waits for the next.
-    at_work: Mutex<Option<Instant>>,
+    /// Since when each shard is at one batch; `None`: it waits for the next.
+    at_work: Vec<Mutex<Option<Instant>>>,
     clock_trusted: AtomicBool,
     /// Storage keys of records that were found damaged, until somebody takes them.
     damaged: Mutex<Vec<Bytes>>,
@@ -109,12 +121,10 @@ impl Snapshot {
 /// The lanes.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
-    writer: Queue<Job>,
+    shards: Shards,
     readers: Readers,
     /// For scans and copies.
     pages: Readers,
-    writes_queued: Arc<Budget>,
-    write_bytes_queued: Arc<Budget>,
     in_flight: Arc<Budget>,
     service_us: AtomicU32,
     warmth: Warmth,
@@ -146,25 +156,31 @@ impl Pipeline {
             parts,
             lobby: Lobby::default(),
             write_delay: Delay::default(),
+            commits: GroupCommit::default(),
+            turn: RwLock::default(),
+            shards_running: AtomicUsize::new(limits.write_shards),
+            stamps: Mutex::default(),
+            warnings: Mutex::default(),
             written: AtomicU64::new(0),
             synced: watch::Sender::new(0),
-            at_work: Mutex::default(),
+            at_work: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
             clock_trusted: AtomicBool::new(true),
             damaged: Mutex::default(),
             confirmed: Mutex::default(),
             failed: AtomicBool::new(false),
             failure: watch::Sender::new(None),
         });
-        // The next view, and the two tasks that maintain ranges, always find a place.
-        let (writer, write_jobs) = Queue::new(limits.operations_queued + 3);
-        let mut threads = Vec::with_capacity(1 + 2 * limits.reader_threads);
-        let mut lane = Writer::new(shared.clone(), write_jobs);
-        threads.push(thread("writer".into(), move || {
-            run_soon();
-            lane.run();
-        })?);
-        let (readers, reader) = Readers::new(&shared, limits.operations_queued);
-        let (pages, page_reader) = Readers::new(&shared, limits.operations_queued);
+        let (shards, queues) = Shards::new(limits);
+        let mut threads = Vec::new();
+        for (shard, jobs) in queues.into_iter().enumerate() {
+            let mut writer = Writer::new(shared.clone(), shard, jobs);
+            threads.push(thread("writer".into(), move || {
+                run_soon();
+                writer.run();
+            })?);
+        }
+        let (readers, reader) = Readers::new(&shared, limits);
+        let (pages, page_reader) = Readers::new(&shared, limits);
         for number in 0..limits.reader_threads {
             let (reader, page_reader) = (reader.clone(), page_reader.clone());
             threads.push(thread(format!("reader-{number}"), move || {
@@ -177,11 +193,9 @@ impl Pipeline {
         }
         Ok(Self {
             shared,
-            writer,
+            shards,
             readers,
             pages,
-            writes_queued: Budget::new(limits.operations_queued),
-            write_bytes_queued: Budget::new(limits.write_bytes_queued),
             in_flight: Budget::new(usize::MAX),
             service_us: AtomicU32::new(0),
             warmth: Warmth::default(),
@@ -208,8 +222,17 @@ impl Pipeline {
             split.refuse_repairs();
         }
         self.shared.confirm(epoch, &split.spreads);
-        // The writer works while this task reads.
-        let writing = self.submit(epoch, std::mem::take(&mut split.mutations), deadline);
+        let mutations = std::mem::take(&mut split.mutations);
+        if self.needs_prefetch(&mutations) {
+            Box::pin(self.prefetch(&mutations, deadline)).await?;
+        }
+        // The writers work while this task reads.
+        let writing = self.submit(Writes {
+            epoch,
+            mutations,
+            deadline,
+            is_exclusive: false,
+        });
         let asked = Asked::Reads(std::mem::take(&mut split.reads));
         let (read, share) = self.read(epoch, asked, deadline).await?;
         let asked = Asked::Registers(std::mem::take(&mut split.registers));
@@ -222,12 +245,8 @@ impl Pipeline {
         let (copies, copy_share) = self.read_pages(epoch, asked, deadline).await?;
         let asked = Asked::Repairs(std::mem::take(&mut split.repairs));
         let (repairs, repair_share) = self.read_pages(epoch, asked, deadline).await?;
-        let may_have_written = matches!(writing, Submitted::Pending(_));
-        let written = match writing {
-            Submitted::Nothing => Vec::new(),
-            Submitted::Refused(refusal) => refuse_all(split.mutation_at.len(), &refusal),
-            Submitted::Pending(answers) => answers.await.map_err(|_| Failed)?,
-        };
+        let may_have_written = writing.is_queued();
+        let written = writing.answers().await?;
         if self.shared.failed.load(Ordering::Acquire) {
             return Err(Failed);
         }
@@ -304,15 +323,17 @@ impl Pipeline {
         deadline: Instant,
     ) -> Result<Option<Vec<Answer>>, Failed> {
         let epoch = self.shared.parts.current.load().view.ordinal();
-        match self.submit(epoch, mutations, deadline) {
-            Submitted::Nothing => Ok(Some(Vec::new())),
-            Submitted::Refused(_) => Ok(None),
-            Submitted::Pending(answers) => {
-                let answers = answers.await.map_err(|_| Failed)?;
-                // What comes too late is refused as a whole.
-                Ok(Some(answers).filter(|answers| !answers.iter().any(is_too_late)))
-            }
-        }
+        let writing = self.submit(Writes {
+            epoch,
+            mutations,
+            deadline,
+            is_exclusive: true,
+        });
+        let is_queued = writing.is_queued();
+        let answers = writing.answers().await?;
+        // Writes that come too late are refused as a whole.
+        let is_noted = is_queued && !answers.iter().any(is_too_late);
+        Ok((is_noted || answers.is_empty()).then_some(answers))
     }
 
     /// Makes notes about the chain durable and, if there is one, a new view take effect. `gained`:
@@ -334,10 +355,8 @@ impl Pipeline {
             gained,
             reply,
         };
-        match self.writer.send(Job::Alone(Alone::Install(install))) {
-            true => done.await.map_err(|_| Failed),
-            false => Err(Failed),
-        }
+        self.shards.send_alone(Alone::Install(install))?;
+        done.await.map_err(|_| Failed)
     }
 
     /// Does one step of maintenance between two batches of writes. At most two calls at a time.
@@ -346,10 +365,8 @@ impl Pipeline {
     /// [`Failed`].
     pub(crate) async fn maintain(&self, work: Maintenance) -> Result<Progress, Failed> {
         let (reply, done) = oneshot::channel();
-        match self.writer.send(Job::Alone(Alone::Maintain(work, reply))) {
-            true => done.await.map_err(|_| Failed),
-            false => Err(Failed),
-        }
+        self.shards.send_alone(Alone::Maintain(work, reply))?;
+        done.await.map_err(|_| Failed)
     }
 
     /// The purge marks and fingerprints.
@@ -400,18 +417,20 @@ impl Pipeline {
         }
     }
 
-    /// Whether the write lane has been at one batch for so long that its disk does not answer.
+    /// Whether a write shard has been at one batch for so long that its disk does not answer.
     pub(crate) fn is_stuck(&self) -> bool {
-        let since = *self.shared.at_work();
-        since.is_some_and(|since| clock::since(since) >= self.disk_answers)
+        let shards = 0..self.shared.at_work.len();
+        let mut since = shards.filter_map(|shard| *self.shared.at_work(shard));
+        since.any(|since| clock::since(since) >= self.disk_answers)
     }
 
     /// What is queued, for the metrics.
     pub(crate) fn under_way(&self) -> UnderWay {
+        let (writes_queued, write_bytes_queued) = self.shards.queued();
         UnderWay {
             reads_queued: self.readers.queued() + self.pages.queued(),
-            writes_queued: self.writes_queued.used(),
-            write_bytes_queued: self.write_bytes_queued.used(),
+            writes_queued,
+            write_bytes_queued,
             message_bytes: self.shared.parts.memory.used(),
         }
     }
@@ -449,10 +468,10 @@ impl Pipeline {
 
     /// Ends the threads after what is queued, with a last sync. Blocks until they ended.
     pub(crate) fn stop(&self) {
-        self.writer.close();
+        self.shards.close();
         self.readers.close();
         self.pages.close();
-        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut threads = lock(&self.threads);
         for thread in threads.drain(..) {
             let name = thread.thread().name().unwrap_or_default().to_owned();
             if thread.join().is_err() {
@@ -461,41 +480,10 @@ impl Pipeline {
         }
     }
 
-    /// Queues mutations.
-    fn submit(&self, epoch: u64, mutations: Vec<Mutation>, deadline: Instant) -> Submitted {
-        if mutations.is_empty() {
-            return Submitted::Nothing;
-        }
-        self.shared
-            .parts
-            .metrics
-            .writes
-            .inc_by(mutations.len() as u64);
-        let queued = clock::now();
-        let left = deadline.saturating_duration_since(queued);
-        if self.writes_queued.used() > 0 && !self.shared.write_delay.fits(left) {
-            return Submitted::Refused(overloaded("writes", &self.shared.write_delay));
-        }
-        let bytes = mutations.iter().map(size).sum();
-        let shares = self.writes_queued.take(mutations.len());
-        let shares = shares.and_then(|count| Some([count, self.write_bytes_queued.take(bytes)?]));
-        let Some(shares) = shares else {
-            return Submitted::Refused(overloaded("writes", &self.shared.write_delay));
-        };
-        let (reply, answers) = oneshot::channel();
-        let job = WriteJob {
-            epoch,
-            mutations,
-            bytes,
-            queued,
-            deadline,
-            reply,
-            shares,
-        };
-        if !self.writer.send(Job::Write(job)) {
-            return Submitted::Refused(stopping());
-        }
-        Submitted::Pending(answers)
+    fn submit(&self, writes: Writes) -> Submitted {
+        let count = writes.mutations.len() as u64;
+        self.shared.parts.metrics.writes.inc_by(count);
+        self.shards.submit(writes, &self.shared.write_delay)
     }
 
     /// Answers reads, from memory if possible.
@@ -613,21 +601,24 @@ impl Shared {
         }
     }
 
-    /// It is a time or none, so a poisoned lock is still good.
-    fn at_work(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.at_work.lock().unwrap_or_else(PoisonError::into_inner)
+    fn at_work(&self, shard: usize) -> MutexGuard<'_, Option<Instant>> {
+        lock(&self.at_work[shard])
     }
 
-    /// A panic elsewhere does not tear the list, so a poisoned lock is still good.
+    fn stamps(&self) -> MutexGuard<'_, HybridClock> {
+        lock(&self.stamps)
+    }
+
+    fn warnings(&self) -> MutexGuard<'_, Warnings> {
+        lock(&self.warnings)
+    }
+
     fn damaged(&self) -> MutexGuard<'_, Vec<Bytes>> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.damaged)
     }
 
-    /// It is right after each call, so a poisoned lock is still good.
     fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
-        self.confirmed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.confirmed)
     }
 
     /// Notes what clients of this epoch say of what was minted here.
@@ -666,13 +657,6 @@ impl Shared {
     }
 }
 
-/// What became of a request's writes.
-enum Submitted {
-    Nothing,
-    Refused(Refusal),
-    Pending(oneshot::Receiver<Vec<Answer>>),
-}
-
 /// The jobs of a lane. What was sent is done, or dropped if the store failed: nothing is left in a
 /// queue that nobody reads.
 struct Queue<J>(RwLock<Option<Sender<J>>>);
@@ -700,6 +684,11 @@ impl<J> Queue<J> {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
     }
+}
+
+/// The pipeline's locked values are valid after each call, so a poisoned lock is still usable.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn thread(name: String, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {

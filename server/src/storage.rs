@@ -9,7 +9,7 @@ pub(crate) mod wrap;
 
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use annulet_replica::storage::memory::MemoryStore;
-use annulet_replica::storage::{Family, Store, StoreError};
+use annulet_replica::storage::{Batch, Family, Store, StoreError};
 use bytes::Bytes;
 
 /// The result of reading one key.
@@ -28,6 +28,27 @@ pub trait Engine: Store + Send + Sync {
 
     /// Reads records if all of them are in memory; else `None`, without having waited for a disk.
     fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>>;
+
+    /// Whether reading a record needs no work beyond a lookup in the cache.
+    fn is_cached(&self, _key: &[u8]) -> bool {
+        true
+    }
+
+    /// The part of a write that precedes [`Engine::write_together`], on any thread.
+    fn before_write(&self, _batch: &Batch) {}
+
+    /// Applies batches that change different keys as one atomic batch. Each must be passed to
+    /// [`Engine::before_write`] first, and to [`Engine::after_write`] if this succeeds.
+    ///
+    /// # Errors
+    /// As those of [`Store::write`].
+    fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
+        self.write(batches.iter().copied().flatten().cloned().collect())
+    }
+
+    /// The part of a write that follows [`Engine::write_together`], on any thread. It must end
+    /// before the next write of the same keys begins.
+    fn after_write(&self, _batch: &Batch) {}
 
     /// How much it holds, for the metrics.
     fn usage(&self) -> Usage {

@@ -2,7 +2,7 @@
 //!
 //! A range is cut into 1,024 leaves by position. A leaf is the XOR of the fingerprints of its
 //! records, so a write removes the old record's fingerprint and adds the new one. Only leaves with
-//! records take memory, about 20 bytes each, whatever the number of keys.
+//! records take memory, 8 to 16 bytes each, whatever the number of keys.
 //!
 //! A range without a summary is scanned to build one; see [`maintenance`](super::maintenance). A
 //! clean stop saves the summaries in [`Notes`], and the next start loads and deletes them. The key
@@ -12,6 +12,8 @@
 //!
 //! [`Notes`]: crate::storage::Family::Notes
 
+mod leaves;
+
 use super::digest::{Digest, NEVER};
 use crate::storage::layout::{seal, unseal};
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
@@ -19,6 +21,7 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::repair::{FANOUT, RangeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use leaves::Leaves;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -35,6 +38,27 @@ pub struct Replaced {
     pub before: Result<Option<Bytes>, StoreError>,
     /// The entry after the change.
     pub after: Option<Bytes>,
+}
+
+/// What a batch does to the digest of one record.
+struct Difference<'a> {
+    key: &'a Bytes,
+    /// `None`: the previous record is corrupt.
+    before: Option<Option<Digest>>,
+    after: Option<Digest>,
+}
+
+impl<'a> Difference<'a> {
+    /// Each change of a key names the same `before`, and the last one decides `after`.
+    fn of(changes: &[&'a Replaced]) -> Self {
+        let (Replaced { key, before, .. }, last) = (changes[0], changes[changes.len() - 1]);
+        let digest = |entry: &Option<Bytes>| entry.as_ref().map(|e| Digest::of(key, e)).transpose();
+        Self {
+            key,
+            before: before.as_ref().ok().and_then(|entry| digest(entry).ok()),
+            after: last.after.as_ref().map(|e| Digest::or_corrupt(key, e)),
+        }
+    }
 }
 
 /// The totals of one range.
@@ -55,7 +79,7 @@ pub struct Totals {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Summary {
     totals: Totals,
-    leaves: BTreeMap<u16, u64>,
+    leaves: Leaves,
 }
 
 impl Default for Summary {
@@ -67,7 +91,7 @@ impl Default for Summary {
             bytes: 0,
             due: NEVER,
         };
-        let leaves = BTreeMap::new();
+        let leaves = Leaves::default();
         Self { totals, leaves }
     }
 }
@@ -92,11 +116,7 @@ impl Summary {
 
     fn toggle(&mut self, leaf: u16, difference: u64) {
         self.totals.fingerprint ^= difference;
-        let fingerprint = self.leaves.entry(leaf).or_default();
-        *fingerprint ^= difference;
-        if *fingerprint == 0 {
-            self.leaves.remove(&leaf);
-        }
+        self.leaves.toggle(leaf, difference);
     }
 }
 
@@ -123,7 +143,7 @@ fn leaf_of(hash: KeyHash, partitions: u32) -> u16 {
     ((hash.0 << partitions.trailing_zeros()) >> (64 - LEAVES.trailing_zeros())) as u16
 }
 
-/// The fingerprints of a node's ranges. Only the thread that writes to the store changes them,
+/// The fingerprints of a node's ranges. Only the threads that write to the store change them,
 /// except through [`Fingerprints::note_corrupt`].
 #[derive(Debug, Default)]
 pub struct Fingerprints(Mutex<Inner>);
@@ -150,7 +170,7 @@ impl Inner {
         self.scans.retain(|range, _| keeps(*range));
     }
 
-    fn replace(&mut self, key: &Bytes, before: &Replaced, after: Option<&Bytes>) {
+    fn replace(&mut self, Difference { key, before, after }: Difference<'_>) {
         let Some(at) = Position::of(key, self.partitions) else {
             return;
         };
@@ -160,15 +180,12 @@ impl Inner {
         if summary.is_none() && scan.is_none() {
             return;
         }
-        let before = before.before.as_ref().ok();
-        let before = before.map(|entry| entry.as_ref().map(|e| Digest::of(key, e)).transpose());
-        let Some(Ok(before)) = before else {
+        let Some(before) = before else {
             // The fingerprint of a corrupt record is unknown, so it cannot be taken out.
             self.ranges.remove(&at.range);
             self.scans.remove(&at.range);
             return;
         };
-        let after = after.map(|entry| Digest::or_corrupt(key, entry));
         for summary in summary.into_iter().chain(scan.map(|(_, summary)| summary)) {
             summary.replace(&at, before.as_ref(), after.as_ref());
         }
@@ -207,16 +224,14 @@ impl Fingerprints {
 
     /// Takes in the changes of one batch of writes.
     pub fn apply(&self, replaced: &[Replaced]) {
-        let mut inner = self.lock();
-        if inner.partitions == 0 {
-            return;
-        }
-        // Each change of a key names the same `before`, and the last one decides `after`.
         let mut sorted: Vec<_> = replaced.iter().collect();
         sorted.sort_by(|one, other| one.key.cmp(&other.key));
-        for changes in sorted.chunk_by(|one, other| one.key == other.key) {
-            let (first, last) = (changes[0], changes[changes.len() - 1]);
-            inner.replace(&first.key, first, last.after.as_ref());
+        // Computed outside the lock, which all write shards share.
+        let keys = sorted.chunk_by(|one, other| one.key == other.key);
+        let differences: Vec<_> = keys.map(Difference::of).collect();
+        let mut inner = self.lock();
+        if inner.partitions > 0 {
+            differences.into_iter().for_each(|one| inner.replace(one));
         }
     }
 
@@ -273,7 +288,7 @@ impl Fingerprints {
         let inner = self.lock();
         let summary = inner.summary(partitions, RangeId { bucket, partition })?;
         let mut parts = [0; FANOUT];
-        for (leaf, fingerprint) in summary.leaves.range(first..=last) {
+        for (leaf, fingerprint) in summary.leaves.iter(first..=last) {
             parts[usize::from(leaf - first) * FANOUT / leaves] ^= fingerprint;
         }
         Some(parts)
@@ -325,13 +340,13 @@ fn encode(partitions: u32, range: &RangeId, summary: &Summary) -> (Bytes, Bytes)
         key.put_u32(number);
     }
     let Summary { totals, leaves } = summary;
-    let mut value = BytesMut::with_capacity(36 + 10 * leaves.len());
+    let mut value = BytesMut::with_capacity(36 + 10 * leaves.count());
     for number in [totals.entries, totals.keys, totals.bytes, totals.due.0] {
         value.put_u64(number);
     }
-    for (leaf, fingerprint) in leaves {
-        value.put_u16(*leaf);
-        value.put_u64(*fingerprint);
+    for (leaf, fingerprint) in leaves.iter(0..=LEAVES as u16 - 1) {
+        value.put_u16(leaf);
+        value.put_u64(fingerprint);
     }
     (key.freeze(), seal(value))
 }
@@ -349,10 +364,12 @@ fn decode(key: &[u8], mut value: Bytes) -> Option<(u32, RangeId, Summary)> {
         bytes: number()?,
         due: Stamp(number()?),
     };
-    let leaves = BTreeMap::new();
+    let leaves = Leaves::default();
     let mut summary = Summary { totals, leaves };
     while value.has_remaining() {
-        summary.toggle(value.try_get_u16().ok()?, value.try_get_u64().ok()?);
+        let leaf = value.try_get_u16().ok();
+        let leaf = leaf.filter(|leaf| usize::from(*leaf) < LEAVES)?;
+        summary.toggle(leaf, value.try_get_u64().ok()?);
     }
     Some((partitions, RangeId { bucket, partition }, summary))
 }

@@ -236,6 +236,25 @@ impl From<Operation> for Demand {
     }
 }
 
+impl Mutation {
+    /// The bucket and key of the only record that this reads and changes. Mutations of different
+    /// records may be decided in parallel. `None` for hints and tasks.
+    pub fn record(&self) -> Option<(u32, &Bytes)> {
+        let record = match self {
+            Self::Write(Write { bucket, key, .. })
+            | Self::Touch(Touch { bucket, key, .. })
+            | Self::Mint(Mint { bucket, key, .. })
+            | Self::Merge(Merge { bucket, key, .. })
+            | Self::Compare(Compare { bucket, key, .. })
+            | Self::Prepare(Prepare { bucket, key, .. }) => (*bucket, key),
+            Self::Accept(accept) => (accept.bucket, &accept.key),
+            Self::Learn(learn) => (learn.bucket, &learn.key),
+            Self::Hint(_) | Self::Task(_) => return None,
+        };
+        (family_of(self) == Family::Records).then_some(record)
+    }
+}
+
 impl Task {
     /// The storage key, or the key of the note, that it is about. Empty if it has none.
     pub fn key(&self) -> &Bytes {

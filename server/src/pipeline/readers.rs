@@ -4,6 +4,7 @@ use super::delay::Delay;
 use super::{Failed, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping};
 use crate::budget::{Budget, Share};
 use crate::clock;
+use crate::config::Limits;
 use crate::storage::wrap::{Counted, InMemory};
 use annulet_protocol::message::{Answer, Read};
 use annulet_protocol::rebalance::CopyArc;
@@ -11,7 +12,8 @@ use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_replica::rules::ReadAnswers;
-use annulet_replica::storage::Store;
+use annulet_replica::storage::{Family, Store};
+use bytes::Bytes;
 use crossbeam_channel::Receiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -28,10 +30,12 @@ pub(super) enum Asked {
     Scans(Vec<Scan>),
     Copies(Vec<CopyArc>),
     Repairs(Vec<RepairQuestion>),
+    /// Storage keys whose records are only read into the cache.
+    Prefetch(Vec<Bytes>),
 }
 
 impl Asked {
-    /// How many answers there are to be.
+    /// The number of operations.
     pub(super) fn count(&self) -> usize {
         match self {
             Self::Reads(reads) => reads.len(),
@@ -39,6 +43,7 @@ impl Asked {
             Self::Scans(scans) => scans.len(),
             Self::Copies(copies) => copies.len(),
             Self::Repairs(questions) => questions.len(),
+            Self::Prefetch(keys) => keys.len(),
         }
     }
 
@@ -48,9 +53,14 @@ impl Asked {
             // What is kept for others is always looked for on disk.
             Self::Reads(reads) => !reads.iter().any(|read| read.hinted),
             Self::Registers(_) => true,
-            Self::Scans(_) | Self::Copies(_) | Self::Repairs(_) => false,
+            Self::Scans(_) | Self::Copies(_) | Self::Repairs(_) | Self::Prefetch(_) => false,
         };
         possible && self.count() <= IN_MEMORY_MAX
+    }
+
+    /// Whether it reads a range of keys once, which must not displace the cached ones.
+    fn is_page(&self) -> bool {
+        matches!(self, Self::Scans(_) | Self::Copies(_) | Self::Repairs(_))
     }
 
     fn answer(&self, shared: &Shared, epoch: u64, store: &impl Store) -> ReadAnswers {
@@ -79,6 +89,10 @@ impl Asked {
             }
             Self::Scans(scans) => replica.scan(store, moment, scans.iter().map(|s| (epoch, s))),
             Self::Copies(copies) => replica.copy(store, moment, copies.iter().map(|c| (epoch, c))),
+            Self::Prefetch(keys) => {
+                store.read(Family::Records, keys);
+                resting_on_nothing(Vec::new())
+            }
         }
     }
 }
@@ -105,11 +119,13 @@ pub(super) struct Readers {
     jobs: Queue<ReadJob>,
     queued: Arc<Budget>,
     delay: Arc<Delay>,
+    pub(super) threads: usize,
 }
 
 impl Readers {
-    /// For so many operations at a time; and what each thread of the pool is to run.
-    pub(super) fn new(shared: &Arc<Shared>, operations: usize) -> (Self, Reader) {
+    /// Also returns what each thread of the pool is to run.
+    pub(super) fn new(shared: &Arc<Shared>, limits: &Limits) -> (Self, Reader) {
+        let operations = limits.operations_queued;
         let (jobs, received) = Queue::new(operations);
         let delay = Arc::new(Delay::default());
         let reader = Reader {
@@ -121,6 +137,7 @@ impl Readers {
             jobs,
             queued: Budget::new(operations),
             delay,
+            threads: limits.reader_threads,
         };
         (readers, reader)
     }
@@ -203,7 +220,8 @@ impl Reader {
         let Shared { parts, .. } = &*self.shared;
         // What it reads leaves room for others, too, until its answer is made.
         let memory = parts.memory.for_one();
-        let store = Counted::new(&*parts.engine, &memory);
+        let mut store = Counted::new(&*parts.engine, &memory);
+        store.fills_cache = !job.asked.is_page();
         let read = job.asked.answer(&self.shared, job.epoch, &store);
         self.shared.note_damaged(&read.damaged);
         Found {

@@ -1,3 +1,4 @@
+mod shards;
 mod views;
 
 use super::*;
@@ -127,6 +128,17 @@ impl Engine for Probe {
         let cold = self.cold.load(Ordering::SeqCst);
         (!cold).then(|| self.read(Family::Records, keys))
     }
+
+    fn is_cached(&self, _: &[u8]) -> bool {
+        !self.cold.load(Ordering::SeqCst)
+    }
+}
+
+fn one_shard() -> Limits {
+    Limits {
+        write_shards: 1,
+        ..Limits::default()
+    }
 }
 
 fn served(view: View) -> ServedView {
@@ -148,7 +160,7 @@ impl Drop for Bench {
 
 impl Bench {
     fn new() -> Self {
-        Self::with(Limits::default(), 1 << 30)
+        Self::with(one_shard(), 1 << 30)
     }
 
     fn with(limits: Limits, memory: usize) -> Self {
@@ -455,7 +467,7 @@ async fn what_another_server_is_told_is_durable_in_async_buckets_too() {
 async fn a_full_queue_refuses_with_a_time_to_come_back() {
     let limits = Limits {
         operations_queued: 2,
-        ..Limits::default()
+        ..one_shard()
     };
     let bench = Bench::with(limits, 1 << 30);
     bench.probe.hold();
@@ -487,7 +499,7 @@ async fn a_full_queue_refuses_with_a_time_to_come_back() {
 async fn a_queue_is_bounded_in_bytes_too() {
     let limits = Limits {
         write_bytes_queued: 1000,
-        ..Limits::default()
+        ..one_shard()
     };
     let bench = Bench::with(limits, 1 << 30);
     bench.probe.hold();
@@ -610,7 +622,7 @@ async fn a_mixed_request_is_answered_in_order() {
 #[tokio::test]
 async fn what_is_not_in_memory_is_read_by_the_pool_and_counts_against_memory() {
     // There would be room for both values, and too little left for others.
-    let bench = Bench::with(Limits::default(), 25_000);
+    let bench = Bench::with(one_shard(), 25_000);
     let long = |fill: u8| Bytes::from(vec![fill; 10_000]);
     let writes = vec![put(GROUP, "a", 1, long(1)), put(GROUP, "b", 1, long(2))];
     assert_eq!(
@@ -655,7 +667,7 @@ fn first_page(bench: &Bench) -> Operation {
 async fn no_read_waits_for_a_page() {
     let limits = Limits {
         reader_threads: 1,
-        ..Limits::default()
+        ..one_shard()
     };
     let bench = Bench::with(limits, 1 << 30);
     let written = bench.ask(vec![put(GROUP, "a", 1, "1".into())]).await;
@@ -685,7 +697,7 @@ async fn a_disk_without_room_is_not_filled_by_what_others_keep_for_it() {
         reserve_bytes: u64::MAX,
         ..NO_BOUNDS
     };
-    let bench = Bench::on_disk(bounds, Limits::default(), 1 << 30);
+    let bench = Bench::on_disk(bounds, one_shard(), 1 << 30);
     let brought = |key: &'static str, value: Option<Bytes>| {
         let origin = Origin {
             stamp: Stamp::at(1),

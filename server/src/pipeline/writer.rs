@@ -1,22 +1,22 @@
-//! The write lane: one thread, so that a batch is decided on what the batch before it left.
+//! The thread of one write shard. It decides a batch, commits it and answers it before it takes the
+//! next, so each batch sees what the previous one left.
 
-use super::warnings::Warnings;
+use super::shards::Writes;
 use super::{Shared, refuse_all, run_lane, too_late};
 use crate::budget::Share;
 use crate::clock;
 use crate::metadata::served::ServedView;
 use crate::storage::wrap::Plain;
-use annulet_protocol::clock::HybridClock;
 use annulet_protocol::limits::{SIBLINGS_MAX, SIBLINGS_WARNED};
 use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::view::View;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::rules::Mutation;
-use annulet_replica::storage::{Batch, Store, StoreError};
+use annulet_replica::storage::{Batch, StoreError};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
@@ -49,22 +49,20 @@ pub(super) struct Install {
 
 /// What a request changes.
 pub(super) struct WriteJob {
-    pub(super) epoch: u64,
-    pub(super) mutations: Vec<Mutation>,
+    pub(super) writes: Writes,
     pub(super) bytes: usize,
     pub(super) queued: Instant,
-    pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Vec<Answer>>,
-    /// Its places in the queue, held until it is answered.
-    pub(super) shares: [Share; 2],
+    /// The request's places in the queue, held until all of its shards have answered.
+    pub(super) shares: Arc<[Share; 2]>,
 }
 
 impl WriteJob {
     /// Gives it its part of the answers.
     fn answer(self, answers: &mut impl Iterator<Item = Answer>) {
-        let answers = answers.take(self.mutations.len()).collect();
+        let answers = answers.take(self.writes.mutations.len()).collect();
         // Whoever has an answer finds the places free again.
-        drop((self.mutations, self.shares));
+        drop((self.writes, self.shares));
         // Whoever gave up waiting needs no answer.
         let _ = self.reply.send(answers);
     }
@@ -72,23 +70,17 @@ impl WriteJob {
 
 pub(super) struct Writer {
     shared: Arc<Shared>,
+    shard: usize,
     jobs: Receiver<Job>,
-    /// Since when something is written and not synced.
-    unsynced: Option<Instant>,
-    /// Stamps the concurrent values that are minted here.
-    clock: HybridClock,
-    warnings: Warnings,
     stop: bool,
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, jobs: Receiver<Job>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, shard: usize, jobs: Receiver<Job>) -> Self {
         Self {
             shared,
+            shard,
             jobs,
-            unsynced: None,
-            clock: HybridClock::default(),
-            warnings: Warnings::default(),
             stop: false,
         }
     }
@@ -100,7 +92,11 @@ impl Writer {
             while !self.stop {
                 self.round()?;
             }
-            self.save_fingerprints()
+            // A shard that has failed never counts itself out.
+            match shared.shards_running.fetch_sub(1, Ordering::SeqCst) {
+                1 => self.save_fingerprints(),
+                _ => Ok(()),
+            }
         });
     }
 
@@ -108,12 +104,25 @@ impl Writer {
     fn round(&mut self) -> Result<(), StoreError> {
         let mut jobs = Vec::new();
         let alone = self.gather(&mut jobs);
+        let shared = &*self.shared;
+        *shared.at_work(self.shard) = Some(clock::now());
+        // The lock guards no data, so poisoning does not matter.
+        if alone.is_some() || jobs.iter().any(|job| job.writes.is_exclusive) {
+            let _turn = shared.turn.write().unwrap_or_else(PoisonError::into_inner);
+            self.work(jobs, alone)?;
+        } else {
+            let _turn = shared.turn.read().unwrap_or_else(PoisonError::into_inner);
+            self.work(jobs, None)?;
+        }
+        *shared.at_work(self.shard) = None;
+        Ok(())
+    }
+
+    fn work(&self, mut jobs: Vec<WriteJob>, alone: Option<Alone>) -> Result<(), StoreError> {
         let oldest = jobs.first().map(|job| job.queued);
         let now = clock::now();
-        *self.shared.at_work() = Some(now);
-        let (late, jobs): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|j| now >= j.deadline);
-        for job in late {
-            let refusals = refuse_all(job.mutations.len(), &too_late());
+        for job in jobs.extract_if(.., |job| now >= job.writes.deadline) {
+            let refusals = refuse_all(job.writes.mutations.len(), &too_late());
             job.answer(&mut refusals.into_iter());
         }
         if !jobs.is_empty() {
@@ -128,20 +137,17 @@ impl Writer {
         if let Some(oldest) = oldest {
             self.shared.write_delay.note(oldest);
         }
-        let due = self
-            .unsynced
-            .is_some_and(|since| clock::since(since) >= ASYNC_SYNC);
-        if self.unsynced.is_some() && (due || self.stop) {
-            self.sync()?;
+        let is_due = |since| self.stop || clock::since(since) >= ASYNC_SYNC;
+        match self.shared.commits.unsynced().is_some_and(is_due) {
+            true => self.sync(),
+            false => Ok(()),
         }
-        *self.shared.at_work() = None;
-        Ok(())
     }
 
     /// Waits for a job, but not longer than unsynced writes may; then takes all that are there, up
     /// to one that runs alone: what was queued before that is written first.
     fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Alone> {
-        let first = match self.unsynced {
+        let first = match self.shared.commits.unsynced() {
             Some(since) => self.jobs.recv_deadline(since + ASYNC_SYNC),
             None => self.jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
@@ -159,7 +165,7 @@ impl Writer {
                 Job::Write(job) => job,
                 Job::Alone(alone) => return Some(alone),
             };
-            operations += job.mutations.len();
+            operations += job.writes.mutations.len();
             bytes += job.bytes;
             jobs.push(job);
             let full = operations >= BATCH_OPERATIONS_MAX || bytes >= BATCH_BYTES_MAX;
@@ -173,7 +179,7 @@ impl Writer {
     }
 
     /// The view is durable before anything is answered under it.
-    fn install(&mut self, install: Install) -> Result<(), StoreError> {
+    fn install(&self, install: Install) -> Result<(), StoreError> {
         let Install {
             batch,
             view,
@@ -181,7 +187,7 @@ impl Writer {
             reply,
         } = install;
         if !batch.is_empty() {
-            Plain(&*self.shared.parts.engine).write(batch)?;
+            self.shared.commits.write_alone(&self.shared, batch)?;
             self.sync()?;
         }
         if let Some(view) = view {
@@ -196,8 +202,8 @@ impl Writer {
     }
 
     /// New marks are durable before they take effect or are reported.
-    fn maintain(&mut self, work: Maintenance) -> Result<Progress, StoreError> {
-        let shared = self.shared.clone();
+    fn maintain(&self, work: Maintenance) -> Result<Progress, StoreError> {
+        let shared = &*self.shared;
         let (parts, at) = (&shared.parts, shared.snapshot());
         let store = Plain(&*parts.engine);
         let fingerprints = &parts.ranges.fingerprints;
@@ -205,9 +211,9 @@ impl Writer {
             .replica
             .maintain(&store, shared.moment(&at), fingerprints, work)?;
         if !done.batch.is_empty() {
-            store.write(done.batch)?;
-            // A long unsynced tail could tear in the middle, which looks like corruption.
-            self.unsynced.get_or_insert_with(clock::now);
+            // It is synced soon: a long unsynced tail could tear in the middle, which looks like
+            // corruption.
+            shared.commits.write_alone(shared, done.batch)?;
         }
         if let Some(marks) = done.marks {
             self.sync()?;
@@ -217,62 +223,53 @@ impl Writer {
     }
 
     /// Saves the next start a scan of all records, unless the disk is nearly out of space.
-    fn save_fingerprints(&mut self) -> Result<(), StoreError> {
+    fn save_fingerprints(&self) -> Result<(), StoreError> {
         let parts = &self.shared.parts;
         let batch = parts.ranges.fingerprints.save();
         if batch.is_empty() || !parts.disk.takes_copies() {
             return Ok(());
         }
-        Plain(&*parts.engine).write(batch)?;
+        self.shared.commits.write_alone(&self.shared, batch)?;
         self.sync()
     }
 
-    fn write(&mut self, jobs: Vec<WriteJob>) -> Result<(), StoreError> {
-        let shared = self.shared.clone();
+    fn write(&self, jobs: Vec<WriteJob>) -> Result<(), StoreError> {
+        let shared = &*self.shared;
         let parts = &shared.parts;
-        let store = Plain(&*parts.engine);
-        let mutations = jobs
-            .iter()
-            .flat_map(|job| job.mutations.iter().map(|m| (job.epoch, m)));
-        let count = jobs.iter().map(|job| job.mutations.len() as u64).sum();
-        let stamp = self.clock.reserve(clock::now_ms(), count);
+        let writes = || jobs.iter().map(|job| &job.writes);
+        let mutations = writes().flat_map(|writes| {
+            let mutations = writes.mutations.iter();
+            mutations.map(|mutation| (writes.epoch, mutation))
+        });
+        let count = writes().map(|writes| writes.mutations.len() as u64).sum();
+        let stamp = shared.stamps().reserve(clock::now_ms(), count);
         let at = shared.snapshot();
         let (served, moment) = (&at.served, shared.write_moment(&at, stamp));
+        let store = Plain(&*parts.engine);
         let decided = parts.replica.decide(&store, moment, mutations)?;
         decided.index(&parts.ranges.fingerprints);
         shared.note_damaged(&decided.damaged);
         self.note_crowded(&decided.crowded, &served.view);
-        let mutations = jobs.iter().flat_map(|job| &job.mutations);
+        let mutations = writes().flat_map(|writes| &writes.mutations);
         self.note_contradicted(&contradicted(mutations, &decided.answers), &served.view);
-        let (point, needs_sync) = shared.lobby.enter(&decided);
-        parts
-            .metrics
-            .write_batch
-            .observe(decided.answers.len() as f64);
-        if !decided.batch.is_empty() {
-            // Before anybody can see it: whoever does waits for its sync.
-            shared.written.fetch_add(1, Ordering::SeqCst);
-            store.write(decided.batch)?;
-            self.unsynced.get_or_insert_with(clock::now);
-        }
-        if needs_sync {
-            self.sync()?;
-        }
+        parts.metrics.write_batch.observe(count as f64);
+        parts.engine.before_write(&decided.batch);
+        let decided = shared.commits.commit(shared, decided)?;
         if !decided.ready.is_empty() {
             let mut unready = served.unready.to_vec();
             unready.retain(|holding| !decided.ready.contains(holding));
             parts.current.set(served.with_unready(unready));
         }
-        shared.lobby.synced(point);
         let mut answers = decided.answers.into_iter();
         for job in jobs {
             job.answer(&mut answers);
         }
+        parts.engine.after_write(&decided.batch);
         Ok(())
     }
 
     /// Counts writes that left a key with too many concurrent values, and says so now and then.
-    fn note_crowded(&mut self, buckets: &[u32], view: &View) {
+    fn note_crowded(&self, buckets: &[u32], view: &View) {
         let metrics = &self.shared.parts.metrics;
         metrics.crowded.inc_by(buckets.len() as u64);
         for bucket in self.due(buckets, view) {
@@ -286,7 +283,7 @@ impl Writer {
 
     /// Says now and then that two things were proposed under one ballot. The answers are counted by
     /// their kind, as all refusals are.
-    fn note_contradicted(&mut self, buckets: &[u32], view: &View) {
+    fn note_contradicted(&self, buckets: &[u32], view: &View) {
         for bucket in self.due(buckets, view) {
             tracing::warn!(
                 bucket,
@@ -298,27 +295,17 @@ impl Writer {
 
     /// Names of those of these buckets that are to be warned of now. A bucket has one mode, and so
     /// one kind of warning.
-    fn due<'a>(&mut self, buckets: &[u32], view: &'a View) -> Vec<&'a str> {
+    fn due<'a>(&self, buckets: &[u32], view: &'a View) -> Vec<&'a str> {
         if buckets.is_empty() {
             return Vec::new();
         }
-        let due = self.warnings.due(buckets, clock::now());
+        let due = self.shared.warnings().due(buckets, clock::now());
         let due = due.into_iter().filter_map(|number| view.bucket(number));
         due.map(|bucket| bucket.name.as_str()).collect()
     }
 
-    fn sync(&mut self) -> Result<(), StoreError> {
-        let began = clock::now();
-        self.shared.parts.engine.sync()?;
-        self.unsynced = None;
-        let written = self.shared.written.load(Ordering::SeqCst);
-        self.shared.synced.send_replace(written);
-        self.shared
-            .parts
-            .metrics
-            .sync_seconds
-            .observe(clock::since(began).as_secs_f64());
-        Ok(())
+    fn sync(&self) -> Result<(), StoreError> {
+        self.shared.commits.sync(&self.shared)
     }
 }
 

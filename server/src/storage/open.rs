@@ -31,6 +31,7 @@ pub(crate) fn open(
         cache,
         write_buffer: config.write_buffer_bytes,
         open_files: descriptors::data_files(&config.limits, cache),
+        background_jobs: config.limits.background_jobs,
     };
     let create = !folder.identity().complete;
     let log = Inspection::of(&folder.store()).map_err(failed)?;

@@ -12,8 +12,8 @@ mod options;
 mod ranges;
 
 use crate::clock;
-use crate::storage::Entry;
 use crate::storage::cache::RecordCache;
+use crate::storage::{Engine, Entry};
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use rocksdb::{
@@ -36,7 +36,7 @@ const UNUSED: &str = "default";
 /// them thousands of times a second.
 const TOLD_AGAIN: Duration = Duration::from_secs(10);
 
-/// The store's limits on memory and open files.
+/// The store's limits on memory, open files and threads.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// Records and blocks in memory, half each, in bytes.
@@ -45,6 +45,8 @@ pub struct Sizes {
     pub write_buffer: usize,
     /// Data files kept open.
     pub open_files: u32,
+    /// Threads for flushes and compactions.
+    pub background_jobs: usize,
 }
 
 /// The store, backed by RocksDB.
@@ -128,21 +130,27 @@ impl RocksStore {
         self.buckets.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Translates a batch to disk keys, and updates the list of buckets.
-    fn translate(&self, batch: &Batch) -> WriteBatch {
-        let mut changes = WriteBatch::with_capacity_bytes(bytes_of(batch));
-        let notes = self.family(Family::Notes);
-        let mut puts_records = false;
-        for change in batch {
+    /// Translates batches to disk keys, and updates the list of buckets.
+    fn translate(&self, batches: &[&Batch]) -> WriteBatch {
+        let bytes = batches.iter().copied().map(bytes_of).sum();
+        let mut changes = WriteBatch::with_capacity_bytes(bytes);
+        let handles = Family::ALL.map(|family| self.family(family));
+        let notes = handles[Family::Notes as usize];
+        let (mut puts_records, mut listed) = (false, None);
+        for change in batches.iter().copied().flatten() {
             match change {
                 Change::Put(family, key, value) => {
                     let bucket = bucket_of(key).filter(|_| *family == Family::Records);
                     puts_records |= bucket.is_some();
-                    if let Some(new) = bucket.filter(|bucket| !self.listed().contains(bucket)) {
-                        self.listed_mut().insert(new);
-                        changes.put_cf(notes, keys::bucket_note(new), []);
+                    if let Some(bucket) = bucket.filter(|bucket| listed != Some(*bucket)) {
+                        if !self.listed().contains(&bucket) {
+                            self.listed_mut().insert(bucket);
+                            changes.put_cf(notes, keys::bucket_note(bucket), []);
+                        }
+                        listed = Some(bucket);
                     }
-                    changes.put_cf(self.family(*family), keys::on_disk(*family, key), value);
+                    let handle = handles[*family as usize];
+                    changes.put_cf(handle, keys::on_disk(*family, key), value);
                 }
                 Change::Delete(family, key) => {
                     changes.delete_cf(self.family(*family), keys::on_disk(*family, key));
@@ -166,6 +174,7 @@ impl RocksStore {
                     changes.delete_range_cf(self.family(Family::Records), from, until);
                     changes.delete_cf(notes, keys::bucket_note(*bucket));
                     self.listed_mut().remove(bucket);
+                    listed = None;
                 }
             }
         }
@@ -198,7 +207,9 @@ impl RocksStore {
             Some(found.into_iter().map(|found| self.entry(found)).collect())
         };
         let found = match family {
-            Family::Records => self.records.read(keys, keeps, find),
+            Family::Records => self.records.read(family, keys, keeps, find),
+            // Checks for corruption must see what is on disk.
+            Family::Values if keeps => self.records.read(family, keys, keeps, find),
             Family::Values | Family::Hints | Family::Notes => find(keys),
         };
         found.unwrap_or_default()
@@ -261,10 +272,9 @@ impl Store for RocksStore {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let changes = self.translate(&batch);
-        self.records.begin(&batch);
-        self.db.write(changes).map_err(failed)?;
-        self.records.end(batch);
+        self.before_write(&batch);
+        self.write_together(&[&batch])?;
+        self.after_write(&batch);
         Ok(())
     }
 

@@ -63,6 +63,8 @@ pub(crate) struct Counted<'a> {
     engine: &'a dyn Engine,
     memory: &'a Arc<Budget>,
     share: RefCell<Option<Share>>,
+    /// Whether entries that are read from disk are cached.
+    pub(crate) fills_cache: bool,
 }
 
 impl<'a> Counted<'a> {
@@ -72,6 +74,7 @@ impl<'a> Counted<'a> {
             engine,
             memory,
             share,
+            fills_cache: true,
         }
     }
 
@@ -100,7 +103,10 @@ impl Store for Counted<'_> {
         };
         // What does not fit is gone before more is read.
         let groups = keys.chunks(READ_AT_ONCE);
-        let entries = groups.flat_map(|keys| self.engine.read_asked(family, keys));
+        let entries = groups.flat_map(|keys| match self.fills_cache {
+            true => self.engine.read_asked(family, keys),
+            false => self.engine.read(family, keys),
+        });
         let counted = entries.map(|entry| {
             let bytes = length(&entry);
             match bytes <= uncounted || self.count(bytes) {

@@ -51,6 +51,7 @@ pub(crate) fn open(path: &Path) -> RocksStore {
         cache: 8 << 20,
         write_buffer: 8 << 20,
         open_files: 64,
+        background_jobs: 2,
     };
     RocksStore::open(path, sizes, false).unwrap()
 }

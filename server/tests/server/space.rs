@@ -15,6 +15,7 @@ const SIZES: Sizes = Sizes {
     cache: 8 << 20,
     write_buffer: 4 << 20,
     open_files: 512,
+    background_jobs: 2,
 };
 
 struct Bench {

@@ -16,6 +16,7 @@ pub(crate) const SIZES: Sizes = Sizes {
     cache: 8 << 20,
     write_buffer: 8 << 20,
     open_files: 64,
+    background_jobs: 2,
 };
 
 pub(crate) fn open(folder: &Path) -> RocksStore {

@@ -100,6 +100,8 @@ impl Node {
         let Options {
             limits, settings, ..
         } = options;
+        // Every cluster has nodes with one write shard and with several, on any machine.
+        let shards = 1 + index % 3;
         // How full the disk of this machine is must not keep anything from moving.
         let text = format!(
             "data = \"data-{index}\"\n\
@@ -109,7 +111,7 @@ impl Node {
              ca = \"certs/ca.pem\"\n\
              cert = \"certs/node-{index}.pem\"\n\
              key = \"certs/node-{index}.key\"\n\
-             {settings}\n[limits]\ndisk_soft_percent = 100\n{limits}\n"
+             {settings}\n[limits]\ndisk_soft_percent = 100\nwrite_shards = {shards}\n{limits}\n"
         );
         std::fs::write(folder.join(config(index)), text).expect("writes a file");
     }

@@ -78,6 +78,7 @@ fn settle(store: &Path) {
         cache: 8 << 20,
         write_buffer: 8 << 20,
         open_files: 64,
+        background_jobs: 2,
     };
     RocksStore::open(store, sizes, false)
         .unwrap()

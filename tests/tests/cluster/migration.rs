@@ -190,6 +190,7 @@ async fn a_deleted_bucket_is_removed_with_its_values_even_after_a_kill() {
         cache: 8 << 20,
         write_buffer: 8 << 20,
         open_files: 64,
+        background_jobs: 2,
     };
     let store = RocksStore::open(&cluster.data(0).join("store"), sizes, false).unwrap();
     for family in [Family::Records, Family::Values] {

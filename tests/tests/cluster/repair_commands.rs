@@ -227,6 +227,7 @@ fn plant_hint(cluster: &Cluster, key: &Bytes, name: &[u8]) {
         cache: 8 << 20,
         write_buffer: 8 << 20,
         open_files: 64,
+        background_jobs: 2,
     };
     let store = RocksStore::open(&cluster.data(0).join("store"), sizes, false).unwrap();
     store.write(batch).unwrap();

@@ -29,19 +29,7 @@ async fn a_new_view_takes_effect_after_what_was_admitted_before_it() {
     let before = bench.spawn(vec![put(GROUP, "before", 1, "1".into())]);
     eventually(|| bench.pipeline.under_way().writes_queued == 2).await;
     let installing = bench.install(next);
-    eventually(|| {
-        bench
-            .pipeline
-            .writer
-            .0
-            .read()
-            .unwrap()
-            .as_ref()
-            .unwrap()
-            .len()
-            == 2
-    })
-    .await;
+    eventually(|| bench.pipeline.shards.jobs() == 2).await;
     let after = bench.spawn(vec![put(GROUP, "after", 1, "1".into())]);
     assert_eq!(current.load().view.epoch, 1, "it waits its turn");
     bench.probe.release();

@@ -14,7 +14,7 @@ pub(super) use reclaim::Space;
 use super::keys::on_disk;
 use super::{RocksStore, failed};
 use crate::storage::{Engine, Entry, Health, Reclaimed, SHORT_BYTES_MAX, Stall, Urgency, Usage};
-use annulet_replica::storage::{Family, StoreError};
+use annulet_replica::storage::{Batch, Family, StoreError};
 use bytes::Bytes;
 use rocksdb::CStrLike;
 use rocksdb::ErrorKind;
@@ -49,7 +49,7 @@ impl Engine for RocksStore {
 
     /// One by one: a batched read waits for the disk whatever tier it is told.
     fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
-        self.records.read(keys, true, |keys| {
+        self.records.read(Family::Records, keys, true, |keys| {
             let family = self.family(Family::Records);
             let mut found = Vec::with_capacity(keys.len());
             for key in keys {
@@ -66,6 +66,22 @@ impl Engine for RocksStore {
             }
             Some(found)
         })
+    }
+
+    fn is_cached(&self, key: &[u8]) -> bool {
+        self.records.has_record(key)
+    }
+
+    fn before_write(&self, batch: &Batch) {
+        self.records.begin(batch);
+    }
+
+    fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
+        self.db.write(self.translate(batches)).map_err(failed)
+    }
+
+    fn after_write(&self, batch: &Batch) {
+        self.records.end(batch);
     }
 
     fn usage(&self) -> Usage {

@@ -29,7 +29,9 @@ const POINTERS_BYTES: u64 = 2 << 20;
 const NEWEST_FILES: i32 = 8;
 const INFO_LOG_BYTES_MAX: usize = 256 << 10;
 const INFO_LOGS_MAX: usize = 4;
-const BACKGROUND_JOBS_MAX: usize = 4;
+/// Concurrent flushes and compactions. Each needs temporary disk space, so further threads split a
+/// compaction of level 0 instead.
+const CONCURRENT_JOBS_MAX: usize = 4;
 
 /// The options of one column family.
 pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
@@ -63,12 +65,13 @@ pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
     // Streaming reads large values in sequence, so keep the kernel's readahead enabled.
     options.set_advise_random_on_open(false);
     options.set_max_open_files(i32::try_from(sizes.open_files).unwrap_or(i32::MAX));
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    options.set_max_background_jobs(cores.clamp(2, BACKGROUND_JOBS_MAX) as i32);
+    let threads = sizes.background_jobs;
+    options.set_max_background_jobs(threads.min(CONCURRENT_JOBS_MAX) as i32);
+    options.set_max_subcompactions(threads.saturating_sub(CONCURRENT_JOBS_MAX) as u32 + 1);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options.set_keep_log_file_num(INFO_LOGS_MAX);
     options.set_stats_persist_period_sec(0);
-    // One writer thread writes: nothing is gained by several writing to a memtable at a time.
+    // Only the leader of a group commit writes.
     options.set_allow_concurrent_memtable_write(false);
     options.set_enable_write_thread_adaptive_yield(false);
     Ok(options)
