@@ -1,5 +1,7 @@
 //! Bytes of messages: MessagePack maps, decoded with limits.
 
+pub(crate) mod large;
+
 use crate::hints::HintsReport;
 use crate::limits::{
     DEPTH_MAX, EPOCHS_MAX, JOINT_MAX, KEEPERS_MAX, KEY_BYTES_MAX, MEMBERS_MAX, OPERATIONS_MAX,
@@ -12,6 +14,7 @@ use crate::metadata::{BucketReply, BucketRequest, ChainReply, ChainRequest, Delt
 use crate::metadata::{ChainAnswer, ChainQuestion, Offer};
 use crate::status::{DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
 use crate::view::View;
+pub use large::{Pieces, sharing};
 use serde::{Deserialize, Serialize};
 
 /// Media type of every message.

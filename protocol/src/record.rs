@@ -103,7 +103,7 @@ pub struct Record {
     /// All but the value.
     pub head: Head,
     /// The value's bytes; empty in a tombstone.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::codec::large::value")]
     pub value: Bytes,
 }
 

@@ -8,7 +8,7 @@
 //! wait behind them. Messages that may make the node fetch newer epochs are sent separately: see
 //! [`queue`](super::queue).
 
-use super::connection::{Connection, Frames};
+use super::connection::{Body, Connection, Frames};
 use super::host::{ConnectionSlot, Host};
 use super::queue::{Batch, Queue, is_told, size};
 use super::target::{Pending, Sent, Target};
@@ -20,7 +20,7 @@ use annulet_coordinator::policy::retry::AWAY_MS_MAX;
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
-use annulet_protocol::codec;
+use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
 use annulet_ring::quorum::Side;
@@ -383,7 +383,7 @@ impl NodeChannel {
         self: &Arc<Self>,
         host: &Arc<impl Host>,
         sent: &[Sent],
-        body: Bytes,
+        body: Body,
         limit: Duration,
     ) -> Option<Result<Bytes, SendFailure>> {
         let exchange = tokio::time::timeout(limit, self.exchange(host, sent, body));
@@ -405,7 +405,7 @@ impl NodeChannel {
         self: &Arc<Self>,
         host: &Arc<impl Host>,
         sent: &[Sent],
-        body: Bytes,
+        body: Body,
     ) -> Result<Bytes, SendFailure> {
         let mut connection = self.connect(host).await?;
         // Who sends much has not stopped, however long that takes.
@@ -496,7 +496,7 @@ impl NodeChannel {
         sent: &[Sent],
     ) -> Result<(Reply, usize), SendFailure> {
         let count = sent.len();
-        let reply = codec::decode_reply(&body)
+        let reply = codec::sharing(&body, codec::decode_reply)
             .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
         if reply.cluster != host.cluster() || reply.node != self.node {
             let why = format!(
@@ -547,7 +547,7 @@ fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
 
 /// The bytes of a request of these messages, and how long the last of them is waited for, in
 /// milliseconds.
-fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Bytes, u32) {
+fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
     let operations: Vec<_> = batch
         .iter()
         .map(|pending| &pending.send.operation)
@@ -574,8 +574,13 @@ fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Bytes, u32) {
         budget_ms,
         operations: &operations,
     };
-    let body = codec::encode_about(&request, bytes.sum());
-    (body.into(), budget_ms)
+    let value = match operations[..] {
+        [Operation::Write(write)] => Some(&write.record.value),
+        [Operation::Accept(accept)] => Some(&accept.value),
+        _ => None,
+    };
+    let body = Pieces::encode(&request, bytes.sum(), value);
+    (body.into_array(), budget_ms)
 }
 
 /// The highest number of a bucket that a server has done something in, so that it must have heard
@@ -733,7 +738,7 @@ mod tests {
         let channel = Arc::new(NodeChannel::new(NodeId(9), address, Class::Write));
         let (shared, short) = (silent.client.shared(), Duration::from_millis(50));
         for _ in 0..3 {
-            let sent = channel.exchange_or_give_up(shared, &[], Bytes::new(), short);
+            let sent = channel.exchange_or_give_up(shared, &[], Body::default(), short);
             assert!(matches!(sent.await, Some(Err(_))));
         }
         server.accept().await.expect("the first request began it");

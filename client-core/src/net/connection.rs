@@ -15,7 +15,7 @@ use annulet_coordinator::{Error, ErrorKind};
 use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::client::SendRequest;
@@ -23,7 +23,6 @@ use http::response::Parts;
 use http::{Method, Request, StatusCode};
 use rustls::{ClientConfig, HandshakeKind};
 use rustls_pki_types::ServerName;
-use smallvec::SmallVec;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -69,6 +68,9 @@ impl Frames {
         }
     }
 }
+
+/// The body of a request, in pieces so that a large value need not be copied.
+pub(crate) type Body = [Bytes; 3];
 
 /// The way to a node.
 #[derive(Clone, Copy, Debug)]
@@ -208,6 +210,7 @@ impl Connection {
 
     /// Posts a message and gives the answer's body.
     pub(crate) async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, SendFailure> {
+        let body = [body, Bytes::new(), Bytes::new()];
         self.post_and_tell(path, body, |_| {}).await
     }
 
@@ -215,7 +218,7 @@ impl Connection {
     pub(crate) async fn post_and_tell(
         &mut self,
         path: &str,
-        body: Bytes,
+        body: Body,
         arrives: impl FnOnce(usize),
     ) -> Result<Bytes, SendFailure> {
         let mut arrives = Some(arrives);
@@ -236,7 +239,7 @@ impl Connection {
         arrives: impl Fn(),
     ) -> Result<(Bytes, Option<u64>), SendFailure> {
         let (head, answer) = self
-            .exchange(Method::GET, path, Bytes::new(), |_| arrives())
+            .exchange(Method::GET, path, Body::default(), |_| arrives())
             .await?;
         let time = head.headers.get(codec::TIME_HEADER);
         let time_ms = time.and_then(|time| time.to_str().ok()?.parse().ok());
@@ -246,7 +249,7 @@ impl Connection {
     /// Gets a document that says something with any status.
     pub(crate) async fn get_any(&mut self, path: &str) -> Result<(StatusCode, Bytes), SendFailure> {
         let (head, answer) = self
-            .exchange(Method::GET, path, Bytes::new(), |_| {})
+            .exchange(Method::GET, path, Body::default(), |_| {})
             .await?;
         Ok((head.status, answer))
     }
@@ -256,29 +259,31 @@ impl Connection {
         &mut self,
         method: Method,
         path: &str,
-        body: Bytes,
+        body: Body,
         mut arrives: impl FnMut(usize),
     ) -> Result<(Parts, Bytes), SendFailure> {
+        let mut unsent: usize = body.iter().map(Bytes::len).sum();
         let request = Request::builder()
             .method(method)
             .uri(format!("https://{}{path}", self.authority))
             .header(http::header::CONTENT_TYPE, codec::CONTENT_TYPE)
-            .header(http::header::CONTENT_LENGTH, body.len())
+            .header(http::header::CONTENT_LENGTH, unsent)
             .header(http::header::ACCEPT_ENCODING, "zstd")
             .body(())
             .map_err(|e| SendFailure::NotSent(format!("malformed request: {e}")))?;
         let _under_way = UnderWay::new(&self.signs);
         // One that has sent nothing yet is always ready.
         let mut sender = self.sender.clone();
-        let (response, mut upload) = match sender.send_request(request, body.is_empty()) {
+        let (response, mut upload) = match sender.send_request(request, unsent == 0) {
             Ok(sent) => sent,
             Err(error) => return Err(self.failure(true, &error).await),
         };
-        if !body.is_empty()
-            && let Err(error) = upload.send_data(body, true)
-        {
-            // The node does nothing without the body.
-            return Err(self.failure(true, &error).await);
+        for piece in body.into_iter().filter(|piece| !piece.is_empty()) {
+            unsent -= piece.len();
+            if let Err(error) = upload.send_data(piece, unsent == 0) {
+                // The node does nothing without the whole body.
+                return Err(self.failure(true, &error).await);
+            }
         }
         let (head, body) = match response.await {
             Ok(response) => response.into_parts(),
@@ -293,7 +298,7 @@ impl Connection {
             arrives(length);
         };
         hear();
-        let body = whole(body, hear).await.map_err(SendFailure::Unanswered)?;
+        let body = whole(body, length, hear).await.map_err(SendFailure::Unanswered)?;
         let body = match head.headers.get(http::header::CONTENT_ENCODING) {
             Some(encoding) if encoding == "zstd" => {
                 unpack(&body).map_err(SendFailure::Unanswered)?
@@ -382,8 +387,12 @@ fn announced(head: &Parts) -> usize {
 }
 
 /// The body of an answer, within the limit. Tells of each part that comes.
-async fn whole(mut body: RecvStream, mut hear: impl FnMut()) -> Result<Bytes, String> {
-    let (mut parts, mut length) = (SmallVec::<[Bytes; 1]>::new(), 0);
+async fn whole(
+    mut body: RecvStream,
+    announced: usize,
+    mut hear: impl FnMut(),
+) -> Result<Bytes, String> {
+    let (mut first, mut all, mut length) = (Bytes::new(), BytesMut::new(), 0);
     while let Some(part) = body.data().await {
         let part = part.map_err(|error| describe(&error))?;
         hear();
@@ -393,13 +402,18 @@ async fn whole(mut body: RecvStream, mut hear: impl FnMut()) -> Result<Bytes, St
         }
         // It fails only where more is given back than came.
         let _ = body.flow_control().release_capacity(part.len());
-        parts.push(part);
+        if length == part.len() {
+            first = part;
+            continue;
+        }
+        // Each part is copied while it is still in the CPU cache.
+        if all.is_empty() {
+            all.reserve(announced.clamp(length, REPLY_BYTES_MAX));
+            all.extend_from_slice(&std::mem::take(&mut first));
+        }
+        all.extend_from_slice(&part);
     }
-    Ok(match &mut parts[..] {
-        [] => Bytes::new(),
-        [one] => std::mem::take(one),
-        several => several.concat().into(),
-    })
+    Ok(if all.is_empty() { first } else { all.freeze() })
 }
 
 /// One side does not accept the other's certificate.
@@ -540,7 +554,7 @@ mod tests {
             }
         });
         let (mut connection, mut told) = (connection.expect("a connection"), 0);
-        let got = connection.exchange(Method::GET, "/", Bytes::new(), |_| told += 1);
+        let got = connection.exchange(Method::GET, "/", Body::default(), |_| told += 1);
         assert_eq!(got.await.expect("an answer").1.len(), 64 << 10);
         // Once of its head.
         told - 1

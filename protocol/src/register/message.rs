@@ -54,7 +54,7 @@ pub struct Accept {
     #[serde(default)]
     pub log: Log,
     /// The value.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "crate::codec::large::value")]
     pub value: Bytes,
     /// In place of the value: it is the one that the owner accepted under this very ballot. An
     /// owner that has accepted another one lacks it, and takes nothing.

@@ -263,8 +263,9 @@ fn serve_one(
 ) -> impl Future<Output = Result<http::Response<Full<Waiting>>, Infallible>> + use<> {
     let under_way = requests.begin();
     async move {
-        let response = handle(state, caller, request).await;
-        Ok(response.map(|bytes| Full::new(Waiting::new(bytes, under_way, unread))))
+        let mut response = handle(state, caller, request).await;
+        let rest = response.extensions_mut().remove().unwrap_or_default();
+        Ok(response.map(|bytes| Full::new(Waiting::new(bytes, rest, under_way, unread))))
     }
 }
 

@@ -94,6 +94,9 @@ async fn collect(
         if all.is_empty() {
             all.reserve(announced.min(RESERVE_MAX).max(length));
             all.extend_from_slice(&std::mem::take(&mut first));
+        } else if length > all.capacity() {
+            // It has sent a good part, so the body is moved only once.
+            all.reserve(announced.max(length) - all.len());
         }
         all.extend_from_slice(&data);
     }
@@ -101,8 +104,8 @@ async fn collect(
     Ok((bytes, share))
 }
 
-/// Most memory that is set aside because it was announced.
-const RESERVE_MAX: usize = 1 << 20;
+/// Most memory that is set aside because it was announced: enough for a value of 1 MiB.
+const RESERVE_MAX: usize = (1 << 20) + (64 << 10);
 
 fn too_long(most: usize) -> Refused {
     let why = format!("the request body exceeds {most} bytes");

@@ -2,7 +2,7 @@
 
 use super::State;
 use super::body::{self, Arriving};
-use super::respond::{self, Refused, Response, held, overloaded, refusal};
+use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
 use crate::access::Scope;
 use crate::background::delegate;
@@ -12,7 +12,7 @@ use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
 use crate::tls::role::Caller;
 use annulet_protocol::batch;
-use annulet_protocol::codec;
+use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::limits::{BUDGET_MS_MAX, REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::{
     self, Answer, FailureKind, Operation, Refusal, RefusalKind, Reply,
@@ -162,8 +162,8 @@ pub(super) async fn answer(
     let most = codec::request_bytes_max(value_bytes_max);
     let memory = Arc::clone(&request.body().memory);
     let (body, _share) = body::message(state, request, most).await?;
-    let mut request = codec::decode_request(&body, value_bytes_max)?;
-    // Its content was copied out; only what is needed stays in memory while the lanes work.
+    let mut request = codec::sharing(&body, |body| codec::decode_request(body, value_bytes_max))?;
+    // Only what is needed stays in memory while the lanes work.
     drop(body);
     let folds = batch::unfold(&mut request.operations);
     if !is_peer {
@@ -202,18 +202,33 @@ pub(super) async fn answer(
         results: folds.fold(answered.answers),
         read_only,
     };
-    let bytes = codec::encode_about(&reply, about);
+    let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
     // A refusal would say that nothing was done.
     let share = match answered.may_have_written {
-        true => memory.take_anyway(bytes.capacity()),
+        true => memory.take_anyway(pieces.capacity()),
         false => {
-            let share = memory.take(bytes.capacity());
+            let share = memory.take(pieces.capacity());
             share.ok_or_else(|| overloaded("too many reply bytes are in flight"))?
         }
     };
-    state.metrics.sent_bytes.inc_by(bytes.len() as u64);
-    Ok(held(bytes, share))
+    let Pieces { head, value, tail } = pieces;
+    let length = head.len() + value.len() + tail.len();
+    state.metrics.sent_bytes.inc_by(length as u64);
+    let mut response = held(head, share);
+    if !value.is_empty() {
+        response.extensions_mut().insert(Rest(value, tail.into()));
+    }
+    Ok(response)
+}
+
+/// The value that an answer brings, if it may be large.
+fn value_of(answer: &Answer) -> Option<&Bytes> {
+    match answer {
+        Answer::Found(record) => Some(&record.value),
+        Answer::Promise(promise) => promise.accepted.as_ref()?.value.as_ref(),
+        _ => None,
+    }
 }
 
 /// Waits until this node can serve the request's epoch, or has looked for it.

@@ -10,6 +10,10 @@ use http::{Method, StatusCode};
 
 pub(crate) type Response = http::Response<Bytes>;
 
+/// An extension of a response, with the pieces that follow its body. It saves copying a large value.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rest(pub(crate) Bytes, pub(crate) Bytes);
+
 /// A refusal of a whole request.
 #[derive(Debug)]
 pub(crate) struct Refused {

@@ -7,7 +7,9 @@
 //! Time passes in turns, and a connection only counts the answers that wait since this turn and
 //! since the one before. So a short answer costs no lock, no timer and no look at the clock.
 
+use super::respond::Rest;
 use super::room::UnderWay;
+use bytes::buf::Chain;
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,7 +61,7 @@ impl Unread {
 /// The bytes of an answer until they are taken.
 #[derive(Debug)]
 pub(super) struct Waiting {
-    bytes: Bytes,
+    bytes: Chain<Bytes, Chain<Bytes, Bytes>>,
     unread: Arc<Unread>,
     /// The turn in which this piece of it began to wait.
     since: usize,
@@ -71,11 +73,12 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// The answer to a request.
-    pub(super) fn new(bytes: Bytes, request: UnderWay, unread: Arc<Unread>) -> Self {
+    pub(super) fn new(body: Bytes, rest: Rest, request: UnderWay, unread: Arc<Unread>) -> Self {
+        let bytes = body.chain(rest.0.chain(rest.1));
         Self {
             since: unread.add(),
             taken: 0,
-            _request: (bytes.len() > PIECE_BYTES).then_some(request),
+            _request: (bytes.remaining() > PIECE_BYTES).then_some(request),
             bytes,
             unread,
         }
@@ -123,7 +126,7 @@ mod tests {
 
     fn answer((seat, unread): &(Seat, Arc<Unread>), length: usize) -> Waiting {
         let bytes = Bytes::from(vec![0; length]);
-        Waiting::new(bytes, seat.requests().begin(), unread.clone())
+        Waiting::new(bytes, Rest::default(), seat.requests().begin(), unread.clone())
     }
 
     #[tokio::test]
