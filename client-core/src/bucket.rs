@@ -382,6 +382,7 @@ impl Bucket {
         let session = self.session.as_ref();
         let seen = session.and_then(|session| session.seen(start.hash));
         let shared = self.client.shared();
+        shared.stamp_gathered();
         let now = shared.clock.now();
         let mut core = shared.core();
         let stamp = core.mint_after(start.hash, seen.as_ref(), now);

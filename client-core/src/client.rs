@@ -382,6 +382,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn close(&self) {
+        self.shared.start_gathered();
         self.shared
             .close("this client was closed: connect a new one");
         let drained = async {

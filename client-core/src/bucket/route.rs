@@ -1,12 +1,15 @@
-//! The one route of every get, put and delete: [`Bucket::submit`].
+//! The one route of every get, put and delete.
 //!
-//! Single calls, multi-calls and the automatic batches of the bindings all submit a list of
-//! requests. They differ only in their [`Sink`], which receives each result as soon as it is known.
+//! Multi-calls, and groups of concurrent single calls, [submit](Bucket::submit) a list of requests.
+//! They differ only in their [`Sink`], which receives each result as soon as it is known. `gather`
+//! forms the groups of Rust and Swift calls, and `facade::auto_batch` those of event loops.
 //!
 //! Requests share messages in batches of up to [`KEYS_MAX`] where [`Bucket::can_batch`] allows it.
 //! Otherwise, and when a request has no company, each runs the coordinator of its bucket's mode.
 
 mod batch;
+pub(crate) mod gather;
+pub(crate) mod group;
 mod kinds;
 
 use super::Bucket;
@@ -29,7 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A kind of request, with the options that all requests of one submission share.
-pub(crate) trait Kind: Sized + Send + Sync + 'static {
+pub(crate) trait Kind: PartialEq + Sized + Send + Sync + 'static {
     /// The part of a call that differs between requests.
     type Request: Clone + Send + Sync;
     /// The result of a request that succeeds.
@@ -82,26 +85,7 @@ pub(crate) trait Sink<T>: Default + Send + 'static {
     fn accept(&mut self, index: usize, result: Result<T>);
 }
 
-/// The sink of a single call.
-impl<T: Send + 'static> Sink<T> for Option<Result<T>> {
-    fn accept(&mut self, _: usize, result: Result<T>) {
-        *self = Some(result);
-    }
-}
-
 impl Bucket {
-    /// Submits one request and returns its result.
-    pub(crate) async fn submit_one<K: Kind>(
-        &self,
-        kind: &K,
-        request: K::Request,
-    ) -> Result<K::Output> {
-        let submitted = self.submit(kind, std::iter::once(request), None, stream::pending());
-        submitted
-            .await
-            .unwrap_or_else(|| Err(self.lost("the request")))
-    }
-
     /// Runs the requests, and returns the sink once it has every result.
     ///
     /// An explicit timeout covers all requests together; the client's default applies to each from

@@ -4,6 +4,7 @@
 mod refresh;
 
 use crate::bucket::increment::IncrementQueues;
+use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
@@ -79,6 +80,7 @@ pub(crate) struct Shared {
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
     pub(crate) increments: IncrementQueues,
+    pub(crate) gather: Gather,
     /// Operations that go on in the background, to be woken.
     later: Mutex<Later>,
     /// Why it takes no more calls, once it does not.
@@ -166,6 +168,7 @@ impl Shared {
             updates: Arc::default(),
             writes: Arc::default(),
             increments: IncrementQueues::default(),
+            gather: Gather::default(),
             later: Mutex::default(),
             closed: OnceLock::new(),
         });

@@ -11,17 +11,15 @@ use super::bucket::Bucket;
 use super::options::{ReadOptions, WriteOptions};
 use super::runtime::{Begun, Call, Done, begin, begin_together};
 use crate::bucket::RawEntry;
-use crate::bucket::route::{Kind, Sink};
+use crate::bucket::route::Kind;
+pub(super) use crate::bucket::route::group::Place;
+use crate::bucket::route::group::{self, Caller};
 use crate::options::{self, Entry, Written};
 use annulet_coordinator::Result;
-use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::batch::write::VALUE_BYTES_MAX;
 use bytes::Bytes;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
-use std::future::ready;
+use futures_util::FutureExt;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::Notify;
 
 /// Groups of gets that others may still join: each call looks at all of them.
 const OPEN_MAX: usize = 8;
@@ -182,112 +180,45 @@ impl AutoBatch {
 pub(super) type Tell<T> = Box<dyn FnOnce(Result<T>) + Send>;
 /// A request and its callback.
 type Member<K> = (<K as Kind>::Request, Tell<<K as Kind>::Output>);
-/// A callback that runs when this is dropped, with or without a result.
-type Caller<T> = Done<T, Tell<T>>;
 type Gets = options::ReadOptions;
 type Puts = options::WriteOptions;
 
-/// The sink of an automatic batch: each result goes to its own caller at once.
-impl<T: Send + 'static> Sink<T> for Vec<Option<Caller<T>>> {
-    fn accept(&mut self, index: usize, result: Result<T>) {
-        if let Some(mut caller) = self[index].take() {
-            caller.note(result);
-        }
+/// The callback runs when this is dropped, with or without a result.
+impl<T: Send + 'static> Caller<T> for Done<T, Tell<T>> {
+    fn answer(mut self, result: Result<T>) {
+        self.note(result);
     }
 }
 
 /// Calls that go as one operation.
 struct Group<K: Kind> {
     bucket: Bucket,
-    kind: K,
-    /// Of each its place among all that have joined, too.
-    members: Vec<(usize, K::Request, Caller<K::Output>)>,
-    given_up: Arc<GivenUp>,
+    calls: group::Group<K, Done<K::Output, Tell<K::Output>>>,
 }
 
-impl<K: Kind + PartialEq + 'static> Group<K> {
+impl<K: Kind> Group<K> {
     fn new(bucket: Bucket, kind: K) -> Self {
-        Self {
-            bucket,
-            kind,
-            members: Vec::new(),
-            given_up: Arc::default(),
-        }
+        let calls = group::Group::new(kind);
+        Self { bucket, calls }
     }
 
     fn takes(&self, bucket: &Bucket, kind: &K) -> bool {
-        self.members.len() < KEYS_MAX && self.bucket.is(bucket) && self.kind == *kind
+        self.bucket.is(bucket) && self.calls.takes(kind)
     }
 
-    fn add(&mut self, (asked, tell): Member<K>) -> Place {
-        let place = self.members.len();
-        self.members.push((place, asked, Done::new(tell)));
-        let group = Arc::clone(&self.given_up);
-        Place { group, place }
+    fn add(&mut self, (request, tell): Member<K>) -> Place {
+        self.calls.add(request, Done::new(tell))
     }
 
     /// A fault in it is told to its callers, and is no other language's business.
     fn begun(self) -> Begun {
-        Box::pin(AssertUnwindSafe(self.run()).catch_unwind().map(drop))
-    }
-
-    async fn run(mut self) {
-        // Nothing at all is sent for those that were given up before their turn ended.
-        let gone = self.given_up.take();
-        self.members.retain(|(place, ..)| !gone.contains(place));
-        let places: Vec<_> = self.members.iter().map(|(place, ..)| *place).collect();
-        let given_up = self.given_up.places();
-        let given_up = given_up.filter_map(|place| ready(places.binary_search(&place).ok()));
-        let members = self.members.into_iter();
-        let members = members.map(|(_, request, caller)| (request, Some(caller)));
-        let (requests, callers): (Vec<_>, Vec<_>) = members.unzip();
-        // The group runs in the process that started it, so this does not fail.
-        if let Ok(bucket) = self.bucket.ours() {
-            Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, given_up)).await;
-        }
-    }
-}
-
-/// The places of the calls of a group that were given up, on their way to its operation. It is no
-/// channel, which wakes somebody when it is dropped: a forked process drops what was its parent's.
-#[derive(Debug, Default)]
-struct GivenUp {
-    places: Mutex<Vec<usize>>,
-    has_more: Notify,
-}
-
-impl GivenUp {
-    /// Nothing tears the list, so a poisoned lock is still good.
-    fn take(&self) -> Vec<usize> {
-        std::mem::take(&mut self.places.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Each of them, from now on and without end.
-    fn places(&self) -> impl Stream<Item = usize> + Send + '_ {
-        let next = move |()| async move {
-            self.has_more.notified().await;
-            Some((stream::iter(self.take()), ()))
+        let run = async move {
+            // The group runs in the process that started it, so this does not fail.
+            if let Ok(bucket) = self.bucket.ours() {
+                self.calls.run(bucket).await;
+            }
         };
-        stream::unfold((), next).flatten()
-    }
-}
-
-/// Where a call is in its group.
-#[derive(Clone, Debug)]
-pub(super) struct Place {
-    group: Arc<GivenUp>,
-    place: usize,
-}
-
-impl Place {
-    pub(super) fn give_up(&self) {
-        let GivenUp { places, has_more } = &*self.group;
-        let mut places = places.lock().unwrap_or_else(PoisonError::into_inner);
-        if !places.contains(&self.place) {
-            places.push(self.place);
-        }
-        drop(places);
-        has_more.notify_one();
+        Box::pin(AssertUnwindSafe(run).catch_unwind().map(drop))
     }
 }
 

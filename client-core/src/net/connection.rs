@@ -298,7 +298,9 @@ impl Connection {
             arrives(length);
         };
         hear();
-        let body = whole(body, length, hear).await.map_err(SendFailure::Unanswered)?;
+        let body = whole(body, length, hear)
+            .await
+            .map_err(SendFailure::Unanswered)?;
         let body = match head.headers.get(http::header::CONTENT_ENCODING) {
             Some(encoding) if encoding == "zstd" => {
                 unpack(&body).map_err(SendFailure::Unanswered)?

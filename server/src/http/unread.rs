@@ -126,7 +126,12 @@ mod tests {
 
     fn answer((seat, unread): &(Seat, Arc<Unread>), length: usize) -> Waiting {
         let bytes = Bytes::from(vec![0; length]);
-        Waiting::new(bytes, Rest::default(), seat.requests().begin(), unread.clone())
+        Waiting::new(
+            bytes,
+            Rest::default(),
+            seat.requests().begin(),
+            unread.clone(),
+        )
     }
 
     #[tokio::test]

@@ -196,7 +196,8 @@ impl RecordCache {
                     // A record may have been in a range that was removed after it. Large values
                     // are cached only once they are read.
                     let is_kept = family == Family::Records && !removes_ranges;
-                    let slot = (is_kept && known.insert(hash)).then(|| Slot::new(family, key, entry));
+                    let slot =
+                        (is_kept && known.insert(hash)).then(|| Slot::new(family, key, entry));
                     let mut stripe = self.stripe(hash);
                     stripe.turns += 1;
                     stripe.open -= 1;
@@ -297,7 +298,9 @@ mod tests {
         assert_eq!(read(&cache, "b", None), (Ok(Some("3".into())), false));
         write(&cache, vec![Change::Delete(Family::Records, "a".into())]);
         assert_eq!(read(&cache, "a", Some("4")), (Ok(None), false));
-        let unkept = cache.read(Family::Records, &["c".into()], false, |_| Some(vec![Ok(None)]));
+        let unkept = cache.read(Family::Records, &["c".into()], false, |_| {
+            Some(vec![Ok(None)])
+        });
         assert_eq!(unkept, Some(vec![Ok(None)]));
         assert_eq!(read(&cache, "c", Some("5")), (Ok(Some("5".into())), true));
         assert!(cache.bytes() > 0);
@@ -396,6 +399,9 @@ mod tests {
             write(&cache, vec![Change::Put(Family::Records, key, record)]);
         }
         assert!(cache.bytes() <= 1 << 20);
-        assert_eq!(cache.read(Family::Records, &["other".into()], true, |_| None), None);
+        assert_eq!(
+            cache.read(Family::Records, &["other".into()], true, |_| None),
+            None
+        );
     }
 }

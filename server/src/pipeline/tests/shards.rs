@@ -24,7 +24,9 @@ fn put_to(shard: usize) -> Vec<Operation> {
 }
 
 /// Holds a sync of the first shard, behind which the other shards wait to commit.
-async fn held_in_commit(bench: &Bench) -> Vec<tokio::task::JoinHandle<Result<Vec<Answer>, Failed>>> {
+async fn held_in_commit(
+    bench: &Bench,
+) -> Vec<tokio::task::JoinHandle<Result<Vec<Answer>, Failed>>> {
     let start = |shard| {
         let pipeline = bench.pipeline.clone();
         tokio::spawn(async move {

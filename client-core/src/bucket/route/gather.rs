@@ -1,0 +1,237 @@
+//! Lets the concurrent single calls of a busy client share messages.
+//!
+//! While many calls are in flight, a new one joins a [`Group`] instead of starting. A task starts
+//! the groups once the other runnable tasks have had their turn, so no call waits for a timer.
+//! Any other write, and `close`, starts them first, which keeps everything in the order of the calls.
+
+use super::group::{Caller, Group, Place};
+use super::{Kind, lock};
+use crate::bucket::Bucket;
+use crate::driver::shared::Shared;
+use crate::options::{ReadOptions, WriteOptions};
+use annulet_coordinator::Result;
+use annulet_coordinator::batch::write::VALUE_BYTES_MAX;
+use annulet_ring::quorum::Side;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
+use tokio::sync::oneshot;
+
+/// The calls in flight from which a new one is gathered. With fewer, groups are too small to repay
+/// the extra task.
+const CALLS_MIN: usize = 16;
+/// The most groups of one kind that wait, because each call searches them.
+const GROUPS_MAX: usize = 16;
+
+thread_local! {
+    /// Whether this thread is starting groups, whose own writes must not wait for that.
+    static IS_STARTING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The waiting groups of one client.
+#[derive(Default)]
+pub(crate) struct Gather {
+    in_flight: AtomicUsize,
+    waiting: Mutex<Waiting>,
+    /// Held from taking the groups until their writes have timestamps.
+    starting: Mutex<()>,
+    /// Whether a gathered write may have no timestamp yet.
+    has_writes: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct Waiting {
+    writes: Groups<WriteOptions>,
+    reads: Groups<ReadOptions>,
+    /// Whether a task is about to start them.
+    is_scheduled: bool,
+}
+
+/// In the order in which they start.
+type Groups<K> = Vec<(Bucket, Group<K, Sender<K>>)>;
+type Sender<K> = oneshot::Sender<Result<<K as Kind>::Output>>;
+
+/// A kind of request that single calls submit.
+pub(crate) trait Gathered: Kind {
+    fn groups(waiting: &mut Waiting) -> &mut Groups<Self>;
+}
+
+impl Gathered for ReadOptions {
+    fn groups(waiting: &mut Waiting) -> &mut Groups<Self> {
+        &mut waiting.reads
+    }
+}
+
+impl Gathered for WriteOptions {
+    fn groups(waiting: &mut Waiting) -> &mut Groups<Self> {
+        &mut waiting.writes
+    }
+}
+
+impl<T: Send + 'static> Caller<T> for oneshot::Sender<Result<T>> {
+    fn answer(self, result: Result<T>) {
+        // The call may have been cancelled.
+        drop(self.send(result));
+    }
+}
+
+/// A call in flight. Dropping it cancels its request, if that is in a group.
+struct Call<'a> {
+    gather: &'a Gather,
+    place: Option<Place>,
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        self.gather.in_flight.fetch_sub(1, Ordering::Relaxed);
+        if let Some(place) = &self.place {
+            place.give_up();
+        }
+    }
+}
+
+impl Bucket {
+    /// Submits one request and returns its result.
+    pub(crate) async fn submit_one<K: Gathered>(
+        &self,
+        kind: &K,
+        request: K::Request,
+    ) -> Result<K::Output> {
+        let gather = &self.client.shared().gather;
+        let others = gather.in_flight.fetch_add(1, Ordering::Relaxed);
+        let mut call = Call {
+            gather,
+            place: None,
+        };
+        // A call that is traced keeps its own span.
+        let may_join = others >= CALLS_MIN
+            && K::written_bytes(&request) <= VALUE_BYTES_MAX
+            && self.session.is_none()
+            && !tracing::span_enabled!(target: "annulet::bucket", tracing::Level::DEBUG);
+        let joined = match may_join {
+            true => self.join(kind, request),
+            false => Err(request),
+        };
+        let (place, result) = match joined {
+            Ok(joined) => joined,
+            // Boxed, so that a gathered call does not carry this state.
+            Err(request) => return Box::pin(kind.run_one(self, request)).await,
+        };
+        call.place = Some(place);
+        let result = result.await;
+        call.place = None;
+        result.unwrap_or_else(|_| Err(self.lost("the request")))
+    }
+
+    /// Adds a request to a group, or returns it.
+    fn join<K: Gathered>(&self, kind: &K, request: K::Request) -> Joined<K> {
+        let shared = self.client.shared();
+        if shared.check_open().is_err() {
+            return Err(request);
+        }
+        let mut waiting = lock(&shared.gather.waiting);
+        let groups = K::groups(&mut waiting);
+        // A write must not pass an earlier one with other options.
+        let last = groups.iter().rposition(|(bucket, group)| {
+            bucket.name == self.name && (K::SIDE == Side::Write || group.takes(kind))
+        });
+        let at = match last.filter(|at| groups[*at].1.takes(kind)) {
+            Some(at) => at,
+            None if groups.len() < GROUPS_MAX && self.can_batch(kind) => {
+                let group = Group::new(kind.with_timeout(kind.timeout()));
+                groups.push((self.clone(), group));
+                groups.len() - 1
+            }
+            None => return Err(request),
+        };
+        let (sender, result) = oneshot::channel();
+        let place = groups[at].1.add(request, sender);
+        if K::SIDE == Side::Write {
+            shared.gather.has_writes.store(true, Ordering::Release);
+        }
+        if !std::mem::replace(&mut waiting.is_scheduled, true) {
+            drop(waiting);
+            shared
+                .runtime
+                .spawn(Starter(Some(Arc::clone(shared))).run());
+        }
+        Ok((place, result))
+    }
+}
+
+type Joined<K> = std::result::Result<
+    (Place, oneshot::Receiver<Result<<K as Kind>::Output>>),
+    <K as Kind>::Request,
+>;
+
+/// Fails the waiting calls if it is dropped with its runtime, before it has started them.
+struct Starter(Option<Arc<Shared>>);
+
+impl Starter {
+    async fn run(mut self) {
+        tokio::task::yield_now().await;
+        if let Some(shared) = self.0.take() {
+            shared.start_gathered();
+        }
+    }
+}
+
+impl Drop for Starter {
+    fn drop(&mut self) {
+        if let Some(shared) = self.0.take() {
+            let waiting = std::mem::take(&mut *lock(&shared.gather.waiting));
+            drop(waiting);
+        }
+    }
+}
+
+/// Marks the thread until it is dropped.
+struct Starting;
+
+impl Drop for Starting {
+    fn drop(&mut self) {
+        IS_STARTING.set(false);
+    }
+}
+
+impl Shared {
+    /// Gives the gathered writes their timestamps. Call it before any other write gets one.
+    pub(crate) fn stamp_gathered(&self) {
+        if self.gather.has_writes.load(Ordering::Acquire) {
+            self.start_gathered();
+        }
+    }
+
+    /// Starts all calls that have been gathered.
+    pub(crate) fn start_gathered(&self) {
+        if IS_STARTING.replace(true) {
+            return;
+        }
+        let (_thread, _turn) = (Starting, lock(&self.gather.starting));
+        let Waiting { writes, reads, .. } = std::mem::take(&mut *lock(&self.gather.waiting));
+        let _runtime = self.runtime.enter();
+        let (writes, reads) = (writes.into_iter().map(run), reads.into_iter().map(run));
+        for mut group in writes.chain(reads) {
+            let begun = group.poll_unpin(&mut Context::from_waker(Waker::noop()));
+            if begun.is_pending() {
+                self.runtime.spawn(group);
+            }
+        }
+        let waiting = lock(&self.gather.waiting);
+        let has_writes = !waiting.writes.is_empty();
+        self.gather.has_writes.store(has_writes, Ordering::Release);
+    }
+}
+
+fn run<K: Kind>((bucket, group): (Bucket, Group<K, Sender<K>>)) -> BoxFuture<'static, ()> {
+    async move { group.run(&bucket).await }.boxed()
+}
+
+impl std::fmt::Debug for Gather {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Gather").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,107 @@
+//! Single calls that are submitted together. Each gets its own result as soon as that is known, and
+//! can be cancelled by itself.
+
+use super::{Kind, Sink, lock};
+use crate::bucket::Bucket;
+use annulet_coordinator::Result;
+use annulet_coordinator::batch::read::KEYS_MAX;
+use futures_util::{Stream, StreamExt, stream};
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+/// Receives the result of one call. It is dropped without one if the call was cancelled.
+pub(crate) trait Caller<T>: Send + 'static {
+    fn answer(self, result: Result<T>);
+}
+
+impl<T, C: Caller<T>> Sink<T> for Vec<Option<C>> {
+    fn accept(&mut self, index: usize, result: Result<T>) {
+        if let Some(caller) = self[index].take() {
+            caller.answer(result);
+        }
+    }
+}
+
+/// Calls to one bucket with the same options.
+pub(crate) struct Group<K: Kind, C> {
+    kind: K,
+    members: Vec<(K::Request, C)>,
+    given_up: Arc<GivenUp>,
+}
+
+impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
+    pub(crate) fn new(kind: K) -> Self {
+        Self {
+            kind,
+            members: Vec::new(),
+            given_up: Arc::default(),
+        }
+    }
+
+    /// Whether a call with these options may join.
+    pub(crate) fn takes(&self, kind: &K) -> bool {
+        self.members.len() < KEYS_MAX && self.kind == *kind
+    }
+
+    pub(crate) fn add(&mut self, request: K::Request, caller: C) -> Place {
+        let (group, place) = (Arc::clone(&self.given_up), self.members.len());
+        self.members.push((request, caller));
+        Place { group, place }
+    }
+
+    /// Its writes get their timestamps during the first poll, in the order of the calls.
+    pub(crate) async fn run(self, bucket: &Bucket) {
+        // Nothing at all is sent for calls that were cancelled before this.
+        let gone = self.given_up.take();
+        let members = self.members.into_iter().enumerate();
+        let members = members.filter(|(place, _)| !gone.contains(place));
+        let members = members.map(|(place, (request, caller))| (place, request, Some(caller)));
+        let (places, requests, callers): (Vec<_>, Vec<_>, Vec<_>) = members.collect();
+        let given_up = self.given_up.places();
+        let given_up = given_up.filter_map(|place| ready(places.binary_search(&place).ok()));
+        Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, given_up)).await;
+    }
+}
+
+/// The places of a group's cancelled calls, on their way to its operation. It is no channel, which
+/// wakes a task when it is dropped: a forked process drops what was its parent's.
+#[derive(Debug, Default)]
+struct GivenUp {
+    places: Mutex<Vec<usize>>,
+    has_more: Notify,
+}
+
+impl GivenUp {
+    fn take(&self) -> Vec<usize> {
+        std::mem::take(&mut lock(&self.places))
+    }
+
+    /// Each of them, from now on and without end.
+    fn places(&self) -> impl Stream<Item = usize> + Send + '_ {
+        let next = move |()| async move {
+            self.has_more.notified().await;
+            Some((stream::iter(self.take()), ()))
+        };
+        stream::unfold((), next).flatten()
+    }
+}
+
+/// Where a call is in its group.
+#[derive(Clone, Debug)]
+pub(crate) struct Place {
+    group: Arc<GivenUp>,
+    place: usize,
+}
+
+impl Place {
+    pub(crate) fn give_up(&self) {
+        let GivenUp { places, has_more } = &*self.group;
+        let mut places = lock(places);
+        if !places.contains(&self.place) {
+            places.push(self.place);
+        }
+        drop(places);
+        has_more.notify_one();
+    }
+}
