@@ -38,6 +38,8 @@ missing_packages() {
     if [[ $1 != --lint && $(uname -s) == Linux ]]; then
         need ip iproute2
         need nft nftables
+        # The long tier counts instructions.
+        [[ ${TIER:-} != long ]] || need valgrind valgrind
     fi
     [[ $1 != --rust ]] || return 0
     # The Python package is built, checked and tested in an environment of its own.

@@ -11,6 +11,7 @@ mod damage;
 #[cfg(target_os = "linux")]
 mod disk;
 mod example;
+mod gathered;
 mod hints;
 #[cfg(target_os = "linux")]
 mod hostile;

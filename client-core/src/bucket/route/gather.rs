@@ -235,3 +235,30 @@ impl std::fmt::Debug for Gather {
         f.debug_struct("Gather").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Silent;
+    use annulet_coordinator::ErrorKind;
+
+    #[test]
+    fn calls_are_gathered_once_many_are_in_flight_and_fail_with_their_runtime() {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().unwrap();
+        let silent = runtime.block_on(Silent::new());
+        let (bucket, gather) = (silent.bucket(), &silent.client.shared().gather);
+        let entered = runtime.enter();
+        let mut calls = Vec::new();
+        for groups in [&[0; CALLS_MIN][..], &[1, 1]].concat() {
+            let mut call = Box::pin(bucket.get("k"));
+            assert_eq!(call.as_mut().now_or_never(), None);
+            assert_eq!(lock(&gather.waiting).reads.len(), groups);
+            calls.push(call);
+        }
+        drop(entered);
+        drop(runtime);
+        let failed = calls.pop().unwrap().now_or_never().unwrap();
+        assert_eq!(failed.unwrap_err().kind(), ErrorKind::Closed);
+    }
+}
