@@ -186,7 +186,10 @@ impl<S: Replies> Reading<S> {
             }
             (Phase::Repair | Phase::Over, other) => {
                 // What it showed before still stands: others are brought it.
-                let why = format!("node {node} sent an unexpected response to a repair: {other:?}");
+                let why = format!(
+                    "node {node} sent an unexpected response to a repair: {}",
+                    other.name()
+                );
                 let error = Error::new(ErrorKind::Unavailable, why);
                 self.owners.lose(node, error);
             }

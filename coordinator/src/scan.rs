@@ -474,7 +474,7 @@ impl Coordinator for ScanOperation {
                 let newer = self.owners.refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
             }
-            Ok(other) => self.owners.lose(node, unsound(&format!("{other:?}"))),
+            Ok(other) => self.owners.lose(node, unsound(other.name())),
             Err(failure) => {
                 let at = (now, &self.start);
                 self.owners.unanswered(core, at, node, &failure);

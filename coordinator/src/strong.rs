@@ -544,7 +544,10 @@ impl StrongOperation {
             }
             (other, _) => {
                 self.exposed |= self.carries();
-                let why = format!("node {node} sent an unexpected Paxos response: {other:?}");
+                let why = format!(
+                    "node {node} sent an unexpected Paxos response: {}",
+                    other.name()
+                );
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
         }

@@ -75,6 +75,12 @@ macro_rules! tagged {
             /// Something that a newer version says and this one does not know.
             Unknown,
         }
+        impl $name {
+            /// The name on the wire. Unlike `Debug`, it shows no key or value.
+            pub fn name(&self) -> &'static str {
+                match self { $( Self::$variant(_) => $text, )+ Self::Unknown => "unknown" }
+            }
+        }
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
                 use serde::ser::SerializeMap;

@@ -492,7 +492,10 @@ impl Coordinator for WriteOperation {
             }
             Ok(other) => {
                 self.uncertain = true;
-                let why = format!("node {node} sent an unexpected response to a write: {other:?}");
+                let why = format!(
+                    "node {node} sent an unexpected response to a write: {}",
+                    other.name()
+                );
                 self.owners.lose(node, Error::new(ErrorKind::Internal, why));
             }
             Err(failure) => {

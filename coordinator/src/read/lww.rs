@@ -115,7 +115,8 @@ impl Replies for LwwReplies {
             }
             other => {
                 return Err(format!(
-                    "node {node} sent an unexpected response to a read: {other:?}"
+                    "node {node} sent an unexpected response to a read: {}",
+                    other.name()
                 ));
             }
         };

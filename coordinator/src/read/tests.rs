@@ -5,6 +5,7 @@ use crate::testing::*;
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::message::{Absent, RefusalKind};
 use annulet_protocol::placement::RegionTable;
+use annulet_protocol::siblings::message::Minted;
 use annulet_ring::placement::replicas::Nodes;
 
 mod anywhere;
@@ -78,6 +79,20 @@ fn a_read_asks_no_more_owners_than_its_level_needs() {
         assert!(rig.machine.is_finished(), "{level}: they agree");
         assert_eq!(rig.sent.len(), count, "{level}: nothing to repair");
     }
+}
+
+#[test]
+fn an_unexpected_response_is_named_without_its_value() {
+    let mut rig = get(Level::All);
+    for node in 1..=3 {
+        let record = Bytes::from_static(b"secret");
+        rig.answer(node, Answer::Minted(Minted { record }));
+    }
+    let error = rig.done.unwrap().unwrap_err().to_string();
+    assert!(
+        error.contains("minted") && !error.contains("secret"),
+        "{error}"
+    );
 }
 
 #[test]

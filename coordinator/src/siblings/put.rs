@@ -425,7 +425,10 @@ impl Coordinator for MintOperation {
             }
             Ok(other) => {
                 self.doubtful.push(node);
-                let why = format!("node {node} sent an unexpected response to a put: {other:?}");
+                let why = format!(
+                    "node {node} sent an unexpected response to a put: {}",
+                    other.name()
+                );
                 self.minters
                     .lose(node, Error::new(ErrorKind::Internal, why));
             }

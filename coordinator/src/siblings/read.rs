@@ -112,7 +112,8 @@ impl Replies for Records {
             }
             other => {
                 return Err(format!(
-                    "node {node} sent an unexpected response to a read: {other:?}"
+                    "node {node} sent an unexpected response to a read: {}",
+                    other.name()
                 ));
             }
         };

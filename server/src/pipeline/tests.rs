@@ -308,22 +308,9 @@ fn accept(key: &'static str, sequence: u64) -> Operation {
 
 fn kinds(answers: &[Answer]) -> Vec<&'static str> {
     let kind = |answer: &Answer| match answer {
-        Answer::Found(_) | Answer::FoundHead(_) | Answer::Siblings(_) => "found",
-        Answer::FoundMany(_) => "found_many",
-        Answer::Absent(_) => "absent",
-        Answer::Written(_) => "written",
-        Answer::WrittenMany(_) => "written_many",
-        Answer::Minted(_) => "minted",
-        Answer::Lacking(_) => "lacking",
-        Answer::Page(_) => "page",
-        Answer::Copied(_) => "copied",
-        Answer::Settled(_) => "settled",
-        Answer::Repair(_) => "repair",
-        Answer::Promise(_) => "promise",
-        Answer::Accepted(_) => "accepted",
-        Answer::Outbid(_) => "outbid",
+        Answer::FoundHead(_) | Answer::Siblings(_) => "found",
         Answer::Refused(refusal) => refusal.kind.as_str(),
-        Answer::Unknown => "unknown",
+        other => other.name(),
     };
     answers.iter().map(kind).collect()
 }
