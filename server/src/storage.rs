@@ -34,8 +34,9 @@ pub trait Engine: Store + Send + Sync {
         true
     }
 
-    /// The part of a write that precedes [`Engine::write_together`], on any thread.
-    fn before_write(&self, _batch: &Batch) {}
+    /// The part of a write that precedes [`Engine::write_together`], on any thread. Records are
+    /// cached only if `fills_cache`.
+    fn before_write(&self, _batch: &Batch, _fills_cache: bool) {}
 
     /// Applies batches that change different keys as one atomic batch. Each must be passed to
     /// [`Engine::before_write`] first, and to [`Engine::after_write`] if this succeeds.

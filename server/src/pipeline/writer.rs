@@ -253,7 +253,9 @@ impl Writer {
         let mutations = writes().flat_map(|writes| &writes.mutations);
         self.note_contradicted(&contradicted(mutations, &decided.answers), &served.view);
         parts.metrics.write_batch.observe(count as f64);
-        parts.engine.before_write(&decided.batch);
+        // Streamed and repaired records must not displace those that clients use.
+        let has_clients = writes().any(|writes| !writes.is_exclusive);
+        parts.engine.before_write(&decided.batch, has_clients);
         let decided = shared.commits.commit(shared, decided)?;
         if !decided.ready.is_empty() {
             let mut unready = served.unready.to_vec();

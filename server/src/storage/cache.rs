@@ -6,122 +6,100 @@
 //! an index, a filter and a search. This cache needs one lookup. It also caches absent keys,
 //! because most first writes look up a record that does not exist.
 //!
-//! The cache is never staler than RocksDB. A write removes its keys before it becomes visible and
-//! inserts them afterwards. A reader's result is cached only if no write has touched its [`Stripe`]
-//! since the read began.
+//! The cache never differs from RocksDB. A write *opens* its keys before it becomes visible, and
+//! readers bypass open keys. A reader's result is cached only if no write of its stripe of keys has
+//! ended since the read began.
+
+mod slot;
 
 use crate::storage::Entry;
 use annulet_replica::storage::{Batch, Change, Family};
-use bytes::{Buf, Bytes};
-use quick_cache::sync::Cache;
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use std::collections::HashSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use bytes::{Bytes, BytesMut};
+use quick_cache::unsync::Cache;
+use quick_cache::{DefaultHashBuilder, OptionsBuilder};
+use slot::{Bytewise, Slot};
+use smallvec::SmallVec;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry::Occupied;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What an entry takes beside its bytes: its slot in the cache, and its allocation.
-const ENTRY_BYTES: u64 = 112;
 /// About how many bytes an entry has: shards are made for so many of them.
 const ENTRY_USUAL: usize = 300;
-/// Keys that share a count of writes: enough that those of one batch seldom meet a reader's.
-const STRIPES: usize = 1_024;
-/// The bytes before the key of a [`Slot::Packed`]: the key's length, and whether it has a record.
-const HEAD_BYTES: usize = 3;
-
-/// A cached entry, which is found by the hash of its key. The time of a lookup is mostly misses of
-/// the CPU cache, so slots are small, and a record shares one allocation with its key.
-#[derive(Clone, Debug)]
-enum Slot {
-    /// A head, a storage key, and its record if it has one.
-    Packed(Arc<[u8]>),
-    /// A storage key and its large value, which is not worth copying.
-    Value(Arc<(Bytes, Bytes)>),
-}
-
-impl Slot {
-    fn new(family: Family, key: &Bytes, entry: Option<&Bytes>) -> Option<Self> {
-        if family == Family::Values {
-            return Some(Self::Value(Arc::new((key.clone(), entry?.clone()))));
-        }
-        let [high, low] = u16::try_from(key.len()).ok()?.to_be_bytes();
-        let head = [high, low, u8::from(entry.is_some())];
-        let record = entry.map_or(&[][..], |record| record);
-        Some(Self::Packed([&head, &key[..], record].concat().into()))
-    }
-
-    /// The entry, unless the slot belongs to another key with the same hash.
-    fn entry(self, family: Family, key: &[u8]) -> Option<Option<Bytes>> {
-        match (self, family) {
-            (Self::Packed(packed), Family::Records) => {
-                let (&[high, low, has_record], rest) = packed.split_first_chunk()?;
-                let length = usize::from(u16::from_be_bytes([high, low]));
-                let is_its_own = rest.get(..length) == Some(key);
-                is_its_own.then(|| {
-                    let mut record = (has_record != 0).then(|| Bytes::from_owner(packed))?;
-                    record.advance(HEAD_BYTES + length);
-                    Some(record)
-                })
-            }
-            (Self::Value(pair), Family::Values) => (pair.0 == key).then(|| Some(pair.1.clone())),
-            _ => None,
-        }
-    }
-}
-
-#[derive(Clone, Debug)]
-struct Bytewise;
-
-impl Weighter<u64, Slot> for Bytewise {
-    fn weight(&self, _: &u64, slot: &Slot) -> u64 {
-        let bytes = match slot {
-            Slot::Packed(packed) => packed.len(),
-            Slot::Value(pair) => pair.0.len() + pair.1.len(),
-        };
-        ENTRY_BYTES + bytes as u64
-    }
-}
-
-/// Writes of some keys.
-#[derive(Debug, Default)]
-struct Stripe {
-    /// How often one began or ended.
-    turns: u64,
-    /// Those that began and did not end: they may be visible or not.
-    open: u32,
-}
+/// One bit of a `u64` stands for each shard.
+const SHARDS_MAX: usize = 64;
+/// A shard's counts of ended writes: enough that those of one batch seldom meet a reader's.
+const STRIPES: usize = 512;
 
 /// A cache of stored records, absent keys and large values.
+///
+/// It has its own locks, so that a read takes them once for all its keys. The CPU then overlaps the
+/// cache misses of the lookups, which a lock for each key would prevent.
 pub(super) struct RecordCache {
-    records: Cache<u64, Slot, Bytewise>,
-    stripes: Box<[Mutex<Stripe>]>,
+    shards: Box<[RwLock<Shard>]>,
+}
+
+struct Shard {
+    slots: Cache<u64, Slot, Bytewise>,
+    /// By hash, the changes that have begun and not ended: they may be visible or not.
+    open: HashMap<u64, u32, DefaultHashBuilder>,
+    /// The same of changes that may remove any key.
+    ranges_open: u32,
+    ended: [u64; STRIPES],
+}
+
+impl Shard {
+    fn new(bytes: usize) -> Self {
+        let options = OptionsBuilder::new()
+            .estimated_items_capacity(bytes / ENTRY_USUAL)
+            .weight_capacity(bytes as u64)
+            .build();
+        let options = options.expect("a capacity is given");
+        Self {
+            slots: Cache::with_options(options, Bytewise, Default::default(), Default::default()),
+            open: HashMap::default(),
+            ranges_open: 0,
+            ended: [0; STRIPES],
+        }
+    }
+
+    fn is_open(&self, hash: u64) -> bool {
+        self.ranges_open > 0 || !self.open.is_empty() && self.open.contains_key(&hash)
+    }
+
+    fn put(&mut self, hash: u64, family: Family, key: &Bytes, entry: Option<&Bytes>) {
+        if let Some(mut slot) = self.slots.get_mut(&hash)
+            && slot.overwrite(family, key, entry)
+        {
+            return;
+        }
+        // If the new slot does not fit, the previous one must not stay.
+        self.slots.remove(&hash);
+        self.slots.insert(hash, Slot::new(family, key, entry));
+    }
 }
 
 impl RecordCache {
     /// A cache of about so many bytes.
     pub(super) fn new(bytes: usize) -> Self {
-        let options = OptionsBuilder::new()
-            .estimated_items_capacity(bytes / ENTRY_USUAL)
-            .weight_capacity(bytes as u64)
-            .build();
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let count = (2 * cores).next_power_of_two().min(SHARDS_MAX);
+        let shard = |_| RwLock::new(Shard::new(bytes / count));
         Self {
-            records: Cache::with_options(
-                options.expect("a capacity is given"),
-                Bytewise,
-                Default::default(),
-                Default::default(),
-            ),
-            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
+            shards: (0..count).map(shard).collect(),
         }
     }
 
     /// Bytes that it takes.
     pub(super) fn bytes(&self) -> u64 {
-        self.records.weight()
+        let shards = self.shards.iter();
+        shards.map(|shard| read(shard).slots.weight()).sum()
     }
 
     /// Whether a record, or its absence, is cached. It can be wrong about colliding hashes.
     pub(super) fn has_record(&self, key: &[u8]) -> bool {
-        self.records.contains_key(&hash(Family::Records, key))
+        let hash = hash(Family::Records, key);
+        read(self.shard(hash)).slots.contains_key(&hash)
     }
 
     /// Reads keys of [`Family::Records`] or [`Family::Values`]; those that are not here by `find`,
@@ -133,28 +111,16 @@ impl RecordCache {
         keeps: bool,
         find: impl FnOnce(&[Bytes]) -> Option<Vec<Entry>>,
     ) -> Option<Vec<Entry>> {
-        let mut entries = Vec::with_capacity(keys.len());
-        let mut missing = Vec::new();
-        for (at, key) in keys.iter().enumerate() {
-            let hash = hash(family, key);
-            let cached = self.records.get(&hash);
-            let cached = cached.and_then(|slot| slot.entry(family, key));
-            if cached.is_none() {
-                missing.push((at, hash, keeps.then(|| self.stripe(hash).turns)));
-            }
-            entries.push(Ok(cached.flatten()));
-        }
+        let (mut entries, missing) = self.look_up(family, keys);
         if missing.is_empty() {
             return Some(entries);
         }
-        let wanted: Vec<_> = missing.iter().map(|(at, ..)| keys[*at].clone()).collect();
-        for ((at, hash, turns), entry) in missing.into_iter().zip(find(&wanted)?) {
-            if let (Some(turns), Ok(found)) = (turns, &entry)
-                && let Some(slot) = Slot::new(family, &keys[at], found.as_ref())
-            {
-                let stripe = self.stripe(hash);
-                if stripe.turns == turns && stripe.open == 0 {
-                    self.records.insert(hash, slot);
+        let wanted: Vec<_> = missing.iter().map(|miss| keys[miss.at].clone()).collect();
+        for (Miss { at, hash, ended }, entry) in missing.into_iter().zip(find(&wanted)?) {
+            if let (true, Ok(found)) = (keeps, &entry) {
+                let mut shard = write(self.shard(hash));
+                if shard.ended[stripe(hash)] == ended && !shard.is_open(hash) {
+                    shard.put(hash, family, &keys[at], found.as_ref());
                 }
             }
             entries[at] = entry;
@@ -162,70 +128,96 @@ impl RecordCache {
         Some(entries)
     }
 
-    /// Takes out what a batch changes; call it before the batch becomes visible.
-    pub(super) fn begin(&self, batch: &Batch) {
+    /// Works in short loops over all keys, so that their memory is fetched in parallel.
+    fn look_up(&self, family: Family, keys: &[Bytes]) -> (Vec<Entry>, Vec<Miss>) {
+        let hashes: SmallVec<[u64; 32]> = keys.iter().map(|key| hash(family, key)).collect();
+        let needed = hashes
+            .iter()
+            .fold(0, |bits, hash| bits | 1u64 << self.index(*hash));
+        let lock = |(index, shard)| (needed >> index & 1 == 1).then(|| read(shard));
+        let locked: SmallVec<[_; 8]> = self.shards.iter().enumerate().map(lock).collect();
+        let shard = |hash| locked[self.index(hash)].as_deref();
+        let slot = |hash: &u64| shard(*hash).filter(|s| !s.is_open(*hash))?.slots.get(hash);
+        let slots: SmallVec<[_; 32]> = hashes.iter().map(slot).collect();
+        let bytes = slots.iter().flatten().map(|slot| slot.prefetch()).sum();
+        let (mut buffer, mut missing) = (BytesMut::with_capacity(bytes), Vec::new());
+        let entry = |(at, slot): (usize, &Option<&Slot>)| {
+            let cached = slot.and_then(|slot| slot.entry(family, &keys[at], &mut buffer));
+            if cached.is_none() {
+                let hash = hashes[at];
+                let ended = shard(hash).map_or(0, |shard| shard.ended[stripe(hash)]);
+                missing.push(Miss { at, hash, ended });
+            }
+            Ok(cached.flatten())
+        };
+        (slots.iter().enumerate().map(entry).collect(), missing)
+    }
+
+    /// Opens the keys of a batch; call it before the batch becomes visible. `keeps`: its records
+    /// are cached, which happens now, while their slots are still in the CPU cache.
+    pub(super) fn begin(&self, batch: &Batch, keeps: bool) {
+        for change in batch {
+            match Effect::of(change) {
+                Effect::Key(family, key, entry) => {
+                    let hash = hash(family, key);
+                    let mut shard = write(self.shard(hash));
+                    *shard.open.entry(hash).or_default() += 1;
+                    // Large values are cached only once they are read.
+                    match keeps && family == Family::Records {
+                        true => shard.put(hash, family, key, entry),
+                        false => drop(shard.slots.remove(&hash)),
+                    }
+                }
+                Effect::Range => {
+                    for mut shard in self.shards.iter().map(write) {
+                        shard.ranges_open += 1;
+                        shard.slots.clear();
+                    }
+                }
+                Effect::None => {}
+            }
+        }
+    }
+
+    /// Closes the keys of a batch, now that it is visible. Where it is not known whether it is,
+    /// this is not called, and its keys are looked for in the store from then on.
+    pub(super) fn end(&self, batch: &Batch) {
         for change in batch {
             match Effect::of(change) {
                 Effect::Key(family, key, _) => {
                     let hash = hash(family, key);
-                    let mut stripe = self.stripe(hash);
-                    stripe.turns += 1;
-                    stripe.open += 1;
-                    self.records.remove(&hash);
-                }
-                Effect::Range => {
-                    self.turn_all(1);
-                    self.records.clear();
-                }
-                Effect::None => {}
-            }
-        }
-    }
-
-    /// Notes what a batch has left, now that it is visible. Where it is not known whether it is,
-    /// this is not called, and its keys are looked for in the store from then on.
-    pub(super) fn end(&self, batch: &Batch) {
-        let hasher = DefaultHashBuilder::default();
-        let mut known = HashSet::with_capacity_and_hasher(batch.len(), hasher);
-        let mut removes_ranges = false;
-        // The last change of a key is the one that counts.
-        for change in batch.iter().rev() {
-            match Effect::of(change) {
-                Effect::Key(family, key, entry) => {
-                    let hash = hash(family, key);
-                    // A record may have been in a range that was removed after it. Large values
-                    // are cached only once they are read.
-                    let is_kept = family == Family::Records && !removes_ranges;
-                    let slot =
-                        (is_kept && known.insert(hash)).then(|| Slot::new(family, key, entry));
-                    let mut stripe = self.stripe(hash);
-                    stripe.turns += 1;
-                    stripe.open -= 1;
-                    if let Some(slot) = slot.flatten() {
-                        self.records.insert(hash, slot);
+                    let mut shard = write(self.shard(hash));
+                    shard.ended[stripe(hash)] += 1;
+                    match shard.open.entry(hash) {
+                        Occupied(open) if *open.get() == 1 => drop(open.remove()),
+                        open => drop(open.and_modify(|count| *count -= 1)),
                     }
                 }
                 Effect::Range => {
-                    removes_ranges = true;
-                    self.turn_all(-1);
+                    for mut shard in self.shards.iter().map(write) {
+                        shard.ranges_open -= 1;
+                        shard.ended.iter_mut().for_each(|ended| *ended += 1);
+                    }
                 }
                 Effect::None => {}
             }
         }
     }
 
-    /// A write of any keys begins or ends: readers bring nothing back that they found before.
-    fn turn_all(&self, open: i32) {
-        for stripe in &self.stripes {
-            let mut stripe = lock(stripe);
-            stripe.turns += 1;
-            stripe.open = stripe.open.saturating_add_signed(open);
-        }
+    fn index(&self, hash: u64) -> usize {
+        (hash >> 32) as usize & (self.shards.len() - 1)
     }
 
-    fn stripe(&self, hash: u64) -> MutexGuard<'_, Stripe> {
-        lock(&self.stripes[hash as usize % STRIPES])
+    fn shard(&self, hash: u64) -> &RwLock<Shard> {
+        &self.shards[self.index(hash)]
     }
+}
+
+/// A key that is not cached: its place among the keys, and its stripe's count at the lookup.
+struct Miss {
+    at: usize,
+    hash: u64,
+    ended: u64,
 }
 
 /// What a change means for the cache.
@@ -256,9 +248,17 @@ fn hash(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
 }
 
-/// Counts are right after each step, so a poisoned lock is still good.
-fn lock(stripe: &Mutex<Stripe>) -> MutexGuard<'_, Stripe> {
-    stripe.lock().unwrap_or_else(PoisonError::into_inner)
+fn stripe(hash: u64) -> usize {
+    hash as usize % STRIPES
+}
+
+/// A panic leaves a key open at worst, so a poisoned lock is still usable.
+fn read(shard: &RwLock<Shard>) -> RwLockReadGuard<'_, Shard> {
+    shard.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn write(shard: &RwLock<Shard>) -> RwLockWriteGuard<'_, Shard> {
+    shard.write().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -282,7 +282,7 @@ mod tests {
     }
 
     fn write(cache: &RecordCache, batch: Batch) {
-        cache.begin(&batch);
+        cache.begin(&batch, true);
         cache.end(&batch);
     }
 
@@ -313,22 +313,22 @@ mod tests {
         // The write begins after the reader, or before it, and is over before the reader is.
         for begins_before in [false, true] {
             if begins_before {
-                cache.begin(&batch());
+                cache.begin(&batch(), true);
             }
             let found = cache.read(Family::Records, &["a".into()], true, |_| {
                 if !begins_before {
-                    cache.begin(&batch());
+                    cache.begin(&batch(), true);
                 }
                 cache.end(&batch());
                 Some(vec![Ok(Some("old".into()))])
             });
             assert_eq!(found, Some(vec![Ok(Some("old".into()))]));
             assert_eq!(read(&cache, "a", None), (Ok(Some("new".into())), false));
-            cache.records.clear();
+            write(&cache, vec![Change::DeleteBucket(1)]);
         }
         // It reads while the write is neither visible nor known to be.
         let batch = vec![put("a", "new")];
-        cache.begin(&batch);
+        cache.begin(&batch, true);
         assert_eq!(
             read(&cache, "a", Some("old")),
             (Ok(Some("old".into())), true)
@@ -378,15 +378,15 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_is_no_answer_for_another_key_with_the_same_hash() {
-        let (key, entry) = (Bytes::from("ab"), Bytes::from("c"));
-        let families = [Family::Records, Family::Values];
-        for (family, other) in families.into_iter().zip(families.into_iter().rev()) {
-            let slot = || Slot::new(family, &key, Some(&entry)).unwrap();
-            assert_eq!(slot().entry(family, b"ab"), Some(Some(entry.clone())));
-            for (family, key) in [(family, &b"a"[..]), (family, b"abc"), (other, b"ab")] {
-                assert_eq!(slot().entry(family, key), None);
-            }
+    fn a_write_that_is_not_cached_leaves_no_older_record() {
+        let cache = RecordCache::new(1 << 20);
+        let too_long = Change::Put(Family::Records, "a".into(), vec![0; 2 << 20].into());
+        for (change, keeps) in [(too_long, true), (put("a", "2"), false)] {
+            write(&cache, vec![put("a", "1")]);
+            let batch = vec![change];
+            cache.begin(&batch, keeps);
+            cache.end(&batch);
+            assert_eq!(read(&cache, "a", None), (Ok(None), true));
         }
     }
 

@@ -272,7 +272,7 @@ impl Store for RocksStore {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.before_write(&batch);
+        self.before_write(&batch, true);
         self.write_together(&[&batch])?;
         self.after_write(&batch);
         Ok(())

@@ -72,8 +72,8 @@ impl Engine for RocksStore {
         self.records.has_record(key)
     }
 
-    fn before_write(&self, batch: &Batch) {
-        self.records.begin(batch);
+    fn before_write(&self, batch: &Batch, fills_cache: bool) {
+        self.records.begin(batch, fills_cache);
     }
 
     fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
