@@ -22,7 +22,7 @@
 //! # Layout
 //! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
-//! - `body`: bodies within bounds
+//! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
@@ -34,6 +34,7 @@ mod handshake;
 mod metadata;
 mod ops;
 mod repair;
+mod repoll;
 mod respond;
 mod room;
 mod screen;

@@ -5,6 +5,7 @@
 //! and then the connection writes all their answers at once. Nothing is left behind when the
 //! connection ends. A client that wants more than one core of a server opens another connection.
 
+use super::repoll::repolling;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::rt::Executor;
@@ -49,7 +50,7 @@ impl Tasks {
 
     /// Drives a connection and its requests until the connection ends.
     pub(super) async fn drive<C: Future>(&mut self, mut connection: Pin<&mut C>) -> C::Output {
-        poll_fn(|context| self.poll(connection.as_mut(), context)).await
+        repolling(poll_fn(|context| self.poll(connection.as_mut(), context))).await
     }
 
     fn poll<C: Future>(
