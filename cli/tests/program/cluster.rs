@@ -519,8 +519,11 @@ fn benchmarks(dev: &Dev) {
         "{available}"
     );
 
-    for workload in ["get", "put", "ycsb-a", "ycsb-d", "ycsb-f"] {
-        let done = bench(&["--workload", workload, "--no-load"]);
+    let single = ["get", "put", "ycsb-a", "ycsb-d", "ycsb-f"].map(|workload| (workload, 1));
+    for (workload, batch) in single.into_iter().chain([("ycsb-d", 7), ("ycsb-f", 7)]) {
+        let keys = batch.to_string();
+        let done = bench(&["--workload", workload, "--no-load", "--batch", &keys]);
+        assert_eq!(done["operations"].as_u64().unwrap() % batch, 0, "{done}");
         assert_eq!(
             (&done["level"], &done["errors"]),
             (&json!("quorum"), &json!(0)),
