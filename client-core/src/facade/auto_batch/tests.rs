@@ -4,6 +4,7 @@ use super::super::runtime::{Runs, go, wait};
 use super::*;
 use crate::testing::Silent;
 use annulet_coordinator::ErrorKind::{self, Closed, InvalidInput, Timeout};
+use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::{Error, Outcome};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
