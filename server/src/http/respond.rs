@@ -10,7 +10,7 @@ use http::{Method, StatusCode};
 
 pub(crate) type Response = http::Response<Bytes>;
 
-/// An extension of a response, with the pieces that follow its body. It saves copying a large value.
+/// An extension of a response: the pieces that follow its body, so that a value is not copied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rest(pub(crate) Bytes, pub(crate) Bytes);
 

@@ -1,7 +1,7 @@
 //! Reads the records that a request is about to overwrite, on the reader pool.
 //!
 //! A write needs the stored record. A shard would read uncached ones from disk one at a time, while
-//! all other writes of the shard wait. The pool reads them in parallel and leaves them in the cache.
+//! all other writes of the shard wait. The pool reads them in parallel, into the cache.
 
 use super::readers::Asked;
 use super::{Failed, Pipeline};

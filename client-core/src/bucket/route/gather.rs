@@ -2,7 +2,7 @@
 //!
 //! While many calls are in flight, a new one joins a [`Group`] instead of starting. A task starts
 //! the groups once the other runnable tasks have had their turn, so no call waits for a timer.
-//! Any other write, and `close`, starts them first, which keeps everything in the order of the calls.
+//! Any other write, and `close`, starts them first, which keeps the order of the calls.
 
 use super::group::{Caller, Group, Place};
 use super::{Kind, lock};
