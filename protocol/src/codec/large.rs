@@ -26,10 +26,11 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Encodes a message of about `length` bytes. If `value` is a large field of it, that is not
-    /// copied.
+    /// Encodes a message of about `length` bytes. If `value` is a large field of it and the rest is
+    /// short, the value is not copied.
     pub fn encode<M: Serialize>(message: &M, length: usize, value: Option<&Bytes>) -> Self {
-        let Some(value) = value.filter(|value| value.len() >= BYTES_MIN) else {
+        let is_most = |value: &&Bytes| value.len() >= BYTES_MIN && length < value.len() + BYTES_MIN;
+        let Some(value) = value.filter(is_most) else {
             let head = super::encode_about(message, length);
             return Self {
                 head,
@@ -144,14 +145,14 @@ mod tests {
         for (before, value, is_split, is_shared) in [
             (1, small, false, false),
             (1, large, true, true),
-            (large, large, true, false),
+            (large, large, false, false),
         ] {
             let message = Message {
                 before: vec![7; before].into(),
                 value: vec![7; value].into(),
                 after: 1,
             };
-            let pieces = Pieces::encode(&message, 0, Some(&message.value));
+            let pieces = Pieces::encode(&message, before + value, Some(&message.value));
             assert_eq!(pieces.value.as_ptr() == message.value.as_ptr(), is_split);
             let bytes = Bytes::from(pieces.into_array().concat());
             assert_eq!(bytes, encode(&message));
