@@ -92,7 +92,6 @@ def test_a_row_with_a_problem_is_flagged_everywhere(counter: str) -> None:
     results.samples[OURS] = [sample_of(report | {"errors": 0, counter: 1})]
     text = tables.report(results)
     assert text.count("**INVALID**") == 3
-    assert ": met" not in text
     assert "invalid" in (chart.draw(results) or "")
 
 
@@ -100,7 +99,7 @@ def test_saved_results_give_the_same_report(tmp_path: Path) -> None:
     results = results_of([10, 20], [30, 70])
     results.save(tmp_path / "results.json")
     assert Results.load(tmp_path / "results.json") == results
-    assert "at least 2.5: missed" in tables.report(results)
+    assert "| 0.31 | 0.29\N{EN DASH}0.33 |" in tables.report(results)
     ElementTree.fromstring(chart.draw(results) or "")
     with pytest.raises(BenchError, match="cannot read"):
         Results.load(tmp_path / "missing.json")

@@ -1,4 +1,4 @@
-"""The ratios between rows, and their targets."""
+"""The ratios between rows."""
 
 from __future__ import annotations
 
@@ -26,13 +26,8 @@ class Comparison:
     # Row names.
     ours: str
     theirs: str
-    target: float | None = None
     # The field of the samples to divide. Only for the rate is a higher ratio better.
     figure: str = "rate"
-
-    def is_met(self, ratio: float) -> bool:
-        assert self.target is not None
-        return ratio >= self.target if self.figure == "rate" else ratio <= self.target
 
 
 @dataclass(frozen=True)
@@ -64,29 +59,29 @@ def outcomes(results: Results) -> list[Outcome]:
 def every_comparison(settings: Settings) -> list[Comparison]:
     many, large = settings.callers, LARGE_VALUE_CALLERS
     rates = [
-        ("quorum put", many, "put quorum", VALKEY, "put always", 2.5),
-        ("quorum put, batched", many, "put quorum batched", VALKEY, "put always pipelined", 0.8),
-        ("get at one", many, "get one", VALKEY, "get", 4),
-        ("get at one, batched", many, "get one batched", VALKEY, "get pipelined", 1),
-        ("quorum put", 1, "put quorum", VALKEY, "put always", 1),
-        ("get at one", 1, "get one", VALKEY, "get", 0.7),
-        ("quorum put, 1 MiB", large, "put quorum 1 MiB", VALKEY, "put always 1 MiB", 1.2),
-        ("get at one, 1 MiB", large, "get one 1 MiB", VALKEY, "get 1 MiB", 1),
-        ("YCSB A at quorum", many, "ycsb-a quorum", VALKEY, "ycsb-a always", None),
-        ("YCSB B at quorum", many, "ycsb-b quorum", VALKEY, "ycsb-b always", None),
-        ("YCSB F at quorum", many, "ycsb-f quorum", VALKEY, "ycsb-f always", None),
-        ("quorum put", many, "put quorum", KVROCKS, "put sync", None),
-        ("get at one", many, "get one", KVROCKS, "get", None),
-        ("quorum put", 1, "put quorum", KVROCKS, "put sync", None),
-        ("get at one", 1, "get one", KVROCKS, "get", None),
-        ("quorum put", many, "put quorum", ETCD, "put", None),
-        ("strong put", many, "put strong", ETCD, "put", 3),
-        ("strong get", many, "get strong", ETCD, "get", 9.2),
+        ("quorum put", many, "put quorum", VALKEY, "put always"),
+        ("quorum put, batched", many, "put quorum batched", VALKEY, "put always pipelined"),
+        ("get at one", many, "get one", VALKEY, "get"),
+        ("get at one, batched", many, "get one batched", VALKEY, "get pipelined"),
+        ("quorum put", 1, "put quorum", VALKEY, "put always"),
+        ("get at one", 1, "get one", VALKEY, "get"),
+        ("quorum put, 1 MiB", large, "put quorum 1 MiB", VALKEY, "put always 1 MiB"),
+        ("get at one, 1 MiB", large, "get one 1 MiB", VALKEY, "get 1 MiB"),
+        ("YCSB A at quorum", many, "ycsb-a quorum", VALKEY, "ycsb-a always"),
+        ("YCSB B at quorum", many, "ycsb-b quorum", VALKEY, "ycsb-b always"),
+        ("YCSB F at quorum", many, "ycsb-f quorum", VALKEY, "ycsb-f always"),
+        ("quorum put", many, "put quorum", KVROCKS, "put sync"),
+        ("get at one", many, "get one", KVROCKS, "get"),
+        ("quorum put", 1, "put quorum", KVROCKS, "put sync"),
+        ("get at one", 1, "get one", KVROCKS, "get"),
+        ("quorum put", many, "put quorum", ETCD, "put"),
+        ("strong put", many, "put strong", ETCD, "put"),
+        ("strong get", many, "get strong", ETCD, "get"),
     ]
     found = {}
-    for workload, callers, ours, peer, theirs, target in rates:
+    for workload, callers, ours, peer, theirs in rates:
         names = (f"{callers} annulet {ours}", f"{callers} {peer.lower()} {theirs}")
-        found[names] = Comparison(f"{workload}, {callers} in flight", peer, *names, target)
+        found[names] = Comparison(f"{workload}, {callers} in flight", peer, *names)
     return [*found.values(), *_open_loops(many), *_large_data(settings)]
 
 
@@ -117,7 +112,6 @@ def _large_data(settings: Settings) -> list[Comparison]:
             f"the same among {few}",
             f"{settings.callers} annulet {workload} among {many}",
             f"{settings.callers} annulet {workload} among {few}",
-            target=0.7,
         )
         for workload in ("get", "put")
     ]
@@ -126,7 +120,6 @@ def _large_data(settings: Settings) -> list[Comparison]:
         "`cp -r` and `sync`",
         f"1 annulet copy {copied}",
         f"1 cp copy {copied}",
-        target=2.5,
         figure="seconds",
     )
     return [*found, copy]

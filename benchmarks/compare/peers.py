@@ -264,7 +264,7 @@ class Valkey(Replicated):
 
 
 class Kvrocks(Replicated):
-    # With `tls-replication`, replicas of version 2.14 often hang in their first handshake.
+    # With `tls-replication`, replicas of version 2.14 often stall in the TLS handshake.
     caveat = "Kvrocks serves clients over TLS but replicates without it, which favours it."
     WORKERS_DEFAULT = 8
     # A worker blocks while it syncs, so more workers let more writes share one fsync.

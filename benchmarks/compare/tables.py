@@ -13,7 +13,7 @@ ROW_COLUMNS = (
     *("in flight", "operation", "connections", "per second", "range"),
     *("p50 ms", "p99 ms", "p99.9 ms", "client CPU µs", "server CPU µs", "writer CPU µs"),
 )
-COMPARISON_COLUMNS = ("workload", "peer", "Annulet", "peer's figure", "ratio", "range", "target")
+COMPARISON_COLUMNS = ("workload", "peer", "Annulet", "peer's figure", "ratio", "range")
 # The divisor and the unit of each figure that is compared.
 UNITS = {"rate": (1, "/s"), "p99_us": (1000, " ms"), "seconds": (1, " s")}
 STORE_NAMES = {"annulet": "Annulet", "valkey": "Valkey", "kvrocks": "Kvrocks"}
@@ -94,20 +94,12 @@ def _row(row: Row, results: Results) -> list[str]:
 def _comparison(outcome: Outcome) -> list[str]:
     comparison, spread = outcome.comparison, outcome.ratio
     divisor, unit = UNITS[comparison.figure]
-    target = ""
-    if not outcome.is_valid:
-        target = "**INVALID**"
-    elif comparison.target is not None:
-        bound = "at least" if comparison.figure == "rate" else "at most"
-        verdict = "met" if comparison.is_met(spread.median) else "missed"
-        target = f"{bound} {comparison.target:g}: {verdict}"
     return [
-        comparison.workload,
+        comparison.workload + ("" if outcome.is_valid else " **INVALID**"),
         comparison.peer + (", pipelined" if comparison.theirs.endswith("pipelined") else ""),
         *(number(figure / divisor) + unit for figure in (outcome.ours, outcome.theirs)),
         ratio(spread.median),
         f"{ratio(spread.least)}\N{EN DASH}{ratio(spread.most)}",
-        target,
     ]
 
 

@@ -104,7 +104,7 @@ async fn collect(
     Ok((bytes, share))
 }
 
-/// Most memory that is set aside because it was announced: enough for a value of 1 MiB.
+/// Limit on the buffer preallocated from `Content-Length`. It fits a 1 MiB value.
 const RESERVE_MAX: usize = (1 << 20) + (64 << 10);
 
 fn too_long(most: usize) -> Refused {
