@@ -18,6 +18,8 @@ mod load;
 mod pace;
 mod redis;
 mod workload;
+#[path = "../../cli/src/commands/bench/zipfian.rs"]
+mod zipfian;
 
 use crate::args::{Args, Peer};
 use crate::connection::{ClientCredentials, Connection, Credentials};

@@ -6,6 +6,7 @@ mod processes;
 mod run;
 mod tally;
 mod workload;
+mod zipfian;
 
 use self::contexts::Contexts;
 use self::processes::Place;
