@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -128,6 +130,18 @@ class Annulet(Store):
         command += ["--rate", rate] if rate else []
         env = self.build.env(self.nodes.profile)
         return parse_report(run(command, seconds + COMMAND_SECONDS, watch, env=env))
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stops the nodes, whose sweeps and compactions would take CPU time from another store."""
+        try:
+            for pid in self.pids():
+                os.kill(pid, signal.SIGSTOP)
+            yield
+        finally:
+            for pid in self.pids():
+                os.kill(pid, signal.SIGCONT)
+        self.settle()
 
     def server_resident_mib(self) -> float:
         return max(map(resident_mib, self.pids()))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -71,23 +71,32 @@ def _measure(stores: dict[Row, Store], results: Results) -> None:
     tunings: dict[Row, Tuning] = {}
     for row in closed:
         if isinstance(peer := stores[row], Peer):
-            tunings[row] = tune(row, peer, results)
+            with _undisturbed(row, stores):
+                tunings[row] = tune(row, peer, results)
     for row in interleave(closed, rounds):
-        record(results, row, stores[row].measure(row, seconds, tunings.get(row)))
+        with _undisturbed(row, stores):
+            record(results, row, stores[row].measure(row, seconds, tunings.get(row)))
     # The open loops come last, because their rates depend on the medians of the closed loops.
     for row in interleave([row for row in stores if row.peak], rounds):
         assert row.peak
         peak = results.spread(row.peak.name, "rate")
         if peak and not results.problems(row.peak.name):
             rate = max(1, round(peak.median / 2))
-            sample = stores[row].measure(row, seconds, tunings.get(row.peak), rate)
+            with _undisturbed(row, stores):
+                sample = stores[row].measure(row, seconds, tunings.get(row.peak), rate)
         else:
             sample = Sample(problem="the peak rate is unknown")
         record(results, row, sample)
 
 
+def _undisturbed(row: Row, stores: dict[Row, Store]) -> AbstractContextManager[None]:
+    """Pauses Annulet during a peer's row. A suite with peers has one Annulet cluster."""
+    ours = next((store for store in stores.values() if isinstance(store, Annulet)), None)
+    return ours.paused() if ours and isinstance(stores[row], Peer) else nullcontext()
+
+
 def _measure_idle(stores: dict[str, Store], results: Results) -> None:
-    """Records how much each store takes from the one that is being measured."""
+    """Records the CPU time that each store uses without load."""
     before = {name: store.cpu_seconds() for name, store in stores.items()}
     time.sleep(IDLE_SECONDS)
     for name, store in stores.items():
