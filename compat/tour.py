@@ -92,6 +92,7 @@ class Tour:
         self.membership()
         if self.client.is_current and self.server.is_current:
             self.repair()
+            self.auto_remove()
         return self.names
 
     def certificates(self) -> None:
@@ -226,6 +227,22 @@ class Tour:
                 return third not in active and active[second]["capacity"] == 3
 
             wait_for("the changes to show", applied)
+
+    def auto_remove(self) -> None:
+        """Node 2 has a full disk and node 3 is down, so that the summary's lists have entries."""
+        lay_out(self.server, self.work / "auto-remove", partitions=8)
+        with Cluster(self.server, self.work / "auto-remove") as cluster:
+            self.profile = cluster.profile
+            full = f"disk_reserve_bytes = {1 << 60}"
+            substitute(cluster.config(2), r"disk_reserve_bytes = \d+", full)
+            cluster.start(*NODES)
+            assert self.cli("cluster set --auto-remove-after 10s")["auto_remove"]["after_ms"]
+            self.cli("node maintenance", cluster.addresses[1], "on")
+            cluster.kill(3)
+            wait_for("a refusal", lambda: self.cli("cluster status")["auto_remove"]["holds"])
+            summary = self.cli("cluster status --summary")
+            assert summary["down"]
+            assert summary["problems"]
 
     def repair(self) -> None:
         """Ends with hints that arrive after their keys were deleted and purged."""

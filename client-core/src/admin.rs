@@ -4,8 +4,10 @@
 //! | Task | Calls | Types |
 //! |---|---|---|
 //! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
+//! | Inspect a large cluster | [`summary`] | [`ClusterSummary`] |
 //! | Read a node's metrics | [`node_metrics`] | |
 //! | Change or decommission a node | [`set_member`], [`remove_member`] | [`MemberChanges`] |
+//! | Remove dead nodes automatically | [`set_auto_remove`], [`set_maintenance`] | [`AutoRemove`] |
 //! | Preview a rebalance | [`plan`] | [`RingChange`], [`RebalancePlan`] |
 //! | Follow a rebalance | [`Progress::of`] | [`Progress`] |
 //! | Check before a restart | [`safe_to_stop`] | [`StopReply`] |
@@ -32,6 +34,9 @@
 //!
 //! [`members`]: crate::Client::members
 //! [`view`]: crate::Client::view
+//! [`summary`]: crate::Client::summary
+//! [`set_auto_remove`]: crate::Client::set_auto_remove
+//! [`set_maintenance`]: crate::Client::set_maintenance
 //! [`node_metrics`]: crate::Client::node_metrics
 //! [`set_member`]: crate::Client::set_member
 //! [`remove_member`]: crate::Client::remove_member
@@ -43,6 +48,7 @@
 //! [`compact`]: crate::Client::compact
 //! [`recover`]: crate::Client::recover
 
+mod auto_remove;
 pub(crate) mod buckets;
 mod changes;
 mod compact;
@@ -53,8 +59,11 @@ mod plan;
 mod recover;
 mod repair;
 mod revoke;
+mod summary;
 
 pub use crate::client::{MemberHints, MemberStatus};
+#[doc(inline)]
+pub use annulet_protocol::auto_remove::{AutoRemove, Hold, Removal};
 #[doc(inline)]
 pub use annulet_protocol::features::Holdout;
 #[doc(inline)]
@@ -80,6 +89,8 @@ pub use annulet_protocol::status::{
     CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
 };
 #[doc(inline)]
+pub use annulet_protocol::survey::{ClusterSummary, NodeGroup, Problem, Silence, ZoneSummary};
+#[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};
 #[doc(inline)]
 pub use annulet_ring::placement::loss::BucketLoss;
@@ -88,6 +99,7 @@ pub use annulet_ring::rebalance::plan::{
     JoiningNode, MemberPlan, PlanNode, RebalancePlan, RegionZones, RingChange, Transfer,
     UnusableCapacity, UnusableCause,
 };
+pub use auto_remove::AutoRemoveChanges;
 pub use features::FeatureStatus;
 pub use members::MemberChanges;
 pub use plan::{MoveProgress, Progress, ReplicaProgress};

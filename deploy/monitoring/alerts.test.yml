@@ -242,6 +242,14 @@ tests:
         values: 301x15
       - series: annulet_repair_lag_seconds{job="annulet",instance="kv-2"}
         values: 300x15
+      - series: annulet_repair_lag_seconds{job="annulet",instance="kv-3"}
+        values: 1200x15
+      - series: annulet_repair_interval_seconds{job="annulet",instance="kv-1"}
+        values: 0x15
+      - series: annulet_repair_interval_seconds{job="annulet",instance="kv-2"}
+        values: 0x15
+      - series: annulet_repair_interval_seconds{job="annulet",instance="kv-3"}
+        values: 900x15
     alert_rule_test:
       - { alertname: AnnuletRepairLag, eval_time: 9m, exp_alerts: [] }
       - alertname: AnnuletRepairLag
@@ -251,6 +259,22 @@ tests:
             exp_annotations:
               summary: kv-1 may be more than 5 minutes behind a peer.
               runbook: docs/operations/repair.md#repair-lag
+
+  - interval: 1m
+    input_series:
+      - series: annulet_auto_remove_refused{job="annulet",instance="kv-1"}
+        values: 2x15
+      - series: annulet_auto_remove_refused{job="annulet",instance="kv-2"}
+        values: 1x5 0x9
+    alert_rule_test:
+      - { alertname: AnnuletAutoRemoveRefused, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletAutoRemoveRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 refuses to remove unreachable nodes automatically.
+              runbook: docs/operations/scaling.md#when-a-node-is-not-removed
 
   - interval: 1m
     input_series:

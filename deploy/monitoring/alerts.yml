@@ -105,12 +105,20 @@ groups:
   - name: annulet-repair
     rules:
       - alert: AnnuletRepairLag
-        expr: annulet_repair_lag_seconds > 300
+        expr: annulet_repair_lag_seconds > 300 + 2 * annulet_repair_interval_seconds
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} may be more than 5 minutes behind a peer.'
           runbook: docs/operations/repair.md#repair-lag
+
+      - alert: AnnuletAutoRemoveRefused
+        expr: annulet_auto_remove_refused > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} refuses to remove unreachable nodes automatically.'
+          runbook: docs/operations/scaling.md#when-a-node-is-not-removed
 
       - alert: AnnuletRecoveryStuck
         expr: annulet_recovering_ranges > 0

@@ -7,6 +7,7 @@
 //! To add a level, add a constant, raise [`SUPPORTED`], and check [`View::feature_level`] wherever
 //! the new behaviour starts.
 
+use crate::auto_remove::{AutoRemove, AutoRemoveChange};
 use crate::bounded;
 use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REVOKED_MAX};
@@ -21,6 +22,10 @@ pub const BASE: u32 = 1;
 pub const PURGE: u32 = 2;
 /// Adds revoked certificates, in the same release.
 pub const REVOCATION: u32 = PURGE;
+/// Adds surveys, in the same release.
+pub const SURVEY: u32 = PURGE;
+/// Adds automatic removal of dead nodes, in the same release.
+pub const AUTO_REMOVE: u32 = PURGE;
 /// The highest level that this version supports.
 pub const SUPPORTED: u32 = PURGE;
 
@@ -42,6 +47,8 @@ pub struct Features {
         deserialize_with = "bounded::list::<REVOKED_MAX, _, _>"
     )]
     revoked: Vec<RevokedCertificate>,
+    #[serde(default, skip_serializing_if = "AutoRemove::is_default")]
+    auto_remove: Box<AutoRemove>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +63,7 @@ impl Default for Features {
             level: BASE,
             graces: Vec::new(),
             revoked: Vec::new(),
+            auto_remove: Box::default(),
         }
     }
 }
@@ -80,6 +88,19 @@ impl Features {
         revoke.apply(&mut self.revoked);
     }
 
+    /// Changes the state of automatic removal. Only epochs and tests call it.
+    ///
+    /// # Errors
+    /// If this version does not know the change.
+    pub fn change_auto_remove(&mut self, change: &AutoRemoveChange) -> Result<(), String> {
+        self.auto_remove.apply(change)
+    }
+
+    /// Drops the settings of a node that has left. Only epochs call it.
+    pub fn forget_node(&mut self, id: NodeId) {
+        self.auto_remove.maintenance.retain(|node| *node != id);
+    }
+
     pub(crate) fn is_base(&self) -> bool {
         *self == Self::default()
     }
@@ -89,6 +110,7 @@ impl Features {
             level,
             graces,
             revoked,
+            auto_remove,
         } = self;
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
@@ -99,6 +121,12 @@ impl Features {
         if *level < REVOCATION && !revoked.is_empty() {
             return Err(format!("revocation requires feature level {REVOCATION}"));
         }
+        if *level < AUTO_REMOVE && !auto_remove.is_default() {
+            return Err(format!(
+                "automatic removal requires feature level {AUTO_REMOVE}"
+            ));
+        }
+        auto_remove.validate(view)?;
         revocation::validate(revoked)?;
         if !graces.is_sorted_by(|a, b| a.bucket < b.bucket) {
             return Err("grace periods are not sorted by bucket number".into());
@@ -129,6 +157,11 @@ impl View {
     /// The revoked certificates, sorted by id.
     pub fn revoked(&self) -> &[RevokedCertificate] {
         &self.tip.features.revoked
+    }
+
+    /// The settings and the latest decisions of the automatic removal of dead nodes.
+    pub fn auto_remove(&self) -> &AutoRemove {
+        &self.tip.features.auto_remove
     }
 }
 

@@ -20,13 +20,15 @@
 //! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
 //! - [`delegate`]: writes that a replica makes for a read-only client
-//! - [`revocation`]: revoked certificates
+//! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
+//! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
 //! - [`hints`], [`status`]: a node's reports on its hints and its status
 //! - [`codec`]: encoding and decoding
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+pub mod auto_remove;
 pub mod ballot;
 pub mod batch;
 mod bounded;
@@ -55,4 +57,5 @@ pub mod scan;
 pub mod session;
 pub mod siblings;
 pub mod status;
+pub mod survey;
 pub mod view;

@@ -1,5 +1,6 @@
 //! What those who may change members ask for.
 
+use crate::auto_remove::{SetAutoRemove, SetMaintenance};
 use crate::ids::{ChangeId, ClusterId, NodeId};
 use crate::names::tagged;
 use crate::revocation::Revoke;
@@ -34,6 +35,11 @@ tagged! {
         /// Revokes a certificate. Requires feature level
         /// [`REVOCATION`](crate::features::REVOCATION).
         Revoke(Revoke) = "revoke",
+        /// Configures automatic removal. Requires feature level
+        /// [`AUTO_REMOVE`](crate::features::AUTO_REMOVE).
+        AutoRemove(SetAutoRemove) = "auto_remove",
+        /// Exempts a node from automatic removal, or ends that. Requires the same level.
+        Maintenance(SetMaintenance) = "maintenance",
     }
 }
 

@@ -9,6 +9,7 @@
 mod lists;
 pub mod recovery;
 
+use crate::auto_remove::AutoRemoveChange;
 use crate::ballot::Ballot;
 use crate::bounded;
 use crate::bucket::Bucket;
@@ -119,6 +120,9 @@ pub struct EpochRecord {
     /// A certificate that is revoked from this epoch on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoke: Option<Box<Revoke>>,
+    /// A change to the settings of automatic removal, or a decision of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_remove: Option<Box<AutoRemoveChange>>,
 }
 
 tagged! {

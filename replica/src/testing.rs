@@ -25,6 +25,15 @@ pub(crate) fn two_regions(buckets: Vec<Bucket>) -> View {
     view
 }
 
+/// So many nodes with 1,024 partitions, at epoch 3.
+pub(crate) fn many(count: u64, buckets: Vec<Bucket>) -> View {
+    let plan = Plan {
+        partitions: 1_024,
+        ..plan((1..=count).map(|id| member(id, "")).collect(), buckets)
+    };
+    plan.view().expect("a sound plan")
+}
+
 fn member(id: u64, region: &str) -> Member {
     Member {
         id: NodeId(id),
@@ -37,7 +46,11 @@ fn member(id: u64, region: &str) -> Member {
 }
 
 fn view(members: Vec<Member>, buckets: Vec<Bucket>) -> View {
-    let plan = Plan {
+    plan(members, buckets).view().expect("a sound plan")
+}
+
+fn plan(members: Vec<Member>, buckets: Vec<Bucket>) -> Plan {
+    Plan {
         cluster: ClusterId([1; 16]),
         name: "test".into(),
         seed: 1,
@@ -47,8 +60,7 @@ fn view(members: Vec<Member>, buckets: Vec<Bucket>) -> View {
         list_length: 3,
         members,
         buckets,
-    };
-    plan.view().expect("a sound plan")
+    }
 }
 
 /// The view that follows, in which the partition has this next list: indices of members.

@@ -9,12 +9,14 @@
 //! - [`quorum`]: how many replicas of each preference list a consistency level needs
 //! - [`metadata`]: the rules of the metadata log, and how the next epoch is decided
 //! - [`rebalance`]: moving partitions, dry-run plans, and whether a node is safe to stop
+//! - [`peers`]: heartbeats, gossip and surveys
 //! - [`cluster`]: building a first view from a list of nodes and buckets
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 pub mod cluster;
 pub mod metadata;
+pub mod peers;
 pub mod placement;
 pub mod quorum;
 pub mod rebalance;

@@ -38,7 +38,7 @@ pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
-use annulet_protocol::features::{PURGE, REVOCATION};
+use annulet_protocol::features::{AUTO_REMOVE, PURGE, REVOCATION};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
@@ -46,7 +46,8 @@ use annulet_protocol::metadata::{
 };
 use annulet_protocol::view::{MemberState, Tip, View};
 pub use command::{
-    Rejection, activate, default_grace_ms, propose, propose_join, propose_member, taken_by,
+    Rejection, activate, default_grace_ms, propose, propose_join, propose_member, propose_removals,
+    taken_by,
 };
 pub(crate) use preference_lists::check_length;
 
@@ -150,6 +151,10 @@ fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), St
     if let Some(revoke) = &record.revoke {
         features::require(view, "revoking a certificate", REVOCATION)?;
         view.tip.features.revoke(revoke);
+    }
+    if let Some(change) = &record.auto_remove {
+        features::require(view, "automatic removal", AUTO_REMOVE)?;
+        view.tip.features.change_auto_remove(change)?;
     }
     if record.doubles {
         preference_lists::double(view)?;

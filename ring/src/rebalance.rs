@@ -5,7 +5,9 @@
 //! - [`controller`]: decides which node proposes that change, and which nodes it asks first
 //! - [`plan`]: a dry run of a rebalance
 //! - [`safe_to_stop`]: whether a node can be stopped without affecting availability
+//! - [`auto_remove`]: which dead nodes to decommission without an operator
 
+pub mod auto_remove;
 pub mod controller;
 pub mod plan;
 pub mod reconcile;

@@ -12,6 +12,7 @@ use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;
 use annulet_replica::repair::sweep::EXPIRED_KEPT_MS;
 use annulet_replica::rules::HINT_BYTES_MAX;
+use annulet_ring::peers::heartbeat;
 use environment::Environment;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -141,7 +142,7 @@ pub struct Limits {
     pub stop_ms: u64,
     /// How often certificate files are looked at for changes, in milliseconds.
     pub certificates_ms: u64,
-    /// How often a sample of the peers is greeted, in milliseconds.
+    /// The pause between two rounds of heartbeats, in milliseconds.
     pub hello_ms: u64,
     /// Room on disk below which no new values are taken, in bytes. What the store has taken already
     /// is written out and compacted in it, so it should be several times `write_buffer_bytes`.
@@ -161,7 +162,8 @@ pub struct Limits {
     /// How long a client has to send on what was minted here before this server does, in
     /// milliseconds.
     pub spread_after_ms: u64,
-    /// The pause between two anti-entropy passes, in milliseconds.
+    /// The pause between two anti-entropy passes, in milliseconds. A node with more than eight
+    /// peers lengthens it in proportion.
     pub repair_ms: u64,
     /// Time between two steps of the look at all that is stored, in milliseconds.
     pub sweep_ms: u64,
@@ -193,7 +195,7 @@ impl Default for Limits {
             idle_ms: 90_000,
             stop_ms: 10_000,
             certificates_ms: 3_000,
-            hello_ms: 5_000,
+            hello_ms: heartbeat::INTERVAL_MS,
             disk_reserve_bytes: 1 << 30,
             disk_soft_percent: 80,
             disk_ballast_bytes: 64 << 20,

@@ -140,6 +140,14 @@ impl Disk {
         !self.room().is_ok_and(|room| room.free < least)
     }
 
+    /// The bytes that can be written before the disk counts as filling up or full. A filesystem
+    /// that cannot be asked has none.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let Room { free, total } = self.room().unwrap_or_default();
+        let above_soft = total / 100 * u64::from(100u32.saturating_sub(self.bounds.soft_percent));
+        free.saturating_sub(above_soft.max(self.bounds.reserve_bytes))
+    }
+
     fn judge(&self, room: Room) -> DiskState {
         let Bounds {
             reserve_bytes,

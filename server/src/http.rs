@@ -11,11 +11,13 @@
 //! | `POST /v1/compact` | admin | the space in use before and after a full compaction |
 //! | `GET /v1/hints` | client, admin, peer; anyone if data is open | what is kept for others |
 //! | `GET /v1/status` | the same | how much is held, and how far copies are |
+//! | `GET /v1/summary` | the same | the state of all nodes, from a survey |
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
 //! | `GET /v1/repair` | the same | repair lag, purge delays and bucket sizes |
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
+//! | `POST /v1/peer/survey` | peer | the merged answers of a share of the nodes |
 //! | `GET /metrics` | any role | the metrics as text |
 //! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
@@ -24,6 +26,7 @@
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
+//! - `survey`: how all nodes are
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
 
@@ -40,6 +43,7 @@ mod room;
 mod screen;
 pub(crate) mod starting;
 mod status;
+mod survey;
 mod tasks;
 mod unread;
 
@@ -143,6 +147,7 @@ enum Endpoint {
     View,
     Hints,
     Status,
+    Summary,
     Stop,
     Repair,
     StartRepair,
@@ -153,6 +158,7 @@ enum Endpoint {
     Compact,
     Hello,
     Propose,
+    Survey,
     Metrics,
     Health,
     Ready,
@@ -165,6 +171,7 @@ impl Endpoint {
             "/v1/view" => Self::View,
             "/v1/hints" => Self::Hints,
             "/v1/status" => Self::Status,
+            "/v1/summary" => Self::Summary,
             "/v1/safe-to-stop" => Self::Stop,
             "/v1/repair" => Self::Repair,
             "/v1/repair/start" => Self::StartRepair,
@@ -175,6 +182,7 @@ impl Endpoint {
             "/v1/compact" => Self::Compact,
             "/v1/peer/hello" => Self::Hello,
             "/v1/peer/chain" => Self::Propose,
+            "/v1/peer/survey" => Self::Survey,
             "/metrics" => Self::Metrics,
             "/healthz" => Self::Health,
             "/readyz" => Self::Ready,
@@ -187,8 +195,8 @@ impl Endpoint {
             Self::Ops | Self::Hello | Self::Propose => Method::POST,
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
-            Self::StartRepair => Method::POST,
-            Self::Repair => Method::GET,
+            Self::StartRepair | Self::Survey => Method::POST,
+            Self::Repair | Self::Summary => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -205,6 +213,8 @@ impl Endpoint {
             Self::View => "view",
             Self::Hints => "hints",
             Self::Status => "status",
+            Self::Summary => "summary",
+            Self::Survey => "peer_survey",
             Self::Stop => "safe_to_stop",
             Self::Repair => "repair",
             Self::StartRepair => "repair_start",
@@ -226,7 +236,7 @@ impl Endpoint {
         match self {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
-            Self::Repair | Self::StartRepair => false,
+            Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
         }
     }
@@ -242,10 +252,10 @@ impl Endpoint {
             Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
                 Some(&[Role::Admin])
             }
-            Self::Repair => Self::Status.roles(open_data),
+            Self::Repair | Self::Summary => Self::Status.roles(open_data),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
-            Self::Hello | Self::Propose => Some(&[Role::Peer]),
+            Self::Hello | Self::Propose | Self::Survey => Some(&[Role::Peer]),
         }
     }
 }
@@ -335,6 +345,8 @@ async fn answer(
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Status => status::status(state).await,
+        Endpoint::Summary => survey::summary(state).await,
+        Endpoint::Survey => survey::delegate(state, request).await,
         Endpoint::Stop => status::safe_to_stop(state).await,
         Endpoint::Repair => repair::status(state).await,
         Endpoint::StartRepair => repair::start(state, request).await,
@@ -358,34 +370,26 @@ async fn answer(
             ))
         }
         Endpoint::Health => Ok(plain(StatusCode::OK, "ok\n")),
-        Endpoint::Ready if state.stopping.load(Ordering::Acquire) => {
-            Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "stopping\n"))
-        }
-        Endpoint::Ready if state.serves_nothing() => {
-            Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "recovering\n"))
-        }
-        Endpoint::Ready if !state.epochs.has_begun() => {
-            Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "starting\n"))
-        }
-        Endpoint::Ready if !state.is_member() => {
-            Ok(plain(StatusCode::SERVICE_UNAVAILABLE, "no member\n"))
-        }
-        Endpoint::Ready if state.pipeline.is_stuck() => Ok(plain(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "disk does not answer\n",
-        )),
-        Endpoint::Ready if state.upkeep.repair.report().recovering_ranges > 0 => {
-            Ok(plain(StatusCode::OK, "ready, recovering\n"))
-        }
-        Endpoint::Ready => Ok(plain(
-            StatusCode::OK,
-            match state.pipeline.disk().state() {
-                DiskState::Full => "ready, disk full\n",
-                DiskState::Filling => "ready, disk filling\n",
-                DiskState::Ok | DiskState::Other => "ready\n",
-            },
-        )),
+        Endpoint::Ready => Ok(readiness(state)),
     }
+}
+
+fn readiness(state: &State) -> Response {
+    let (not_ready, ready) = (StatusCode::SERVICE_UNAVAILABLE, StatusCode::OK);
+    let (status, text) = match () {
+        () if state.stopping.load(Ordering::Acquire) => (not_ready, "stopping\n"),
+        () if state.serves_nothing() => (not_ready, "recovering\n"),
+        () if !state.epochs.has_begun() => (not_ready, "starting\n"),
+        () if !state.is_member() => (not_ready, "no member\n"),
+        () if state.pipeline.is_stuck() => (not_ready, "disk does not answer\n"),
+        () if state.upkeep.repair.report().recovering_ranges > 0 => (ready, "ready, recovering\n"),
+        () => match state.pipeline.disk().state() {
+            DiskState::Full => (ready, "ready, disk full\n"),
+            DiskState::Filling => (ready, "ready, disk filling\n"),
+            DiskState::Ok | DiskState::Other => (ready, "ready\n"),
+        },
+    };
+    plain(status, text)
 }
 
 /// Whether another server of the cluster asks.

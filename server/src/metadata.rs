@@ -11,13 +11,16 @@
 //! - `propose`: turns a change into the next epoch, and completes unfinished epochs
 //! - `recover`: forced reconfiguration, when an operator declares the voters lost
 //! - `resync`: recovers lost votes and records after a torn write-ahead log
-//! - [`follow`]: fetches newer epochs from peers; `reconcile`: proposes automatic changes
+//! - [`follow`]: fetches newer epochs from peers; `gossip`: sends them to peers
+//! - `reconcile`: proposes rebalance steps; `auto_remove`: decommissions dead nodes
 //! - [`membership`]: joins this node to the cluster; [`features`]: raises the feature level
 
+mod auto_remove;
 pub(crate) mod features;
 pub(crate) mod first_view;
 pub(crate) mod follow;
 pub(crate) mod founding;
+mod gossip;
 pub(crate) mod membership;
 pub(crate) mod propose;
 pub(crate) mod reconcile;
@@ -81,6 +84,7 @@ pub(crate) struct Metadata {
     proposer: Incarnation,
     look_ups: LookUps,
     pub(crate) levels: Levels,
+    pub(crate) holds: auto_remove::Holds,
     /// Whether the others were greeted since the start, and nobody knew the data of this server's
     /// member to be lost.
     introduced: watch::Sender<bool>,
@@ -108,6 +112,7 @@ impl Metadata {
             proposer,
             look_ups: LookUps::default(),
             levels: Levels::new(level),
+            holds: auto_remove::Holds::default(),
             introduced: watch::Sender::new(false),
             begun: watch::Sender::new(false),
             ended: OnceLock::new(),
@@ -191,18 +196,21 @@ const LOOK: Duration = Duration::from_millis(500);
 
 /// Greets others and asks them for newer epochs, then finishes what is left unfinished, for ever.
 pub(crate) async fn run(state: Arc<State>) {
-    introduce::run(&state, &state.links.tls).await;
+    introduce::run(&state).await;
     state.epochs.introduced.send_replace(true);
     // Not before: who starts at the same time says nothing of its chain until then either.
-    follow::ask_majority(&state).await;
+    follow::at_start(&state).await;
     if resync::run(&state).await.is_err() {
         return;
     }
     // The last node to start has heard all others, so a cluster that is ready has its level.
+    let gossip = gossip::run(&state);
     features::try_raise(&state).await;
     state.epochs.begun.send_replace(true);
     tokio::join!(
         finish(&state),
+        gossip,
+        auto_remove::run(&state),
         features::run(&state),
         reconcile::run(&state),
         membership::run(&state)

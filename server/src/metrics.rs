@@ -65,6 +65,8 @@ pub(crate) struct Metrics {
     pub(crate) epoch: Gauge,
     pub(crate) epoch_lookups: Counter,
     pub(crate) epoch_unfinished: Gauge,
+    pub(crate) auto_removals: Counter,
+    pub(crate) auto_remove_refused: Gauge,
     pub(crate) hints_delivered: Counter,
     pub(crate) hints_damaged: Counter,
     pub(crate) copied_bytes: Counter,
@@ -148,6 +150,8 @@ impl Metrics {
             peers_disagreeing: Gauge::default(),
             epoch: Gauge::default(),
             epoch_lookups: Counter::default(),
+            auto_removals: Counter::default(),
+            auto_remove_refused: Gauge::default(),
             epoch_unfinished: Gauge::default(),
             hints_delivered: Counter::default(),
             hints_damaged: Counter::default(),
@@ -166,6 +170,7 @@ impl Metrics {
         // It is, until peers say otherwise.
         metrics.clock_trusted.set(1);
         metrics.register_traffic();
+        metrics.register_cluster();
         metrics.register_upkeep();
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
@@ -300,6 +305,10 @@ impl Metrics {
         );
         let help = "Failed certificate reloads";
         r.register("certificate_errors", help, self.certificate_errors.clone());
+    }
+
+    fn register_cluster(&mut self) {
+        let Self { registry: r, .. } = self;
         let help = "Median of the peers' clocks minus this node's clock";
         r.register("clock_offset_ms", help, self.clock_offset_ms.clone());
         let help = "Whether this node's clock is accurate enough to accept client writes";
@@ -314,6 +323,14 @@ impl Metrics {
         r.register("epoch", "The epoch in effect", self.epoch.clone());
         let help = "Lookups of a newer epoch triggered by a request";
         r.register("epoch_lookups", help, self.epoch_lookups.clone());
+        let help = "Dead nodes that this node decommissioned while it was the controller";
+        r.register("auto_removals", help, self.auto_removals.clone());
+        let help = "Unreachable nodes that this node, as the controller, refuses to remove";
+        r.register(
+            "auto_remove_refused",
+            help,
+            self.auto_remove_refused.clone(),
+        );
         let help = "Whether the outcome of a vote on the next epoch is still unknown to this node";
         r.register("epoch_unfinished", help, self.epoch_unfinished.clone());
     }

@@ -1,21 +1,22 @@
 //! Greetings between servers: whether this server's clock agrees with its peers', whether they were
 //! given the same cluster file, and whether they know where it is.
 //!
-//! Every few seconds some of the peers are greeted, no more in a large cluster than in a small one:
-//! half of them by chance, and half always the same, who know this server's data when it starts
-//! again. A server never talks to another while a client waits: this runs beside.
+//! `annulet_ring::peers::heartbeat` chooses the peers of each round, no more in a large cluster
+//! than in a small one. No client waits for a heartbeat.
 //!
 //! # Layout
 //! - this file: greetings, and what follows for the clock; `offset`: how far that is off
 //! - [`introduce`]: the first greetings after the start
 //! - [`incarnation`]: the store incarnations that peers remember
 //! - [`link`]: connections to peers; [`moved`]: where members are that the view has elsewhere
+//! - [`survey`]: questions to many nodes, through a tree of requests
 
 pub(crate) mod incarnation;
 pub(crate) mod introduce;
 pub(crate) mod link;
 pub(crate) mod moved;
 mod offset;
+pub(crate) mod survey;
 
 use crate::clock;
 use crate::config::Limits;
@@ -23,14 +24,16 @@ use crate::http::State;
 use crate::metadata::{features, follow};
 use crate::pipeline::Failed;
 use crate::random;
-use crate::tls::Tls;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, SKEW_MS_MAX};
 use annulet_protocol::message::Hello;
 use annulet_protocol::view::View;
+use annulet_ring::peers::heartbeat::{self, Heartbeats};
+use annulet_ring::peers::overlay::Overlay;
 use futures_util::{StreamExt, stream};
-use link::Link;
+use http::Method;
+use link::{Call, Reuse};
 use offset::Sample;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,18 +41,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Most peers greeted in a round.
-const SAMPLE_MAX: usize = 16;
-/// How many of these are the same in every round.
-const WITNESSES: usize = 8;
 /// Most peers that are asked at a time how they are.
 const ASKED_MAX: usize = 64;
 /// Where greetings are posted.
 const HELLO_PATH: &str = "/v1/peer/hello";
 /// Longest that one greeting may take.
-const GREETING: Duration = Duration::from_secs(2);
+const GREETING: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
 /// How many rounds an answer counts.
 const ROUNDS_KEPT: u32 = 12;
 /// How many rounds a peer counts as being there: as long as nobody takes over what it does.
@@ -63,6 +61,10 @@ const OFFSET_MS_MAX: i64 = (SKEW_MS_MAX / 2) as i64;
 #[derive(Debug)]
 pub(crate) struct Peers {
     heard: Mutex<BTreeMap<NodeId, Heard>>,
+    heartbeats: Mutex<Heartbeats>,
+    /// The overlay of the members that were last asked for.
+    overlay: Mutex<Arc<Overlay>>,
+    summary: survey::Latest,
     /// When a disagreement was last warned of.
     warned: Mutex<Option<Instant>>,
     /// What the peers' clocks said of this one last.
@@ -117,6 +119,18 @@ impl Judged {
 struct Peer {
     node: NodeId,
     address: String,
+    reuse: Reuse,
+}
+
+impl Peer {
+    fn of(view: &View, node: NodeId, reuse: Reuse) -> Option<Self> {
+        let address = view.member(node)?.address.clone();
+        Some(Self {
+            node,
+            address,
+            reuse,
+        })
+    }
 }
 
 /// What a peer said last.
@@ -128,9 +142,12 @@ struct Heard {
 }
 
 impl Peers {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub(crate) fn new(own: NodeId, limits: &Limits) -> Self {
         Self {
             heard: Mutex::default(),
+            heartbeats: Mutex::new(Heartbeats::new(own, limits.hello_ms)),
+            overlay: Mutex::default(),
+            summary: survey::Latest::default(),
             warned: Mutex::default(),
             judged: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
@@ -138,6 +155,15 @@ impl Peers {
             began: clock::now(),
             every: Duration::from_millis(limits.hello_ms),
         }
+    }
+
+    /// The overlay of a view. It is computed again only when the members have changed.
+    pub(crate) fn overlay(&self, view: &View) -> Arc<Overlay> {
+        let mut overlay = self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
+        if overlay.members() != view.members.ids() {
+            *overlay = Arc::new(Overlay::new(view.members.ids()));
+        }
+        Arc::clone(&overlay)
     }
 
     /// Whether a peer that is greeted in every round was heard of lately.
@@ -154,6 +180,7 @@ impl Peers {
         let mut greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         greeted.retain(|_, at| clock::since(*at) < self.every * ROUNDS_THERE);
         greeted.insert(member, clock::now());
+        self.heartbeats().handle_contact(member);
     }
 
     /// Whether a keeper was heard of lately and greets this server, too, as far as there was time
@@ -207,62 +234,69 @@ impl Peers {
         may
     }
 
+    fn heartbeats(&self) -> MutexGuard<'_, Heartbeats> {
+        self.heartbeats
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Heard>> {
         // A panic elsewhere does not tear the map, so a poisoned lock is still good.
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Some of the other members: those who hear of this server's data in every round, so that one of
-/// them is enough to tell an old copy at its start, and a random choice of the rest. Among keepers
-/// also all of the others, who have to notice within a few rounds that the first of them is gone.
-fn sample(view: &View, own: NodeId) -> Vec<Peer> {
-    let keepers = &view.tip.keepers;
-    let is_keeper = |node: &NodeId| keepers.contains(node) && keepers.contains(&own);
-    let others = view.members.iter().filter(|member| member.id != own);
-    let (mut taken, mut others): (Vec<_>, Vec<_>) = others.partition(|m| is_keeper(&m.id));
-    if others.len() > SAMPLE_MAX {
-        // Rendezvous hashing: who joins or leaves changes one of them at most, so a disk with an
-        // older view leads to the same ones.
-        let distance = |other: NodeId| xxh3_64_with_seed(&other.0.to_be_bytes(), own.0);
-        others.select_nth_unstable_by_key(WITNESSES, |member| distance(member.id));
-        let mut rest = others.split_off(WITNESSES);
-        random::keep_some(&mut rest, SAMPLE_MAX - WITNESSES);
-        others.extend(rest);
-    }
-    taken.extend(others);
-    let taken = taken.into_iter().map(|member| Peer {
-        node: member.id,
-        address: member.address.clone(),
-    });
-    taken.collect()
+/// Begins a round of heartbeats, and returns its peers.
+fn next_peers(state: &State) -> Vec<Peer> {
+    let (view, peers) = (state.view(), &state.peers);
+    let (overlay, now_ms) = (
+        peers.overlay(&view),
+        clock::since(peers.began).as_millis() as u64,
+    );
+    let voters = &view.tip.keepers;
+    let round = peers
+        .heartbeats()
+        .begin_round(&overlay, voters, now_ms, random::spread());
+    let regular = round.regular.into_iter().map(|node| (node, Reuse::Lasting));
+    let all = regular.chain(round.occasional.map(|node| (node, Reuse::Brief)));
+    all.filter_map(|(node, reuse)| Peer::of(&view, node, reuse))
+        .collect()
 }
 
-/// Greets samples of the peers for ever.
-pub(crate) async fn run(state: Arc<State>, tls: Arc<Tls>) {
+/// The peers that this node asks when it starts.
+fn peers_at_start(state: &State) -> Vec<Peer> {
+    let view = state.view();
+    let nodes = heartbeat::at_start(&state.peers.overlay(&view), &view.tip.keepers, state.node);
+    let peer = |node| Peer::of(&view, node, Reuse::Lasting);
+    nodes.into_iter().filter_map(peer).collect()
+}
+
+/// Sends rounds of heartbeats until the node stops.
+pub(crate) async fn run(state: Arc<State>) {
     let mut trusted = true;
     loop {
         // First, so that the others are told of it at once.
         incarnation::keep_up(&state).await;
-        round(&state, &tls).await;
-        moved::seek(&state, &tls).await;
+        round(&state, next_peers(&state)).await;
+        moved::seek(&state).await;
         trusted = judge(&state, trusted);
         tokio::time::sleep(state.peers.every).await;
     }
 }
 
-async fn round(state: &Arc<State>, tls: &Arc<Tls>) {
+async fn round(state: &Arc<State>, peers: Vec<Peer>) {
     let mut greetings = JoinSet::new();
-    for peer in sample(&state.view(), state.node) {
-        let (state, tls) = (state.clone(), tls.clone());
+    for peer in peers {
+        let state = state.clone();
         greetings.spawn(async move {
-            let greeted = match timeout(GREETING, greet(&state, &tls, &peer)).await {
+            let greeted = match timeout(GREETING, greet(&state, &peer)).await {
                 Ok(greeted) => greeted,
                 Err(_) => Err("timed out".into()),
             };
             match greeted {
                 Ok(heard) => {
                     state.upkeep.heard_of(peer.node);
+                    state.peers.heartbeats().handle_contact(peer.node);
                     state.peers.lock().insert(peer.node, heard);
                 }
                 Err(why) => {
@@ -336,12 +370,12 @@ fn judge(state: &State, before: bool) -> bool {
 }
 
 /// Says hello to one peer, and compares what both say.
-async fn greet(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Heard, String> {
+async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
     let Greeted {
         ours,
         theirs,
         round_trip,
-    } = say_hello(state, tls, peer).await?;
+    } = say_hello(state, peer).await?;
     if theirs.node != peer.node {
         let Hello { node, cluster, .. } = theirs;
         return Err(format!(
@@ -369,7 +403,11 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
         };
         let message = (HELLO_PATH, codec::encode(&ours));
         let limits = (GREETING, REQUEST_OVERHEAD_BYTES);
-        let body = state.links.post(view, node, message, limits).await.ok()?;
+        let body = state
+            .links
+            .post(view, node, message, limits, Reuse::Brief)
+            .await
+            .ok()?;
         let theirs = codec::decode_hello(&body).ok()?;
         let theirs = (theirs.node == node).then_some(theirs)?;
         features::heard(state, &theirs);
@@ -387,13 +425,24 @@ struct Greeted {
 }
 
 /// Says hello to whoever of the cluster is at the address of a peer.
-async fn say_hello(state: &Arc<State>, tls: &Tls, peer: &Peer) -> Result<Greeted, String> {
+async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     let address = state.links.moved.address(peer.node, &peer.address);
-    let mut link = Link::open(state.view().cluster, tls, &address).await?;
-    let sent = clock::now();
-    let ours = state.hello(clock::now_ms(), peer.node);
-    let hello = codec::encode(&ours);
-    let body = link.post(HELLO_PATH, hello, REQUEST_OVERHEAD_BYTES).await?;
+    // The clocks are read once the connection is open, so that the handshake does not count.
+    let mut said = None;
+    let mut hello = || {
+        let (_, ours) = said.insert((clock::now(), state.hello(clock::now_ms(), peer.node)));
+        codec::encode(ours).into()
+    };
+    let call = Call {
+        method: Method::POST,
+        path: HELLO_PATH,
+        body: &mut hello,
+        limits: (GREETING, REQUEST_OVERHEAD_BYTES),
+        reuse: peer.reuse,
+    };
+    let cluster = state.view().cluster;
+    let body = state.links.call(cluster, &address, call).await?;
+    let (sent, ours) = said.ok_or("no heartbeat was sent")?;
     let round_trip = clock::since(sent);
     let theirs = codec::decode_hello(&body).map_err(|error| error.to_string())?;
     if theirs.cluster != ours.cluster {
@@ -425,61 +474,6 @@ fn seeks_elsewhere(view: &View, own: NodeId, theirs: &Hello) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_file::{ClusterFile, MemberEntry};
-    use annulet_protocol::ids::ClusterId;
-    use std::collections::BTreeSet;
-
-    fn view(members: u64) -> View {
-        let members = (1..=members).map(MemberEntry::plain).collect();
-        let file = ClusterFile::new(ClusterId([1; 16]), "test", members);
-        file.view().unwrap()
-    }
-
-    /// Whom a server greets in each of many rounds.
-    fn always_greeted(view: &View, own: NodeId) -> BTreeSet<NodeId> {
-        let greeted = |_| {
-            let peers = sample(view, own).into_iter();
-            peers.map(|peer| peer.node).collect::<BTreeSet<_>>()
-        };
-        let rounds = (0..200).map(greeted);
-        rounds.reduce(|known, round| &known & &round).unwrap()
-    }
-
-    #[test]
-    fn some_are_greeted_in_every_round_also_after_others_have_joined() {
-        assert_eq!(always_greeted(&view(3), NodeId(1)).len(), 2);
-        assert_eq!(always_greeted(&view(17), NodeId(1)).len(), 16);
-        for members in [30, 200] {
-            let (before, after) = (view(members), view(members + 1));
-            // These are no keepers.
-            for own in [NodeId(9), NodeId(10)] {
-                let witnesses = always_greeted(&before, own);
-                assert_eq!(witnesses.len(), WITNESSES, "of {members}");
-                let stay = &witnesses & &always_greeted(&after, own);
-                assert!(stay.len() >= WITNESSES - 1, "of {members}");
-            }
-        }
-    }
-
-    #[test]
-    fn keepers_greet_each_other_in_every_round_and_others_by_chance() {
-        let view = view(200);
-        let keepers = view.tip.keepers.clone();
-        let sampled = |own: NodeId| {
-            let peers = sample(&view, own);
-            let nodes: BTreeSet<_> = peers.iter().map(|peer| peer.node).collect();
-            assert_eq!(nodes.len(), peers.len());
-            assert!(!nodes.contains(&own));
-            nodes
-        };
-        for own in &keepers {
-            let nodes = sampled(*own);
-            assert_eq!(nodes.len(), SAMPLE_MAX + keepers.len() - 1);
-            assert!(keepers.iter().all(|k| k == own || nodes.contains(k)));
-        }
-        let other = view.members.iter().find(|m| !keepers.contains(&m.id));
-        assert_eq!(sampled(other.unwrap().id).len(), SAMPLE_MAX);
-    }
 
     #[test]
     fn a_keeper_that_reaches_nobody_does_not_keep_others_from_what_it_should_do() {
@@ -487,7 +481,7 @@ mod tests {
             hello_ms: 10_000,
             ..Limits::default()
         };
-        let (mut peers, keeper, at) = (Peers::new(&limits), NodeId(1), Clocks::now());
+        let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), Clocks::now());
         assert!(!peers.is_in_touch(keeper), "it does not answer");
         let heard = Heard {
             sample: Sample::of(at.wall_ms, Duration::ZERO, at.wall_ms),

@@ -144,7 +144,7 @@ impl Server {
             node,
             open_data: config.open_data,
             pipeline: Pipeline::start(parts, &config.limits)?,
-            peers: Peers::new(&config.limits),
+            peers: Peers::new(node, &config.limits),
             links: Links::new(Arc::clone(&tls)),
             known: KnownIncarnations::new(node, marks),
             membership,
@@ -267,10 +267,7 @@ impl Tasks {
             background: tokio::spawn(background::run(state.clone())),
             beside: [
                 ("metadata", tokio::spawn(metadata::run(state.clone()))),
-                (
-                    "peers",
-                    tokio::spawn(peers::run(state.clone(), tls.clone())),
-                ),
+                ("peers", tokio::spawn(peers::run(state.clone()))),
                 (
                     "certificates",
                     tokio::spawn(watch_certificates(state.clone(), tls.clone())),

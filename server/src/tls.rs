@@ -12,6 +12,7 @@ use annulet_protocol::ids::ClusterId;
 use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 use arc_swap::ArcSwap;
 use role::{Caller, Role};
+use rustls::client::{ClientSessionMemoryCache, ClientSessionStore, Resumption};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
@@ -33,6 +34,10 @@ const ALPN_HTTP1: &[u8] = b"http/1.1";
 /// Sessions kept for resumption, each with its client's certificates. The oldest go first; a client
 /// whose session is gone makes a full handshake.
 const SESSIONS_MAX: usize = 2048;
+/// The hosts of peers whose sessions are kept for resumption.
+const PEER_HOSTS_MAX: usize = 1_024;
+/// rustls divides the size of a client's session cache by this.
+const TICKETS_PER_HOST: usize = 8;
 /// Longest certificate or key file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -137,11 +142,15 @@ impl Tls {
         cluster: ClusterId,
     ) -> Caller {
         match Caller::of(chain, cluster, &self.settings.identities) {
-            Caller::Known { id, name, .. } if self.revoked.borrow().binary_search(&id).is_ok() => {
+            Caller::Known { id, name, .. } if self.is_revoked(&id) => {
                 Caller::Unusable(format!("the certificate of `{name}` was revoked"))
             }
             caller => caller,
         }
+    }
+
+    pub(crate) fn is_revoked(&self, id: &CertificateId) -> bool {
+        self.revoked.borrow().binary_search(id).is_ok()
     }
 
     /// Takes the list of a new view. Connections are woken only if it has changed.
@@ -347,8 +356,15 @@ impl<'a> Content<'a> {
             .with_client_auth_cert(chain, key)
             .map_err(|error| named(&self.files.cert, error))?;
         config.alpn_protocols = vec![ALPN_HTTP1.to_vec()];
+        config.resumption = Resumption::store(peer_sessions());
         Ok(config)
     }
+}
+
+/// rustls evicts an entry as soon as the cache is full, so it gets room for one more.
+fn peer_sessions() -> Arc<dyn ClientSessionStore> {
+    let tickets = (PEER_HOSTS_MAX + 1) * TICKETS_PER_HOST;
+    Arc::new(ClientSessionMemoryCache::new(tickets))
 }
 
 fn provider() -> Arc<CryptoProvider> {
@@ -376,4 +392,19 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
 
 fn named(path: &Path, why: impl std::fmt::Display) -> String {
     format!("certificates: `{}`: {why}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_session_cache_holds_as_many_peers_as_stated() {
+        let sessions = peer_sessions();
+        let host = |n| name_at(&format!("kv-{n}:7400")).unwrap();
+        for n in 0..PEER_HOSTS_MAX {
+            sessions.set_kx_hint(host(n), rustls::NamedGroup::X25519);
+        }
+        assert!((0..PEER_HOSTS_MAX).all(|n| sessions.kx_hint(&host(n)).is_some()));
+    }
 }

@@ -79,6 +79,7 @@ impl Server {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a run has only a few")]
 enum Course {
     Proposal(Proposer),
     Recovery(Recovery),

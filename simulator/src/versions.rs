@@ -26,11 +26,16 @@ const KINDS: &[&str] = &[
     "question",
     "repair",
     "results",
+    "topic",
 ];
 
 /// The same of lists of changes in a record of an epoch; elsewhere fields of these names hold other
 /// things.
-const KINDS_OF_RECORDS: &[&str] = &["epoch_record.buckets", "epoch_record.members"];
+const KINDS_OF_RECORDS: &[&str] = &[
+    "epoch_record.buckets",
+    "epoch_record.members",
+    "epoch_record.auto_remove",
+];
 
 /// What a later version may put under a name that this one does not know.
 pub const NEWS: &[&[u8]] = &[

@@ -13,6 +13,7 @@ use annulet_protocol::repair::status::{FullRepair, RepairReport, RepairRequest};
 use annulet_protocol::session::Token;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::status::CompactReply;
+use annulet_protocol::survey::{ClusterSummary, SurveyReply, SurveyRequest};
 use annulet_simulator::versions::{NEWS, Tree, Variant, is_kind, later};
 use annulet_tests::decoders::{DECODERS, Shape, seeds};
 use serde::Serialize;
@@ -64,6 +65,11 @@ const MESSAGES: &[(&str, Rewrite)] = &[
         again(RepairRequest::decode(bytes))
     }),
     ("full_repair", |bytes| again(FullRepair::decode(bytes))),
+    ("survey_request", |bytes| {
+        again(SurveyRequest::decode(bytes))
+    }),
+    ("survey_reply", |bytes| again(SurveyReply::decode(bytes))),
+    ("summary", |bytes| again(ClusterSummary::decode(bytes))),
     ("siblings", |bytes| Ok(Siblings::decode(bytes)?.encode())),
     ("session", |bytes| {
         let token = Token::decode(&[SESSION, bytes].concat())?;
@@ -228,7 +234,8 @@ fn kinds_that_a_later_version_adds_are_taken_as_unknown() {
     }
     let all = "bucket_request.command chain_reply.answer chain_request.question \
                member_request.command recover_reply.outcome reply.results \
-               reply.results.repair request.operations request.operations.repair";
+               reply.results.repair request.operations request.operations.repair \
+               survey_request.topic";
     assert_eq!(Vec::from_iter(kinds).join(" "), all);
 }
 

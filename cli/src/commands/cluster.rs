@@ -7,6 +7,7 @@ mod hints;
 mod plan;
 mod recover;
 mod repair;
+mod set;
 pub(super) mod status;
 mod wait;
 
@@ -24,9 +25,9 @@ pub(crate) enum ClusterCommand {
     Plan(plan::PlanArgs),
     /// Show the rebalance plan and apply the changes one at a time (requires an admin certificate)
     Apply(apply::ApplyArgs),
-    /// Change a cluster-wide setting and show the resulting rebalance (requires an admin
-    /// certificate)
-    Set(apply::SetArgs),
+    /// Change the maximum replication factor, or configure the automatic removal of dead nodes
+    /// (requires an admin certificate)
+    Set(set::SetArgs),
     /// Show each node's pending and quarantined hints
     #[command(after_help = hints::HELP)]
     Hints,
@@ -45,7 +46,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
     if let ClusterCommand::Status(args) = &command
         && args.until.wait
     {
-        return wait::run(&args.until, common).await;
+        return wait::run(args, common).await;
     }
     let changes = matches!(
         command,
@@ -59,7 +60,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::Status(args) => status::run(&client, &args, common.json).await,
         ClusterCommand::Plan(args) => plan::run(&client, &args, common.json).await,
         ClusterCommand::Apply(args) => apply::run(&client, &args, common.json).await,
-        ClusterCommand::Set(args) => apply::run(&client, &args.into(), common.json).await,
+        ClusterCommand::Set(args) => set::run(&client, &args, common.json).await,
         ClusterCommand::Hints => hints::run(&client, common.json).await,
         ClusterCommand::Repair(args) => repair::run(&client, &args, common.json).await,
         ClusterCommand::Recover(args) => recover::run(&client, &args, common).await,

@@ -4,6 +4,9 @@ use crate::failure::Failure;
 use annulet::admin::{Member, NodeId, View};
 use annulet::{Error, ErrorKind};
 
+/// The most nodes that an error lists.
+const KNOWN_LISTED: usize = 20;
+
 /// Whether this is the id or address of the member.
 pub(super) fn is_named(member: &Member, node: &str) -> bool {
     member.address == node || node.parse::<NodeId>().is_ok_and(|id| id == member.id)
@@ -23,12 +26,23 @@ pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure
         );
     }
     found.ok_or_else(|| {
-        let known: Vec<_> = view.members.iter().map(|m| m.address.as_str()).collect();
+        let known = view.members.iter().take(KNOWN_LISTED);
+        let mut known: Vec<_> = known.map(|member| member.address.clone()).collect();
+        let more = view.members.len() - known.len();
+        known.extend((more > 0).then(|| format!("and {more} more")));
         let known = known.join(", ");
         Failure::usage(format!(
             "the cluster has no node `{node}`; its nodes are {known}"
         ))
     })
+}
+
+/// Like [`not_made`], but an invalid change is a usage error.
+pub(super) fn refused(error: Error) -> Failure {
+    match error.kind() {
+        ErrorKind::InvalidInput | ErrorKind::Conflict => Failure::usage(error.to_string()),
+        _ => not_made(error),
+    }
 }
 
 /// Why a change of a server was not made, with what helps there.

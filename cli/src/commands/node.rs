@@ -4,13 +4,13 @@ mod compact;
 mod safe_to_stop;
 
 use super::cluster::status;
-use super::membership::{find, not_made};
+use super::membership::{find, refused};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
+use annulet::Client;
 use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress, View};
-use annulet::{Client, Error, ErrorKind};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use std::time::Duration;
 
@@ -36,6 +36,13 @@ pub(crate) enum NodeCommand {
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         capacity: u32,
     },
+    /// Exempt a node from automatic removal, or end its exemption (requires an admin certificate)
+    Maintenance {
+        /// Node id or address, as shown by `annulet cluster status`
+        node: String,
+        /// Whether the node is exempt from now on
+        state: Switch,
+    },
     /// Return the space of a node's deleted and overwritten data to its disk now, and print how
     /// much was freed (requires an admin certificate). Nodes also do this by themselves
     Compact {
@@ -47,6 +54,12 @@ pub(crate) enum NodeCommand {
         /// Node id or address, as shown by `annulet cluster status`
         node: String,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Switch {
+    On,
+    Off,
 }
 
 #[derive(Args, Debug)]
@@ -80,6 +93,9 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
         NodeCommand::Leave(args) => leave(&client, &args, common).await,
         NodeCommand::Capacity { node, capacity } => {
             set_capacity(&client, &node, capacity, common).await
+        }
+        NodeCommand::Maintenance { node, state } => {
+            set_maintenance(&client, &node, state == Switch::On, common).await
         }
         NodeCommand::Compact { node } => compact::run(&client, &node, common).await,
         NodeCommand::SafeToStop { node } => safe_to_stop::run(&client, &node, common)
@@ -188,6 +204,30 @@ async fn set_capacity(
     Ok(Exit::Done)
 }
 
+async fn set_maintenance(
+    client: &Client,
+    node: &str,
+    on: bool,
+    common: &Common,
+) -> Result<Exit, Failure> {
+    let id = find(&*newest(client).await?, node)?.id;
+    client.set_maintenance(id, on).await.map_err(refused)?;
+    let view = client.view();
+    let member = view.member(id);
+    let result = if on {
+        "is in maintenance"
+    } else {
+        "is not in maintenance"
+    };
+    show(member, id, result, common)?;
+    if on && member.is_none_or(|member| member.state.is_to_go()) {
+        output::note(
+            "the node is already being decommissioned, and maintenance does not stop that",
+        );
+    }
+    Ok(Exit::Done)
+}
+
 /// The view, looked for anew.
 async fn newest(client: &Client) -> Result<std::sync::Arc<View>, Failure> {
     // It looks for the newest view first.
@@ -211,17 +251,10 @@ fn show(member: Option<&Member>, id: NodeId, what: &str, common: &Common) -> Res
     ))
 }
 
-/// What cannot be is bad usage.
-fn refused(error: Error) -> Failure {
-    match error.kind() {
-        ErrorKind::InvalidInput | ErrorKind::Conflict => Failure::usage(error.to_string()),
-        _ => not_made(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use annulet::{Error, ErrorKind};
 
     #[test]
     fn who_waits_for_a_server_to_leave_learns_who_says_what_holds_it_up() {

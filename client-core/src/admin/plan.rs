@@ -108,6 +108,7 @@ impl Client {
             let member = view.member(id);
             member.is_some_and(|member| member.state == MemberState::Lost)
         };
+        let gone: std::collections::BTreeSet<_> = gone.iter().collect();
         Ok(losses(&view, |id| gone.contains(&id) || is_lost(id)))
     }
 

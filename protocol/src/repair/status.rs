@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most peers, and the most purge delays, that one report lists.
 pub const LISTED_MAX: usize = 64;
+/// The longest normal repair lag of a node with few peers, in milliseconds.
+pub const LAG_MS_MAX: u64 = 60_000;
 
 /// A node's anti-entropy and purge status: the reply to `GET /v1/repair`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,21 @@ pub struct RepairLag {
     pub lag_ms: u64,
     /// Whether a comparison with the peer has completed since the node started.
     pub compared: bool,
+    /// The node's pause between comparisons in milliseconds, if it has lengthened that because it
+    /// has many peers. Otherwise 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub interval_ms: u64,
+}
+
+impl RepairLag {
+    /// Whether the lag is longer than is normal: a minute, plus twice `interval_ms`.
+    pub fn is_overdue(&self) -> bool {
+        self.lag_ms > LAG_MS_MAX.saturating_add(self.interval_ms.saturating_mul(2))
+    }
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A reason why purging is delayed in one bucket.

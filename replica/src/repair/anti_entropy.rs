@@ -36,6 +36,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The default pause between two passes, in milliseconds.
 pub const INTERVAL_MS: u64 = 5_000;
+/// A node with more peers than this lengthens the pause in proportion, which bounds its traffic.
+pub const PEERS_PER_INTERVAL: usize = 8;
 /// The pause is this many times shorter while a proof or a recovery is under way.
 const HURRY: u64 = 5;
 const HURRY_RECOVERY: u64 = 20;
@@ -58,6 +60,14 @@ pub struct Timing {
     pub settle_ms_max: u64,
     /// Caps the grace period of every bucket. Simulations use it to purge within a short run.
     pub grace_ms_max: u64,
+}
+
+impl Timing {
+    /// The pause between two passes of a node that shares ranges with this many peers.
+    pub fn pause_ms(&self, peers: usize) -> u64 {
+        let paced_ms = self.interval_ms.saturating_mul(peers as u64) / PEERS_PER_INTERVAL as u64;
+        paced_ms.max(self.interval_ms)
+    }
 }
 
 impl Default for Timing {
@@ -242,7 +252,9 @@ impl AntiEntropy {
             } else {
                 let ranges = cycle.ranges.drain(..cycle.ranges.len().min(RANGES_MAX));
                 // A full repair postpones nothing.
-                let patience_ms = cycle.full.map_or(4 * self.timing.interval_ms, |_| 0);
+                let patience_ms = cycle
+                    .full
+                    .map_or(4 * self.timing.pause_ms(self.peers.count()), |_| 0);
                 cycle.pass = Some(Pass::new(local, ranges, patience_ms));
             }
         }
@@ -333,6 +345,13 @@ impl AntiEntropy {
         let mut report = RepairReport::default();
         report.node = node;
         report.lags = self.peers.lags(mono_ms);
+        let pause_ms = self.timing.pause_ms(self.peers.count());
+        if pause_ms > self.timing.interval_ms {
+            report
+                .lags
+                .iter_mut()
+                .for_each(|lag| lag.interval_ms = pause_ms);
+        }
         report.purge_delays = self.delays.iter().copied().take(LISTED_MAX).collect();
         report.full_repair = self.full.as_ref().map(|full| {
             let left = full.scans.as_ref().map_or(0, VecDeque::len) as u64;
@@ -354,7 +373,7 @@ impl AntiEntropy {
         since_ms
     }
 
-    /// Scans until the next cycle is due, and then begins it. Scans get at most one interval
+    /// Scans until the next cycle is due, and then begins it. Scans get at most one pause
     /// between two cycles, so that a long scan does not delay repairs.
     fn between_cycles(&mut self, local: &Local<'_, impl Store>) -> Option<Action> {
         let partitions = local.partitions();
@@ -374,7 +393,7 @@ impl AntiEntropy {
         let full = self.full.as_mut().and_then(|full| full.scans.as_mut());
         let of_full = self.scans.ranges.is_empty();
         let queue = full.filter(|_| of_full).unwrap_or(&mut self.scans.ranges);
-        if !queue.is_empty() && waited_ms < self.timing.interval_ms {
+        if !queue.is_empty() && waited_ms < self.pause_ms.max(self.timing.interval_ms) {
             let ranges = queue.drain(..queue.len().min(SCANS_AT_ONCE)).collect();
             self.scans.submitted = Some(of_full);
             return Some(Action::Maintain(Maintenance::Scan { partitions, ranges }));
@@ -445,11 +464,13 @@ impl AntiEntropy {
         self.ended_ms = Some(local.mono_ms);
         // A long interval must not hold up a recovery, or the operator's full repair.
         let short_ms = self.timing.interval_ms.min(INTERVAL_MS);
+        let is_requested = self.full.as_ref().is_some_and(|full| !full.report.finished);
+        let peers = if is_requested { 0 } else { self.peers.count() };
         self.pause_ms = match (local.recovering_ranges() > 0, hurry) {
             (true, _) => short_ms / HURRY_RECOVERY,
             (false, _) if is_awaited => short_ms / HURRY,
-            (false, true) => self.timing.interval_ms / HURRY,
-            (false, false) => self.timing.interval_ms,
+            (false, true) => self.timing.pause_ms(peers) / HURRY,
+            (false, false) => self.timing.pause_ms(peers),
         };
     }
 }

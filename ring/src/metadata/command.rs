@@ -1,6 +1,7 @@
 //! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
 use super::{ApplyError, apply, features, voters};
+use annulet_protocol::auto_remove::{AutoRemoveChange, Removal, Removals};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::features::PURGE;
 use annulet_protocol::ids::{ChangeId, NodeId};
@@ -55,7 +56,44 @@ pub fn propose_member(
     command: &MemberCommand,
     lost: &[NodeId],
 ) -> Result<EpochRecord, Rejection> {
-    let record = member_record(view, after(view, change), command)?;
+    with_voters(
+        view,
+        member_record(view, after(view, change), command)?,
+        lost,
+    )
+}
+
+/// The record that decommissions dead nodes, each given with the length of its silence in
+/// milliseconds. None of the `unreachable` nodes, sorted by id, becomes a voter. `at_ms` is the
+/// time to display.
+///
+/// # Errors
+/// [`Rejection`].
+pub fn propose_removals(
+    view: &View,
+    change: ChangeId,
+    dead: &[(NodeId, u64)],
+    unreachable: &[NodeId],
+    at_ms: u64,
+) -> Result<EpochRecord, Rejection> {
+    let (mut record, mut nodes) = (after(view, change), Vec::new());
+    for &(id, silent_ms) in dead {
+        record = member_record(view, record, &MemberCommand::Leave(LeaveMember { id }))?;
+        let mut removal = Removal::default();
+        (removal.node, removal.silent_ms, removal.at_ms) = (id, silent_ms, at_ms);
+        removal.address = view.member(id).map_or("", |one| &one.address).to_owned();
+        nodes.push(removal);
+    }
+    let record = with_auto_remove(record, AutoRemoveChange::Removed(Removals { nodes }));
+    with_voters(view, record, unreachable)
+}
+
+/// Replaces the voters that a record decommissions, and checks the record.
+fn with_voters(
+    view: &View,
+    record: EpochRecord,
+    lost: &[NodeId],
+) -> Result<EpochRecord, Rejection> {
     let mut members = view.members.clone();
     for change in &record.members {
         if let MemberChange::Set(MemberSettings { id, state, .. }) = change {
@@ -180,10 +218,10 @@ fn settings(member: &Member, state: MemberState) -> MemberSettings {
     }
 }
 
-/// Adds to a record that changes nothing yet what is asked for.
+/// Adds a command's change to a record.
 fn member_record(
     view: &View,
-    record: EpochRecord,
+    mut record: EpochRecord,
     command: &MemberCommand,
 ) -> Result<EpochRecord, Rejection> {
     let known = |id: NodeId| {
@@ -229,21 +267,34 @@ fn member_record(
             MemberChange::Set(settings(member, MemberState::Lost))
         }
         MemberCommand::ListLength(SetListLength { length }) => {
-            return Ok(EpochRecord {
-                list_length: Some(*length),
-                ..record
-            });
+            record.list_length = Some(*length);
+            return Ok(record);
         }
         MemberCommand::Revoke(revoke) => {
             let revoke = Some(Box::new(revoke.clone()));
             return Ok(EpochRecord { revoke, ..record });
         }
+        MemberCommand::AutoRemove(set) => {
+            return Ok(with_auto_remove(record, AutoRemoveChange::Set(*set)));
+        }
+        MemberCommand::Maintenance(set) => {
+            known(set.id)?;
+            return Ok(with_auto_remove(
+                record,
+                AutoRemoveChange::Maintenance(*set),
+            ));
+        }
         MemberCommand::Unknown => return Err(unknown()),
     };
-    Ok(EpochRecord {
-        members: vec![change],
+    record.members.push(change);
+    Ok(record)
+}
+
+fn with_auto_remove(record: EpochRecord, change: AutoRemoveChange) -> EpochRecord {
+    EpochRecord {
+        auto_remove: Some(Box::new(change)),
         ..record
-    })
+    }
 }
 
 /// Somebody is left to own something without this member.

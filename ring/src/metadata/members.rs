@@ -19,6 +19,7 @@ pub(super) fn change(view: &mut View, changes: &[MemberChange]) -> Result<(), St
             MemberChange::Left(MemberGone { id }) => {
                 let at = place(view, *id)?;
                 view.members.remove(at);
+                view.tip.features.forget_node(*id);
             }
             MemberChange::Unknown => {
                 return Err("the membership change requires a newer version".into());

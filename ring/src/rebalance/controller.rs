@@ -21,7 +21,10 @@
 
 use super::reconcile;
 use crate::metadata::activate;
+use crate::peers::overlay::SMALL_MAX;
+use crate::placement::planner::Limits;
 use crate::placement::replicas::{current_lists, next_lists};
+use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{
     ChainAnswer, ChainQuestion, Copies, CopiesOver, EpochRecord, ListChange, Offer, Step,
@@ -39,11 +42,22 @@ pub const EVERY_MS: u64 = 1_000;
 const SOON_MS: u64 = 50;
 /// The silence, unless configured.
 const SILENT_MS: u64 = 10_000;
+/// The time that a node has to answer a question about the metadata log, in milliseconds.
+pub const QUESTION_MS: u64 = 2_000;
+/// The limits on concurrent moves: in the whole cluster, to one node, and from one.
+pub const LIMITS: Limits = Limits {
+    total: 1_024,
+    arriving: 16,
+    giving: 16,
+};
 /// The same of who had still to hand over, unless configured: nothing else waits for it, and what
 /// only it has would be lost with it. A restart may take minutes.
 const HANDING_MS: u64 = 600_000;
 /// Silent members that are asked again at a time, and as many whose disks are filling up.
 const AWAY_MAX: usize = 64;
+/// A survey of thousands of nodes misses some by chance, so a node is asked in every pass until it
+/// has been missed this many times in a row.
+const MISSES_UNTIL_AWAY: u32 = 3;
 /// For so many times as long as they were waited for, none of them is asked again.
 const AWAY_REST: u64 = 4;
 
@@ -80,6 +94,7 @@ struct Silence {
     since_ms: u64,
     /// When it was last.
     until_ms: u64,
+    misses: u32,
 }
 
 /// One pass of the controller over a view.
@@ -162,6 +177,11 @@ pub fn leads(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> boo
     keepers.find(|keeper| *keeper == own || is_heard(*keeper)) == Some(own)
 }
 
+/// Whether the controller asks for streaming progress with a survey, and not each node directly.
+pub fn is_surveyed(view: &View) -> bool {
+    view.members.len() > SMALL_MAX && view.feature_level() >= SURVEY
+}
+
 impl Controller {
     /// Whether nothing is to follow a view until somebody asks for something.
     pub fn is_done_with(&self, view: &View) -> bool {
@@ -233,8 +253,10 @@ impl Controller {
                 let silence = self.silent.entry(*node).or_insert(Silence {
                     since_ms: now_ms,
                     until_ms: now_ms,
+                    misses: 0,
                 });
                 silence.until_ms = now_ms;
+                silence.misses = silence.misses.saturating_add(1);
             }
         }
         let fills_up =
@@ -379,6 +401,11 @@ impl Look {
         let rests = |node: &NodeId| silent.contains_key(node) && controller.handing.contains(node);
         asked.extend(self.handed.iter().copied().filter(|node| !rests(node)));
         asked.extend(controller.away(now_ms));
+        if is_surveyed(view) {
+            let missed = controller.silent.iter();
+            let missed = missed.filter(|(_, silence)| silence.misses < MISSES_UNTIL_AWAY);
+            asked.extend(missed.map(|(node, _)| *node));
+        }
         // What waits for room on their disks begins soon after there is some.
         let filling = controller.filling.iter();
         let filling = filling.map(|(node, said_ms)| (*node, *said_ms));

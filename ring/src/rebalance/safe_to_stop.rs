@@ -45,9 +45,6 @@ pub struct StopInput<'a> {
     pub lags: &'a BTreeMap<NodeId, RepairLag>,
 }
 
-/// A peer whose repair lag is longer may lack writes that only the stopping node has.
-pub const REPAIR_LAG_MS_MAX: u64 = 60_000;
-
 /// Why a reachable node rejects client writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteBlock {
@@ -159,7 +156,7 @@ pub fn reasons(known: &StopInput<'_>) -> Vec<Reason> {
         reasons.push(Reason::Unspread(known.unspread));
     }
     let lagging = known.lags.iter();
-    let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.lag_ms > REPAIR_LAG_MS_MAX);
+    let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.is_overdue());
     reasons.extend(
         lagging.map(|(peer, lag)| Reason::RepairLag(*peer, lag.compared.then_some(lag.lag_ms))),
     );

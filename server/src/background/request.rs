@@ -2,6 +2,7 @@
 
 use crate::clock;
 use crate::http::State;
+use crate::peers::link::Reuse;
 use crate::pipeline::Failed;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
@@ -55,7 +56,10 @@ async fn ask_under(
     };
     let message = ("/v1/ops", codec::encode(&request));
     let (limits, sent_bytes) = ((time, answer_bytes_max), message.1.len());
-    let body = state.links.post(view, owner, message, limits).await?;
+    let body = state
+        .links
+        .post(view, owner, message, limits, Reuse::Brief)
+        .await?;
     if matches!(request.operations[0], Operation::Repair(_)) {
         let bytes = sent_bytes + body.len();
         state.metrics.repair.bytes.inc_by(bytes as u64);

@@ -4,7 +4,7 @@
 use super::{answer, stop};
 use crate::clock;
 use crate::http::State;
-use crate::peers::link::Link;
+use crate::peers::link::{Call, Reuse};
 use crate::random;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
@@ -13,6 +13,9 @@ use annulet_protocol::message::{Hello, Request};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Deltas, EpochId, Offer, number_of};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Relation;
+use annulet_ring::peers::gossip;
+use bytes::Bytes;
+use http::Method;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -28,9 +31,6 @@ const FRUITLESS: Duration = Duration::from_millis(250);
 /// Longest time to fetch from a peer that has more.
 const FETCH: Duration = Duration::from_secs(10);
 
-/// Members besides the keepers that are asked for an epoch.
-const OTHERS: usize = 3;
-
 /// Locks that serialize epoch lookups. Each is held by the lookup in progress.
 #[derive(Debug, Default)]
 pub(crate) struct LookUps {
@@ -40,10 +40,20 @@ pub(crate) struct LookUps {
     told: Mutex<()>,
 }
 
+/// Fetches the epochs that this node missed while it was down.
+pub(super) async fn at_start(state: &Arc<State>) {
+    if asks_voters(state) {
+        return ask_majority(state).await;
+    }
+    let asked = ask_all(state, sources(state, &state.view()));
+    // Heartbeats make up for a neighbor that does not answer in time.
+    let _ = timeout(MAJORITY, asked.join_all()).await;
+}
+
 /// Asks the keepers whether there is more, until a majority of them has answered or the time for it
 /// is over: after the start, and before a change is refused.
 pub(super) async fn ask_majority(state: &Arc<State>) {
-    let keepers = keepers(&state.view());
+    let keepers = state.view().tip.keepers.clone();
     let others: Vec<_> = keepers
         .iter()
         .copied()
@@ -136,8 +146,8 @@ async fn settle(state: &Arc<State>, settled: EpochId) -> Result<(), String> {
         .map_err(|_| "this node is shutting down".into())
 }
 
-/// A request is about an epoch or a bucket that is not known here: waits until it is, or until the
-/// keepers were asked for it, and leaves time to answer that this server is behind. A look-up that
+/// A request is about an epoch or a bucket that is not known here: waits until it is, or until
+/// peers were asked for it, and leaves time to answer that this server is behind. A look-up that
 /// found nothing is not repeated at once, whatever requests are about.
 pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: Instant) {
     // From before the first look at the view: no change after it is missed.
@@ -150,7 +160,13 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
                 _ = views.changed() => {}
                 fruitless = Arc::clone(&state.epochs.look_ups.fruitless).lock_owned() => {
                     if fruitless.is_some_and(|at| clock::since(at) < FRUITLESS) {
-                        break;
+                        if asks_voters(state) {
+                            break;
+                        }
+                        // The neighbors may lack the epoch too, while gossip is still spreading it.
+                        drop(fruitless);
+                        let _ = timeout(FRUITLESS, views.changed()).await;
+                        continue;
                     }
                     // The look-up that was waited for may have found it.
                     if is_ahead() {
@@ -169,31 +185,27 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
     }
 }
 
-/// Asks the keepers for newer epochs, until one of them had some.
+/// Asks peers for newer epochs, until one of them had some.
 async fn look_up(state: Arc<State>, mut fruitless: OwnedMutexGuard<Option<Instant>>) {
     state.metrics.epoch_lookups.inc();
     let view = state.view();
     let has_news = || state.view().ordinal() > view.ordinal();
-    let mut nodes = keepers(&view);
-    // The keepers that are known here may be those that were lost.
-    nodes.extend(some_others(&view, &nodes));
-    let mut asked = ask_all(&state, nodes);
+    let mut asked = ask_all(&state, sources(&state, &view));
     let asking = async { while !has_news() && asked.join_next().await.is_some() {} };
     // Who has not answered by then is not waited for.
     let _ = timeout(LOOK_UP, asking).await;
     *fruitless = (!has_news()).then(clock::now);
 }
 
-/// A few members that are not among these.
-fn some_others(view: &View, known: &[NodeId]) -> Vec<NodeId> {
-    let mut others: Vec<_> = view.members.iter().map(|member| member.id).collect();
-    others.retain(|node| !known.contains(node));
-    random::keep_some(&mut others, OTHERS);
-    others
+/// The peers to ask for newer epochs.
+fn sources(state: &State, view: &View) -> Vec<NodeId> {
+    let overlay = state.peers.overlay(view);
+    gossip::sources(&overlay, &view.tip.keepers, state.node, random::spread())
 }
 
-fn keepers(view: &View) -> Vec<NodeId> {
-    view.tip.keepers.clone()
+fn asks_voters(state: &State) -> bool {
+    let view = state.view();
+    gossip::asks_voters(view.members.ids(), &view.tip.keepers, state.node)
 }
 
 /// Fetches from each of these servers at once.
@@ -208,7 +220,6 @@ fn ask_all(state: &Arc<State>, nodes: Vec<NodeId>) -> JoinSet<Result<(), String>
 
 /// Takes what a server has more.
 pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String> {
-    let mut link = open(state, node).await?;
     loop {
         let ours = newest(state).await?;
         let EpochId {
@@ -217,7 +228,7 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
             hash,
         } = ours;
         let path = format!("/v1/chain?after={number}&hash={hash}&generation={generation}");
-        let body = link.get(&path, CHAIN_BYTES_MAX).await?;
+        let body = get(state, node, &path).await?;
         let found = codec::decode_deltas(&body).map_err(|error| error.to_string())?;
         let Deltas {
             cluster,
@@ -265,32 +276,16 @@ async fn newest(state: &Arc<State>) -> Result<EpochId, String> {
     newest.map_err(|error| error.to_string())
 }
 
-/// Connects to a member.
-async fn open(state: &State, node: NodeId) -> Result<Link, String> {
+/// Gets a member's reply to a request about its log.
+async fn get(state: &State, node: NodeId, path: &str) -> Result<Bytes, String> {
     let view = state.view();
-    let member = view.member(node).ok_or("the node is no longer a member")?;
-    let address = state.links.moved.address(node, &member.address);
-    Link::open(view.cluster, &state.links.tls, &address).await
+    let call = Call {
+        method: Method::GET,
+        path,
+        body: &mut Bytes::new,
+        limits: (FETCH, CHAIN_BYTES_MAX),
+        reuse: Reuse::Lasting,
+    };
+    let address = state.links.address(&view, node)?;
+    state.links.call(view.cluster, &address, call).await
 }
-
-/// Tells the other members of a new epoch, or some of them in a large cluster: the rest hears of
-/// it from these.
-pub(super) fn spread(state: &Arc<State>, record: bytes::Bytes, settled: EpochId) {
-    let view = state.view();
-    let mut others: Vec<_> = view.members.iter().map(|member| member.id).collect();
-    others.retain(|node| *node != state.node);
-    random::keep_some(&mut others, SPREAD_MAX);
-    let offer = ChainQuestion::Offer(Offer::new(vec![record], settled, settled));
-    for node in others {
-        let (state, offer) = (Arc::clone(state), offer.clone());
-        tokio::spawn(async move {
-            let told = super::propose::ask(&state, node, offer).await;
-            if let Err(why) = told {
-                tracing::debug!(peer = %node, %why, "failed to send a new epoch to a peer");
-            }
-        });
-    }
-}
-
-/// Members that are told of a new epoch at once.
-const SPREAD_MAX: usize = 64;

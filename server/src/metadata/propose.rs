@@ -1,16 +1,17 @@
 //! Proposes the next epoch. A requested change is retried until it is decided or no longer applies.
 //! An epoch that a crashed or partitioned proposer left unfinished is completed.
 
-use super::{answer, features, follow, in_chain, offer_after};
+use super::{answer, features, follow, gossip, in_chain, offer_after};
 use crate::clock;
 use crate::http::State;
+use crate::peers::link::Reuse;
 use crate::pipeline::Failed;
 use crate::random;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
-use annulet_protocol::features::REVOCATION;
+use annulet_protocol::features::{AUTO_REMOVE, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -21,6 +22,7 @@ use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::metadata::Unfinished;
 use annulet_ring::metadata::proposer::{Effect, Outcome, Proposer, Question};
 use annulet_ring::metadata::{self, Rejection};
+use annulet_ring::rebalance::controller::QUESTION_MS;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ const CHANGE: Duration = Duration::from_secs(4);
 /// Longest time that a change which was made waits for a majority of the keepers to act under it.
 const KEEPERS: Duration = Duration::from_secs(1);
 /// Longest time that one server has for one question.
-pub(super) const QUESTION: Duration = Duration::from_secs(2);
+pub(super) const QUESTION: Duration = Duration::from_millis(QUESTION_MS);
 /// Shortest time between two attempts; up to twice as long, at random, so that of two servers that
 /// are in each other's way one goes first.
 const AGAIN: Duration = Duration::from_millis(20);
@@ -116,6 +118,9 @@ pub(crate) async fn change_member(
     if let MemberCommand::Revoke(_) = command {
         features::reach(state, REVOCATION, Some("revoking a certificate")).await?;
     }
+    if let MemberCommand::AutoRemove(_) | MemberCommand::Maintenance(_) = command {
+        features::reach(state, AUTO_REMOVE, Some("automatic removal")).await?;
+    }
     let absent = absent(state, &state.view());
     let own = |view: &View| {
         let record = metadata::propose_member(view, *change, command, &absent);
@@ -128,7 +133,10 @@ pub(crate) async fn change_member(
         MemberCommand::Join(member) => Some(member.id),
         MemberCommand::Set(set) => Some(set.id),
         MemberCommand::Leave(leave) | MemberCommand::AcceptLoss(leave) => Some(leave.id),
-        MemberCommand::ListLength(_) | MemberCommand::Revoke(_) => None,
+        MemberCommand::Maintenance(set) => Some(set.id),
+        MemberCommand::ListLength(_) | MemberCommand::Revoke(_) | MemberCommand::AutoRemove(_) => {
+            None
+        }
         MemberCommand::Unknown => return Err(NotMade::Failed),
     };
     Ok(MemberReply {
@@ -295,7 +303,7 @@ pub(super) async fn conclude(state: &Arc<State>, record: Bytes) -> Result<(), Fa
     let point = decoded.point();
     let offer = Offer::new(vec![record.clone()], point, point);
     answer(state, ChainQuestion::Offer(offer)).await?;
-    follow::spread(state, record, point);
+    gossip::announce(state, record, point);
     Ok(())
 }
 
@@ -400,6 +408,16 @@ pub(super) async fn ask(
     node: NodeId,
     question: ChainQuestion,
 ) -> Result<ChainAnswer, String> {
+    ask_over(state, node, question, Reuse::Brief).await
+}
+
+/// Like [`ask`], with a choice of the connection pool.
+pub(super) async fn ask_over(
+    state: &Arc<State>,
+    node: NodeId,
+    question: ChainQuestion,
+    reuse: Reuse,
+) -> Result<ChainAnswer, String> {
     if node == state.node {
         let answered = answer(state, question).await;
         return answered.map_err(|_| "this node is shutting down".into());
@@ -411,7 +429,10 @@ pub(super) async fn ask(
     };
     let message = ("/v1/peer/chain", codec::encode(&request));
     let limits = (QUESTION, CHAIN_BYTES_MAX);
-    let body = state.links.post(&view, node, message, limits).await?;
+    let body = state
+        .links
+        .post(&view, node, message, limits, reuse)
+        .await?;
     let reply = codec::decode_chain_reply(&body).map_err(|error| error.to_string())?;
     match reply.node == node {
         true => Ok(reply.answer),

@@ -4,13 +4,15 @@
 use super::propose::{self, NotMade};
 use crate::clock;
 use crate::http::State;
+use crate::peers::survey;
 use crate::random;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer};
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
-use annulet_ring::placement::planner::Limits;
-use annulet_ring::rebalance::controller::{Controller, EVERY_MS, Effect, Findings, Look, leads};
+use annulet_ring::rebalance::controller::{
+    Controller, EVERY_MS, Effect, Findings, LIMITS, Look, is_surveyed, leads,
+};
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +23,6 @@ use tokio::task::JoinSet;
 const EVERY: Duration = Duration::from_millis(EVERY_MS);
 /// Servers that are asked at a time.
 const ASKED_MAX: usize = 64;
-/// How much moves at a time: in the whole cluster, to one server, and from one.
-const LIMITS: Limits = Limits {
-    total: 1_024,
-    arriving: 16,
-    giving: 16,
-};
 
 /// Looks for ever.
 pub(super) async fn run(state: &Arc<State>) {
@@ -95,7 +91,12 @@ async fn look(
     loop {
         next = match next {
             Effect::Ask(members, question) => {
-                let answers = ask_all(state, members, &question).await;
+                let answers = match question {
+                    ChainQuestion::Copies(_) if is_surveyed(view) => {
+                        survey::copies(state, members).await
+                    }
+                    _ => ask_all(state, members, &question).await,
+                };
                 look.handle_answers(controller, answers, now_ms())
             }
             Effect::Plan(found) => {

@@ -11,6 +11,7 @@ pub(crate) struct RepairMetrics {
     pub(crate) bytes: Counter,
     pub(crate) purged: Counter,
     lag_seconds: Gauge,
+    interval_seconds: Gauge,
     recovering: Gauge,
     purge_delays: Gauge,
 }
@@ -23,6 +24,12 @@ impl RepairMetrics {
         registry.register("repair_bytes", help, self.bytes.clone());
         let help = "Time since this node last had every write that its peers held";
         registry.register("repair_lag_seconds", help, self.lag_seconds.clone());
+        let help = "Pause between anti-entropy passes if many peers have lengthened it, else 0";
+        registry.register(
+            "repair_interval_seconds",
+            help,
+            self.interval_seconds.clone(),
+        );
         let help = "Ranges that this node does not serve until it has recovered them";
         registry.register("recovering_ranges", help, self.recovering.clone());
         let help = "Tombstones and expired records that were purged";
@@ -36,6 +43,8 @@ impl RepairMetrics {
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let lag_ms = report.lags.iter().map(|lag| lag.lag_ms).max();
         self.lag_seconds.set(gauge(lag_ms.unwrap_or(0) / 1_000));
+        let interval_ms = report.lags.first().map_or(0, |lag| lag.interval_ms);
+        self.interval_seconds.set(gauge(interval_ms / 1_000));
         self.recovering.set(gauge(report.recovering_ranges));
         self.purge_delays
             .set(gauge(report.purge_delays.len() as u64));

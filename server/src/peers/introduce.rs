@@ -2,10 +2,9 @@
 //! has is not what its member had. Who must have answered before this server does is said by
 //! [`may_answer`].
 
-use super::{GREETING, Peer, incarnation, sample, say_hello};
+use super::{GREETING, Peer, incarnation, peers_at_start, say_hello};
 use crate::clock;
 use crate::http::State;
-use crate::tls::Tls;
 use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +17,15 @@ const AGAIN: Duration = Duration::from_millis(100);
 const TOLD: Duration = Duration::from_millis(500);
 
 /// Returns when this server may answer, as far as the others know. Never, if it must not.
-pub(crate) async fn run(state: &Arc<State>, tls: &Arc<Tls>) {
+pub(crate) async fn run(state: &Arc<State>) {
     let ages = match state.known.is_new() {
         true => {
-            wait(state, tls).await;
+            wait(state).await;
             true
         }
         // The others are greeted on and on, so who knows better still ends this server.
         false => {
-            let greetings = round(state, tls).await;
+            let greetings = round(state).await;
             greetings.is_some_and(ages_at_start)
         }
     };
@@ -34,7 +33,7 @@ pub(crate) async fn run(state: &Arc<State>, tls: &Arc<Tls>) {
     let failed = ages && incarnation::age(state).await.is_err();
     if ages && !failed {
         // The others hear of it first: such a copy may be put back a moment later.
-        let _ = timeout(TOLD, super::round(state, tls)).await;
+        let _ = timeout(TOLD, super::round(state, peers_at_start(state))).await;
     }
     if failed || state.epochs.ended().is_some() {
         std::future::pending::<()>().await;
@@ -42,9 +41,9 @@ pub(crate) async fn run(state: &Arc<State>, tls: &Arc<Tls>) {
 }
 
 /// Until this server's data is known to be the first of its member.
-async fn wait(state: &Arc<State>, tls: &Arc<Tls>) {
+async fn wait(state: &Arc<State>) {
     let mut told = false;
-    while round(state, tls).await.is_none() {
+    while round(state).await.is_none() {
         if !told {
             tracing::info!(
                 "this node has no data yet, and will serve once half of the other nodes have \
@@ -57,8 +56,8 @@ async fn wait(state: &Arc<State>, tls: &Arc<Tls>) {
 }
 
 /// Greets the others. Says how far that came if this server may answer, as far as they know.
-async fn round(state: &Arc<State>, tls: &Arc<Tls>) -> Option<Greetings> {
-    let peers = sample(&state.view(), state.node);
+async fn round(state: &Arc<State>) -> Option<Greetings> {
+    let peers = peers_at_start(state);
     let (is_new, began) = (state.known.is_new(), clock::now());
     let mut greetings = Greetings {
         others: peers.len(),
@@ -67,8 +66,8 @@ async fn round(state: &Arc<State>, tls: &Arc<Tls>) -> Option<Greetings> {
     };
     let mut under_way = JoinSet::new();
     for peer in peers {
-        let (state, tls) = (Arc::clone(state), Arc::clone(tls));
-        under_way.spawn(async move { answers(&state, &tls, &peer, is_new).await });
+        let state = Arc::clone(state);
+        under_way.spawn(async move { answers(&state, &peer, is_new).await });
     }
     loop {
         let waited_ms = clock::since(began).as_millis() as u64;
@@ -85,9 +84,9 @@ async fn round(state: &Arc<State>, tls: &Arc<Tls>) -> Option<Greetings> {
 
 /// Greets a peer. A server with data does so until that answers: where all start at the same time,
 /// the first one finds nobody. One without data begins another round.
-async fn answers(state: &Arc<State>, tls: &Tls, peer: &Peer, is_new: bool) -> bool {
+async fn answers(state: &Arc<State>, peer: &Peer, is_new: bool) -> bool {
     loop {
-        let greeted = timeout(GREETING, say_hello(state, tls, peer)).await;
+        let greeted = timeout(GREETING, say_hello(state, peer)).await;
         let answered = greeted.is_ok_and(|greeted| greeted.is_ok());
         if answered || is_new || state.epochs.ended().is_some() {
             return answered;

@@ -8,12 +8,14 @@ use crate::tls::role::{Caller, Role};
 use crate::tls::{self, Tls};
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::revocation::CertificateId;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use http::{Method, Request, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -21,23 +23,63 @@ use tokio_rustls::TlsConnector;
 
 /// Longest time to connect for a question.
 const CONNECT: Duration = Duration::from_secs(2);
-/// Idle connections to all peers together: two to each that is told of a new epoch.
-pub(crate) const IDLE_MAX: usize = 128;
-/// How long a connection may have been idle that is used again. A machine that has lost its power
-/// says nothing on its connections: over one of them a question waits for some seconds before it is
-/// asked over a new one, which fails after [`CONNECT`].
-const IDLE_TIME_MAX: Duration = Duration::from_secs(3);
-/// How old it may be: peers know the caller by the certificate that it had at first.
-const AGE_MAX: Duration = Duration::from_secs(20);
+/// The most idle connections of both pools together.
+pub(crate) const IDLE_MAX: usize = BRIEF.count_max + LASTING.count_max;
+/// A machine that has lost its power does not close its connections, so a request over an idle one
+/// waits for seconds before it is sent over a new one. Most connections are therefore kept briefly.
+const BRIEF: Keeping = Keeping {
+    count_max: 96,
+    idle_max: Duration::from_secs(3),
+    age_max: Duration::from_secs(20),
+};
+/// A peer closes a connection after `limits.request_ms` without a request, 30 seconds by default.
+const LASTING: Keeping = Keeping {
+    count_max: 32,
+    idle_max: Duration::from_secs(25),
+    age_max: Duration::from_secs(600),
+};
 
-/// Asks peers over connections that are left open for a while: while much moves, much is asked, and
-/// to shake hands takes either side a millisecond of a processor.
+/// How long a connection is kept for further requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    /// Not at all: the request opens a connection of its own.
+    Never,
+    /// For a few seconds: enough for a rebalance or a vote.
+    Brief,
+    /// From one heartbeat to the next. It is meant for neighbors.
+    Lasting,
+}
+
+/// Sends requests to peers over pooled connections, because a TLS handshake costs each side a
+/// millisecond of CPU time, and more bytes than most requests.
 pub(crate) struct Links {
     pub(crate) tls: Arc<Tls>,
     /// Where members are that the view has elsewhere.
     pub(crate) moved: Moved,
-    /// The one that was used last is the last.
-    idle: Mutex<Vec<Link>>,
+    brief: Pool,
+    lasting: Pool,
+}
+
+/// The limits of a pool.
+#[derive(Clone, Copy, Debug)]
+struct Keeping {
+    count_max: usize,
+    idle_max: Duration,
+    /// Certificates are verified only when a connection is opened.
+    age_max: Duration,
+}
+
+/// Idle connections, the most recently used last.
+struct Pool(Keeping, Mutex<Vec<Link>>);
+
+/// A request. Its body is made once the connection is open, and again for a second attempt.
+pub(crate) struct Call<'a> {
+    pub(crate) method: Method,
+    pub(crate) path: &'a str,
+    pub(crate) body: &'a mut (dyn FnMut() -> Bytes + Send),
+    /// The time for the whole request, and the longest reply in bytes.
+    pub(crate) limits: (Duration, usize),
+    pub(crate) reuse: Reuse,
 }
 
 impl Links {
@@ -45,58 +87,105 @@ impl Links {
         Self {
             tls,
             moved: Moved::default(),
-            idle: Mutex::default(),
+            brief: Pool(BRIEF, Mutex::default()),
+            lasting: Pool(LASTING, Mutex::default()),
         }
     }
 
-    /// Posts a message to a member and gives the answer's body, of at most `most` bytes. It may
-    /// arrive twice, as any message may.
+    /// Posts a message to a member and returns the reply's body. The message may arrive twice.
     ///
     /// # Errors
-    /// For people.
+    /// If the node is not a member, refuses, or does not answer in time.
     pub(crate) async fn post(
         &self,
         view: &View,
         to: NodeId,
         (path, message): (&str, Vec<u8>),
-        (time, most): (Duration, usize),
+        limits: (Duration, usize),
+        reuse: Reuse,
     ) -> Result<Bytes, String> {
-        let member = view.member(to).ok_or("the node is no longer a member")?;
-        let address = self.moved.address(to, &member.address);
-        let posted = self.post_at(view.cluster, &address, path, message.into(), most);
-        timeout(time, posted).await.unwrap_or_else(|_| {
-            // Whoever asks next must not wait as long for another one that is as dead.
-            self.idle().retain(|link| link.address != address);
+        let message = Bytes::from(message);
+        let call = Call {
+            method: Method::POST,
+            path,
+            body: &mut || message.clone(),
+            limits,
+            reuse,
+        };
+        self.call(view.cluster, &self.address(view, to)?, call)
+            .await
+    }
+
+    /// The address at which to reach a member.
+    ///
+    /// # Errors
+    /// If it is not a member.
+    pub(crate) fn address(&self, view: &View, node: NodeId) -> Result<String, String> {
+        let member = view.member(node).ok_or("the node is no longer a member")?;
+        Ok(self.moved.address(node, &member.address))
+    }
+
+    /// Sends a request to the peer at an address, and returns the reply's body.
+    ///
+    /// # Errors
+    /// If the peer refuses, or does not answer in time.
+    pub(crate) async fn call(
+        &self,
+        cluster: ClusterId,
+        address: &str,
+        call: Call<'_>,
+    ) -> Result<Bytes, String> {
+        let called = timeout(call.limits.0, self.send(cluster, address, call)).await;
+        called.unwrap_or_else(|_| {
+            // The other connections to this peer are probably dead too.
+            for pool in [&self.brief, &self.lasting] {
+                pool.idle().retain(|link| link.address != address);
+            }
             Err("timed out".into())
         })
     }
 
-    async fn post_at(
+    async fn send(
         &self,
         cluster: ClusterId,
         address: &str,
-        path: &str,
-        message: Bytes,
-        most: usize,
+        call: Call<'_>,
     ) -> Result<Bytes, String> {
-        // What fails on an idle one says nothing of the peer: it may have started again since. One
-        // that refuses is there, and is not asked twice.
-        if let Some(mut link) = self.take(address)
-            && let Ok(answer) = link.ask(Method::POST, path, message.clone(), most).await
+        let pool = match call.reuse {
+            Reuse::Never => None,
+            Reuse::Brief => Some(&self.brief),
+            Reuse::Lasting => Some(&self.lasting),
+        };
+        let (method, path, most) = (call.method, call.path, call.limits.1);
+        // A failure on an idle connection says nothing of the peer, which may have restarted. A
+        // peer that refuses is there, and is not asked twice.
+        if let Some(pool) = pool
+            && let Some(mut link) = pool.take(address, &self.tls)
+            && let Ok(answer) = link.ask(method.clone(), path, (call.body)(), most).await
         {
-            self.keep(link);
+            pool.keep(link);
             return answer;
         }
         let opened = timeout(CONNECT, Link::open(cluster, &self.tls, address)).await;
         let mut link = opened.map_err(|_| "timed out connecting")??;
-        let answer = link.ask(Method::POST, path, message, most).await?;
-        self.keep(link);
+        let answer = link.ask(method, path, (call.body)(), most).await?;
+        if let Some(pool) = pool {
+            pool.keep(link);
+        }
         answer
     }
+}
 
-    fn take(&self, address: &str) -> Option<Link> {
-        let (mut idle, now) = (self.idle(), clock::now());
-        idle.retain(|link| link.is_good(now));
+impl Pool {
+    fn take(&self, address: &str, tls: &Tls) -> Option<Link> {
+        let (mut idle, now, credentials) = (self.idle(), clock::now(), tls.client());
+        idle.retain(|link| {
+            now.saturating_duration_since(link.opened) < self.0.age_max
+                && now.saturating_duration_since(link.idle_since) < self.0.idle_max
+                && !link.sender.is_closed()
+                && Arc::ptr_eq(&link.credentials, &credentials)
+                && !tls.is_revoked(&link.certificate)
+        });
         let last = idle.iter().rposition(|link| link.address == address)?;
         Some(idle.remove(last))
     }
@@ -104,7 +193,7 @@ impl Links {
     fn keep(&self, mut link: Link) {
         link.idle_since = clock::now();
         let mut idle = self.idle();
-        if idle.len() >= IDLE_MAX {
+        if idle.len() >= self.0.count_max {
             idle.remove(0);
         }
         idle.push(link);
@@ -112,7 +201,7 @@ impl Links {
 
     /// A connection is there or not, so a poisoned lock is still good.
     fn idle(&self) -> MutexGuard<'_, Vec<Link>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.1.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -121,6 +210,9 @@ pub(crate) struct Link {
     address: String,
     opened: Instant,
     idle_since: Instant,
+    /// This node's certificates when it was opened, and the peer's.
+    credentials: Arc<ClientConfig>,
+    certificate: CertificateId,
     sender: SendRequest<Full<Bytes>>,
     _connection: AbortOnDrop<Result<(), hyper::Error>>,
 }
@@ -135,19 +227,23 @@ impl Link {
         let stream = net::connect(address)
             .await
             .map_err(|error| error.to_string())?;
-        let stream = TlsConnector::from(tls.client()).connect(name, stream).await;
+        let credentials = tls.client();
+        let connector = TlsConnector::from(Arc::clone(&credentials));
+        let stream = connector.connect(name, stream).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        match tls.identify(stream.get_ref().1.peer_certificates(), cluster) {
+        let certificate = match tls.identify(stream.get_ref().1.peer_certificates(), cluster) {
             Caller::Known {
-                role: Role::Peer, ..
-            } => {}
+                role: Role::Peer,
+                id,
+                ..
+            } => id,
             Caller::Unusable(why) => return Err(why),
             other => {
                 return Err(format!(
                     "the remote certificate does not have role peer: {other:?}"
                 ));
             }
-        }
+        };
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| error.to_string())?;
         let opened = clock::now();
@@ -155,35 +251,17 @@ impl Link {
             address: address.to_owned(),
             opened,
             idle_since: opened,
+            credentials,
+            certificate,
             sender,
             _connection: AbortOnDrop(tokio::spawn(connection)),
         })
     }
 
-    /// Whether it may be used again.
-    fn is_good(&self, now: Instant) -> bool {
-        let age = now.saturating_duration_since(self.opened);
-        let idle = now.saturating_duration_since(self.idle_since);
-        age < AGE_MAX && idle < IDLE_TIME_MAX && !self.sender.is_closed()
-    }
-
-    /// Posts a message and gives the answer's body, of at most `most` bytes.
-    ///
-    /// # Errors
-    /// For people. After one the connection may be of no use.
-    pub(crate) async fn post(
-        &mut self,
-        path: &str,
-        body: Vec<u8>,
-        most: usize,
-    ) -> Result<Bytes, String> {
-        self.ask(Method::POST, path, body.into(), most).await?
-    }
-
     /// Gets a document of at most `most` bytes.
     ///
     /// # Errors
-    /// As those of [`Self::post`].
+    /// For people. After one, the connection may be of no use.
     pub(crate) async fn get(&mut self, path: &str, most: usize) -> Result<Bytes, String> {
         self.ask(Method::GET, path, Bytes::new(), most).await?
     }
@@ -291,27 +369,57 @@ mod tests {
     /// Asks such a peer three times, once more when the connection is old, and once more when it
     /// was idle for long. Gives how many were opened by then.
     async fn opened(status: StatusCode, most: usize) -> [usize; 3] {
-        let folder = tempfile::tempdir().unwrap();
-        let config = alone(folder.path(), &Authority::new());
-        let tls = Tls::load(&config, CLUSTER);
-        let tls = Arc::new(tls.unwrap());
-        let listener = listener();
-        let address = format!("localhost:{}", listener.local_addr().unwrap().port());
-        let (peer, opened) = (Peer { status, most }, Arc::new(AtomicUsize::new(0)));
-        tokio::spawn(answer(listener, tls.clone(), peer, opened.clone()));
-        let links = Links::new(tls);
+        let (links, address, opened) = start(Peer { status, most }).await;
         let ask = async || {
-            let asked = links.post_at(CLUSTER, &address, "/", Bytes::new(), 1);
-            assert_eq!(asked.await.is_ok(), status.is_success());
+            let asked = call(&links, &address, Reuse::Brief).await;
+            assert_eq!(asked.is_ok(), status.is_success());
             opened.load(Ordering::Relaxed)
         };
         ask().await;
         ask().await;
         let before = ask().await;
-        links.idle()[0].opened -= AGE_MAX;
+        links.brief.idle()[0].opened -= BRIEF.age_max;
         let when_old = ask().await;
-        links.idle()[0].idle_since -= IDLE_TIME_MAX;
+        links.brief.idle()[0].idle_since -= BRIEF.idle_max;
         [before, when_old, ask().await]
+    }
+
+    /// Returns links, the peer's address, and the number of connections that it has accepted.
+    async fn start(peer: Peer) -> (Links, String, Arc<AtomicUsize>) {
+        let folder = tempfile::tempdir().unwrap();
+        let config = alone(folder.path(), &Authority::new());
+        let tls = Arc::new(Tls::load(&config, CLUSTER).unwrap());
+        let listener = listener();
+        let address = format!("localhost:{}", listener.local_addr().unwrap().port());
+        let opened = Arc::new(AtomicUsize::new(0));
+        tokio::spawn(answer(listener, tls.clone(), peer, opened.clone()));
+        (Links::new(tls), address, opened)
+    }
+
+    async fn call(links: &Links, address: &str, reuse: Reuse) -> Result<Bytes, String> {
+        let call = Call {
+            method: Method::POST,
+            path: "/",
+            body: &mut Bytes::new,
+            limits: (crate::support::PATIENCE, 1),
+            reuse,
+        };
+        links.call(CLUSTER, address, call).await
+    }
+
+    #[tokio::test]
+    async fn a_lasting_connection_outlives_a_heartbeat_interval_but_not_a_revocation() {
+        let (status, most) = (StatusCode::OK, usize::MAX);
+        let (links, address, opened) = start(Peer { status, most }).await;
+        call(&links, &address, Reuse::Lasting).await.unwrap();
+        links.lasting.idle()[0].idle_since -= Duration::from_secs(10);
+        call(&links, &address, Reuse::Lasting).await.unwrap();
+        assert_eq!(opened.load(Ordering::Relaxed), 1);
+        let id = links.lasting.idle()[0].certificate.clone();
+        let revoked = annulet_protocol::revocation::RevokedCertificate::new(id, "peer", u64::MAX);
+        links.tls.set_revoked(&[revoked]);
+        let why = call(&links, &address, Reuse::Lasting).await.unwrap_err();
+        assert!(why.contains("revoked"), "{why}");
     }
 
     #[tokio::test]

@@ -5,10 +5,9 @@
 //! So a server that hears too little looks who is at the addresses that it was given to join by,
 //! and reaches these members there until the chain says where they are.
 
-use super::link::Link;
+use super::link::{Link, Reuse};
 use super::{GREETING, Peer, greet};
 use crate::http::State;
-use crate::tls::Tls;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
@@ -70,15 +69,15 @@ fn is_cut_off(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bo
 }
 
 /// Looks for members where this server was given to join, if it is cut off.
-pub(super) async fn seek(state: &Arc<State>, tls: &Arc<Tls>) {
+pub(super) async fn seek(state: &Arc<State>) {
     if !is_cut_off(&state.view(), state.node, |node| state.peers.is_heard(node)) {
         return;
     }
     let mut looks = JoinSet::new();
     for address in state.seeds.clone() {
-        let (state, tls) = (Arc::clone(state), Arc::clone(tls));
+        let state = Arc::clone(state);
         looks.spawn(async move {
-            if let Ok(Err(why)) = timeout(GREETING, look(&state, &tls, &address)).await {
+            if let Ok(Err(why)) = timeout(GREETING, look(&state, &address)).await {
                 tracing::debug!(%address, %why, "found no cluster member at a `join` address");
             }
         });
@@ -87,9 +86,9 @@ pub(super) async fn seek(state: &Arc<State>, tls: &Arc<Tls>) {
 }
 
 /// Notes who is at an address, if it is a member that is not heard of.
-async fn look(state: &Arc<State>, tls: &Tls, address: &str) -> Result<(), String> {
+async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
     let view = state.view();
-    let mut link = Link::open(view.cluster, tls, address).await?;
+    let mut link = Link::open(view.cluster, &state.links.tls, address).await?;
     let body = link.get("/v1/status", REQUEST_OVERHEAD_BYTES).await?;
     let status = codec::decode_status(&body).map_err(|error| error.to_string())?;
     let node = status.node;
@@ -100,9 +99,13 @@ async fn look(state: &Arc<State>, tls: &Tls, address: &str) -> Result<(), String
         return Ok(());
     }
     let address = address.to_owned();
-    let peer = Peer { node, address };
+    let peer = Peer {
+        node,
+        address,
+        reuse: Reuse::Brief,
+    };
     // Before it is asked anything: it ends if its member is known here by other data.
-    let heard = greet(state, tls, &peer).await?;
+    let heard = greet(state, &peer).await?;
     state.peers.lock().insert(node, heard);
     let found = Found {
         address: peer.address,
@@ -117,7 +120,7 @@ async fn look(state: &Arc<State>, tls: &Tls, address: &str) -> Result<(), String
 mod tests {
     use super::*;
     use crate::cluster_file::{ClusterFile, MemberEntry};
-    use crate::peers::{Clocks, Heard, Sample, round};
+    use crate::peers::{Clocks, Heard, Sample, next_peers, round};
     use crate::support::{Authority, NODE, member, write_files};
     use crate::{Config, Server};
     use annulet_protocol::ids::ClusterId;
@@ -159,7 +162,7 @@ mod tests {
         };
         state.peers.lock().insert(other, heard);
         moved.note(other, found("localhost:3", "localhost:2"));
-        round(state, &state.links.tls).await;
+        round(state, next_peers(state)).await;
         assert_eq!(moved.address(other, "localhost:2"), "localhost:2");
     }
 

@@ -73,7 +73,7 @@ impl Cluster {
 fn new_node(index: usize, membership: &str, is_relayed: bool) -> Node {
     let place = Place {
         zone: format!("z{index}"),
-        region: String::new(),
+        ..Place::default()
     };
     let mut node = Node::local(place, free_ports(1)[0], is_relayed);
     membership.clone_into(&mut node.membership);

@@ -69,6 +69,8 @@ pub struct Place {
     pub zone: String,
     /// Its region.
     pub region: String,
+    /// Its capacity, if that is not the default.
+    pub capacity: Option<u32>,
 }
 
 impl Options {
@@ -76,7 +78,7 @@ impl Options {
     pub fn servers(count: usize) -> Self {
         let place = |index| Place {
             zone: format!("z{index}"),
-            region: String::new(),
+            ..Place::default()
         };
         Self {
             places: (0..count).map(place).collect(),

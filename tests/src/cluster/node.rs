@@ -77,9 +77,14 @@ impl Node {
 
     /// Its entry in the cluster file.
     pub(super) fn member(&self, index: usize) -> String {
-        let Place { zone, region } = &self.place;
+        let Place {
+            zone,
+            region,
+            capacity,
+        } = &self.place;
         let (id, address) = (index + 1, &self.address);
         let mut entry = format!("[[member]]\nid = \"{id:016x}\"\naddress = \"{address}\"\n");
+        entry.extend(capacity.map(|capacity| format!("capacity = {capacity}\n")));
         for (name, value) in [("zone", zone), ("region", region)] {
             if !value.is_empty() {
                 // Writing to memory cannot fail.

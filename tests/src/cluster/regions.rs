@@ -79,6 +79,7 @@ impl Regions {
                 let place = Place {
                     zone: zone(region, index),
                     region: names[region].into(),
+                    capacity: None,
                 };
                 let listen = format!("0.0.0.0:{port}");
                 let node = Node::new(place, listen, address);

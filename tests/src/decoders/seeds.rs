@@ -12,6 +12,7 @@ mod session;
 mod status;
 mod stored;
 mod strong;
+mod survey;
 mod texts;
 
 /// Bytes to begin with.
@@ -32,6 +33,7 @@ pub fn all() -> Vec<Seed> {
     epochs::add(&mut seeds);
     status::add(&mut seeds);
     repair::add(&mut seeds);
+    survey::add(&mut seeds);
     stored::add(&mut seeds);
     session::add(&mut seeds);
     strong::add(&mut seeds);
@@ -47,6 +49,7 @@ pub fn crowded() -> Vec<Seed> {
     epochs::add_crowded(&mut seeds);
     status::add_crowded(&mut seeds);
     repair::add_crowded(&mut seeds);
+    survey::add_crowded(&mut seeds);
     seeds.list
 }
 

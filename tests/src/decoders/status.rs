@@ -5,6 +5,9 @@ use annulet_protocol::codec::{decode_status, decode_stop_reply};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
 use annulet_protocol::status::{CompactReply, DAMAGED_MAX, STOP_REASONS_MAX};
+use annulet_protocol::survey::{
+    ClusterSummary, SILENCES_MAX, SurveyReply, SurveyRequest, ZONES_MAX,
+};
 
 pub(super) fn report(bytes: &[u8]) -> bool {
     let Some(report) = round_trip(bytes, decode_status) else {
@@ -48,4 +51,22 @@ pub(super) fn repair_request(bytes: &[u8]) -> bool {
 
 pub(super) fn full_repair(bytes: &[u8]) -> bool {
     round_trip(bytes, FullRepair::decode).is_some()
+}
+
+pub(super) fn survey_request(bytes: &[u8]) -> bool {
+    round_trip(bytes, SurveyRequest::decode).is_some()
+}
+
+pub(super) fn survey_reply(bytes: &[u8]) -> bool {
+    let reply = round_trip(bytes, SurveyReply::decode);
+    // A delegate merges whatever it has decoded.
+    reply.map(|reply| reply.clone().merge(reply)).is_some()
+}
+
+pub(super) fn summary(bytes: &[u8]) -> bool {
+    let Some(summary) = round_trip(bytes, ClusterSummary::decode) else {
+        return false;
+    };
+    assert!(summary.zones.len() <= ZONES_MAX && summary.silences.len() <= SILENCES_MAX);
+    true
 }

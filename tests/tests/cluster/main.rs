@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod access;
+mod auto_remove;
 mod buckets;
 mod burst;
 mod check;
@@ -12,6 +13,7 @@ mod damage;
 mod disk;
 mod example;
 mod gathered;
+mod gossip;
 mod hints;
 #[cfg(target_os = "linux")]
 mod hostile;

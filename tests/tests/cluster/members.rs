@@ -356,6 +356,7 @@ async fn a_server_that_joins_in_another_region_gets_all_that_was_stored_before()
     let place = |index: usize| Place {
         zone: format!("z{index}"),
         region: "east".into(),
+        capacity: None,
     };
     let options = Options {
         places: (0..3).map(place).collect(),

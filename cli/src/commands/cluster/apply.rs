@@ -20,28 +20,6 @@ pub(crate) struct ApplyArgs {
     wait: bool,
 }
 
-/// What holds for the whole cluster.
-#[derive(Args, Debug)]
-pub(crate) struct SetArgs {
-    /// Maximum replication factor: the length of each partition's preference list, in each region
-    /// that has enough nodes
-    #[arg(long, value_name = "N", value_parser = plan::list_length())]
-    list_length: u8,
-    /// Wait until the rebalance has finished
-    #[arg(long)]
-    wait: bool,
-}
-
-impl From<SetArgs> for ApplyArgs {
-    fn from(SetArgs { list_length, wait }: SetArgs) -> Self {
-        let plan = PlanArgs {
-            list_length: Some(list_length),
-            ..PlanArgs::default()
-        };
-        Self { plan, wait }
-    }
-}
-
 /// Time between two looks how far it is.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -74,6 +52,15 @@ enum State {
 }
 
 impl ApplyArgs {
+    /// Changes only the maximum replication factor.
+    pub(super) fn list_length(length: u8, wait: bool) -> Self {
+        let plan = PlanArgs {
+            list_length: Some(length),
+            ..PlanArgs::default()
+        };
+        Self { plan, wait }
+    }
+
     /// Refuses what cannot be done from here, before anybody is asked.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if !self.plan.join.is_empty() {

@@ -1,10 +1,12 @@
 //! `annulet cluster status`: how servers are, and how far it is with what moves.
 
+pub(super) mod auto_remove;
 mod features;
 mod health;
 mod held_up;
 pub(in crate::commands) mod problems;
 mod repair;
+mod summary;
 mod unavailable;
 
 use crate::failure::{Exit, Failure};
@@ -13,6 +15,7 @@ use crate::{output, units};
 use annulet::admin::{FeatureStatus, RepairStatus};
 use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
 use annulet::{BucketPolicy, Client};
+use annulet_protocol::features::SURVEY;
 use clap::Args;
 use held_up::HeldUp;
 use indicatif::BinaryBytes;
@@ -33,10 +36,21 @@ pub(crate) struct StatusArgs {
         value_parser = units::duration
     )]
     watch: Option<Duration>,
+    /// Show totals by zone and the nodes with problems, from a single request. Without --json, this
+    /// is the default above 50 nodes
+    #[arg(long)]
+    summary: bool,
+    /// Ask and list every node, whatever the size of the cluster
+    #[arg(long, conflicts_with = "summary")]
+    all: bool,
     #[command(flatten)]
     pub(super) until: super::wait::WaitArgs,
 }
 
+/// The largest cluster whose nodes are all listed for people by default.
+const NODES_LISTED: usize = 50;
+/// The most nodes in a line of a summary.
+const ADDRESSES_LISTED: usize = 10;
 /// Most moves that are listed for people.
 const MOVES_LISTED: usize = 20;
 /// The most names in a list within a sentence.
@@ -47,14 +61,14 @@ const ASKED_TOGETHER_MAX: usize = 170;
 
 pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let Some(pause) = args.watch else {
-        show(client, json).await?;
+        show(client, args, json).await?;
         return Ok(Exit::Done);
     };
     let mut signals = StopSignals::catch()?;
     loop {
         let round = async {
             client.newest_view().await?;
-            show(client, json).await?;
+            show(client, args, json).await?;
             tokio::time::sleep(pause).await;
             Ok::<(), Failure>(())
         };
@@ -68,27 +82,41 @@ pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Resul
     }
 }
 
-pub(super) async fn show(client: &Client, json: bool) -> Result<(), Failure> {
-    let (members, repairs, features) = ask(client).await;
+pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Result<(), Failure> {
+    let view = client.view();
+    let is_large = view.members.len() > NODES_LISTED && view.feature_level() >= SURVEY;
+    // Programs rely on the list of members in the JSON output.
+    if args.summary || is_large && !args.all && !json {
+        summary::show(client, json).await
+    } else {
+        show_all(client, json).await
+    }
+}
+
+async fn show_all(client: &Client, json: bool) -> Result<(), Failure> {
+    let ((members, repairs, features), holds) =
+        tokio::join!(ask(client), auto_remove::holds(client));
     let view = client.view();
     let progress = Progress::of(&view, &members);
     let lacking = under_replicated(&view);
     let silent = members.iter().filter(|member| member.state == "down");
     let silent: Vec<_> = silent.map(|member| member.id).collect();
     let unavailable = Unavailable::of(&view, &silent);
-    let held_up = HeldUp::of(client, &view, &members).await?;
+    let held_up = HeldUp::of(client, &view, &silent).await?;
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
         json["purge_delays"] = repair::delays_json(&view, &repairs);
         json["features"] = features::to_json(&features);
+        json["auto_remove"] = auto_remove::to_json(&view, &holds);
         return output::json(&json);
     }
     let (level, lag) = (features.level, repair::summary(&repairs));
     let mut notes = vec![format!("feature level {level}, {lag}")];
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
+    notes.extend(auto_remove::lines(&view, &holds));
     text(&view, &members, &notes, &progress, &lacking)?;
     unavailable.show(&view)?;
     held_up.iter().try_for_each(|held_up| held_up.show(&view))
@@ -160,6 +188,23 @@ pub(super) fn listed(names: &[impl Display]) -> String {
         0 => first,
         more => format!("{first} and {more} more"),
     }
+}
+
+/// The addresses of the first few nodes, and how many more there are of `count` in all.
+fn named(view: &View, nodes: &[NodeId], count: u64) -> String {
+    let first = nodes.iter().take(ADDRESSES_LISTED);
+    let first: Vec<_> = first.map(|id| repair::address(view, *id)).collect();
+    match count.saturating_sub(first.len() as u64) {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+/// Nodes as JSON. One that has left has no address.
+fn addresses(view: &View, nodes: &[NodeId]) -> Vec<Value> {
+    let address = |id: &NodeId| view.member(*id).map(|member| &member.address);
+    let node = |id: &NodeId| json!({ "id": id.to_string(), "address": address(id) });
+    nodes.iter().map(node).collect()
 }
 
 fn to_json(
@@ -248,7 +293,7 @@ fn text(
     lacking: &[Lacking<'_>],
 ) -> Result<(), Failure> {
     let states = members.iter().map(|member| member.state);
-    output::line(&summary(view, states))?;
+    output::line(&heading(view, &how_many_are_up(states)))?;
     for one in lacking {
         output::line(&one.text())?;
     }
@@ -278,9 +323,9 @@ fn text(
 }
 
 /// The cluster as a whole.
-fn summary<'a>(view: &View, states: impl Iterator<Item = &'a str> + Clone) -> String {
+fn heading(view: &View, up: &str) -> String {
     format!(
-        "cluster {} ({}), epoch {}, {} partitions{}, {}",
+        "cluster {} ({}), epoch {}, {} partitions{}, {up}",
         view.name,
         view.cluster,
         view.epoch,
@@ -289,7 +334,6 @@ fn summary<'a>(view: &View, states: impl Iterator<Item = &'a str> + Clone) -> St
             0 => String::new(),
             moving => format!(" ({moving} of them moving)"),
         },
-        how_many_are_up(states)
     )
 }
 
@@ -562,7 +606,7 @@ mod tests {
             next: Vec::new(),
         };
         view.table.joint = (0..16).map(joint).collect();
-        expect_shown(&summary(&view, ["up"; 4].into_iter()));
+        expect_shown(&heading(&view, &how_many_are_up(["up"; 4].into_iter())));
         expect_shown(&under_replicated(&view)[0].text());
         expect_shown(&rows(&view, &[])[0].join("  "));
         expect_shown(&MOVE_COLUMNS.join("  "));

@@ -1,6 +1,6 @@
 //! `annulet cluster status --wait`: waits until the cluster is healthy and balanced.
 
-use super::status::{self, counted, listed};
+use super::status::{self, StatusArgs, counted, listed};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{clock, connect, output, units};
@@ -24,7 +24,8 @@ pub(crate) struct WaitArgs {
     timeout: Option<Duration>,
 }
 
-pub(super) async fn run(args: &WaitArgs, common: &Common) -> Result<Exit, Failure> {
+pub(super) async fn run(shown: &StatusArgs, common: &Common) -> Result<Exit, Failure> {
+    let args = &shown.until;
     let mut why = String::from("no node has answered");
     let limit = args.timeout.unwrap_or(Duration::MAX);
     let Ok(client) = timeout(limit, wait(args, common, &mut why)).await else {
@@ -34,7 +35,7 @@ pub(super) async fn run(args: &WaitArgs, common: &Common) -> Result<Exit, Failur
             .advise("see `annulet cluster status` and the logs of the nodes, or raise --timeout"));
     };
     let client = client?;
-    let shown = status::show(&client, common.json).await;
+    let shown = status::show(&client, shown, common.json).await;
     client.close().await;
     shown.map(|()| Exit::Done)
 }

@@ -10,6 +10,7 @@ use annulet_protocol::bucket::check_name;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::View;
+use annulet_ring::peers::overlay::SMALL_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -120,6 +121,13 @@ impl Shared {
         // It goes on when this caller's time is over, for the next one, who waits for it: else
         // looks pile up where nobody answers, and newer views wait for all of them.
         let look = self.runtime.spawn(async move {
+            // Any node knows a bucket within seconds, so not all clients need to ask the voters.
+            if shared.view().members.len() > SMALL_MAX {
+                shared.check_view(shared.clock.mono_us()).await;
+                if shared.core().has_bucket(&wanted) {
+                    return Ok(true);
+                }
+            }
             let told = shared.refresh_from_keepers(&wanted).await;
             if shared.core().has_bucket(&wanted) {
                 return Ok(true);

@@ -29,6 +29,10 @@ impl Peer {
 }
 
 impl Peers {
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// Since when a peer has answered in every cycle.
     pub(super) fn reachable_since_ms(&self, peer: NodeId) -> Option<u64> {
         self.0.get(&peer)?.reachable_since_ms

@@ -1,6 +1,7 @@
 //! Nodes 1, 2 and 3 replicate one partition, and node 4 is spare. They talk to each other directly.
 
 mod comparison;
+mod pacing;
 mod proof;
 mod purge;
 mod recovery;

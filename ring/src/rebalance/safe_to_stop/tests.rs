@@ -322,8 +322,10 @@ fn a_peer_that_has_not_pulled_recently_delays_a_stop() {
         (lag.lag_ms, lag.compared) = (lag_ms, compared);
         (NodeId(id), lag)
     };
-    let long_ms = REPAIR_LAG_MS_MAX + 1;
-    let lags = &[lag(2, 5, false), lag(3, long_ms, true), lag(4, 5_000, true)].into();
+    let long_ms = annulet_protocol::repair::status::LAG_MS_MAX + 1;
+    let mut paced = lag(4, long_ms, true);
+    paced.1.interval_ms = 10_000;
+    let lags = &[lag(2, 5, false), lag(3, long_ms, true), paced].into();
     let known = StopInput {
         lags,
         ..quiet(&view, &peers, &hints)

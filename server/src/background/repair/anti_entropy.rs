@@ -22,6 +22,8 @@ use tokio::task::JoinSet;
 /// The time that a peer has to answer from memory, and to answer from disk under its throttle.
 const QUICK_ANSWER: Duration = Duration::from_secs(5);
 const SLOW_ANSWER: Duration = Duration::from_secs(30);
+/// The most peers that are asked at a time.
+const ASKED_MAX: usize = 32;
 /// The longest that the published status lags behind.
 const PUBLISH_EVERY: Duration = Duration::from_millis(200);
 /// The shortest time between two log lines about unreadable ranges.
@@ -259,19 +261,21 @@ impl Runner {
         state: &Arc<State>,
         requests: Vec<(NodeId, Vec<Operation>)>,
     ) -> Option<Self> {
-        let mut asked = JoinSet::new();
-        for (peer, operations) in requests {
-            let state = Arc::clone(state);
-            asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
-        }
-        while let Some(answered) = asked.join_next().await {
+        let (mut asked, mut requests) = (JoinSet::new(), requests.into_iter());
+        loop {
+            for (peer, operations) in requests.by_ref().take(ASKED_MAX - asked.len()) {
+                let state = Arc::clone(state);
+                asked.spawn(async move { (peer, ask_peer(&state, peer, operations).await) });
+            }
+            let Some(answered) = asked.join_next().await else {
+                return Some(self);
+            };
             let (peer, answers) = answered.ok()?;
             let take = move |runner: &mut Self, _: &State, local: &Local<'_, Plain<'_>>| {
                 runner.logic.handle_answers(local, peer, answers);
             };
             (self, ()) = self.decide(state, take).await?;
         }
-        Some(self)
     }
 }
 

@@ -290,6 +290,8 @@ fn features() -> Features {
     features.set_level(PURGE);
     features.set_grace_ms(4, 60_000);
     features.revoke(&revoke());
+    let removed = features.change_auto_remove(&super::survey::removed());
+    removed.expect("a known change");
     features
 }
 

@@ -48,6 +48,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("GET", "/v1/chain", ANY),
         ("GET", "/v1/hints", UNSCOPED),
         ("GET", "/v1/status", UNSCOPED),
+        ("GET", "/v1/summary", UNSCOPED),
         ("GET", "/v1/safe-to-stop", UNSCOPED),
         ("GET", "/v1/repair", UNSCOPED),
         ("GET", "/metrics", ANY),
@@ -58,6 +59,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("POST", "/v1/members", "peer admin"),
         ("POST", "/v1/peer/hello", "peer"),
         ("POST", "/v1/peer/chain", "peer"),
+        ("POST", "/v1/peer/survey", "peer"),
         ("GET", "/healthz", &everyone),
         ("GET", "/readyz", &everyone),
     ];

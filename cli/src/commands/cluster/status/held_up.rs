@@ -6,7 +6,7 @@ use super::super::recover::loss;
 use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
-use annulet::admin::{BucketLoss, MemberState, MemberStatus, NodeId, View};
+use annulet::admin::{BucketLoss, MemberState, NodeId, View};
 use serde_json::{Value, json};
 
 /// See the module.
@@ -27,10 +27,9 @@ impl HeldUp {
     pub(super) async fn of(
         client: &Client,
         view: &View,
-        members: &[MemberStatus],
+        silent: &[NodeId],
     ) -> Result<Option<Self>, Failure> {
-        let silent = members.iter().filter(|one| one.state == "down");
-        let silent: Vec<_> = silent.filter_map(|one| view.member(one.id)).collect();
+        let silent: Vec<_> = silent.iter().filter_map(|id| view.member(*id)).collect();
         if !silent.iter().any(|member| member.state.is_to_go()) {
             return Ok(None);
         }

@@ -16,7 +16,7 @@ pub(in crate::commands) async fn outages(
     let down = members.iter().filter(|member| member.state == "down");
     let down: Vec<_> = down.map(|member| member.id).collect();
     let mut lines = Unavailable::of(view, &down).lines(view);
-    let held_up = HeldUp::of(client, view, members).await?;
+    let held_up = HeldUp::of(client, view, &down).await?;
     lines.extend(held_up.map(|held_up| held_up.lines(view.table.partitions).join("\n")));
     Ok(lines)
 }

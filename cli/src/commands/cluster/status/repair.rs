@@ -5,7 +5,6 @@ mod tests;
 
 use super::{counted, listed};
 use annulet::admin::{MemberRepair, NodeId, PurgeDelayCause as Cause, RepairStatus, View};
-use annulet_ring::rebalance::safe_to_stop::REPAIR_LAG_MS_MAX;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -74,7 +73,7 @@ fn lagging(view: &View, status: &RepairStatus) -> Vec<String> {
     let mut peers = BTreeMap::<NodeId, (u64, Vec<&str>)>::new();
     for member in &status.members {
         let lags = member.report.iter().flat_map(|report| &report.lags);
-        for lag in lags.filter(|lag| lag.lag_ms > REPAIR_LAG_MS_MAX) {
+        for lag in lags.filter(|lag| lag.is_overdue()) {
             let (longest_ms, nodes) = peers.entry(lag.peer).or_default();
             *longest_ms = lag.lag_ms.max(*longest_ms);
             nodes.push(&member.address);
@@ -156,12 +155,12 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
     }
 }
 
-fn address(view: &View, id: NodeId) -> String {
+pub(super) fn address(view: &View, id: NodeId) -> String {
     let member = view.member(id);
     member.map_or_else(|| format!("node {id}"), |member| member.address.clone())
 }
 
 /// A lag, rounded up to whole seconds.
-fn duration(ms: u64) -> String {
+pub(super) fn duration(ms: u64) -> String {
     humantime::format_duration(Duration::from_secs(ms.div_ceil(1_000))).to_string()
 }

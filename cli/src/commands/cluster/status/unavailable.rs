@@ -9,6 +9,7 @@ use annulet_protocol::hash::KeyHash;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{Quorum, Side};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
 /// Most buckets that are named in a line.
 const NAMED: usize = 5;
@@ -41,6 +42,7 @@ struct Asked {
 impl<'a> Unavailable<'a> {
     /// While these members do not answer.
     pub(super) fn of(view: &'a View, silent: &[NodeId]) -> Self {
+        let silent = &silent.iter().copied().collect::<BTreeSet<_>>();
         let mut buckets: Vec<Alike<'a>> = Vec::new();
         for bucket in &view.buckets {
             for asked in Asked::of(view, bucket) {
@@ -152,7 +154,12 @@ impl Asked {
     }
 
     /// How many partitions have no quorum for it in this bucket while these members are silent.
-    fn without_quorum(&self, view: &View, bucket: &BucketPolicy, silent: &[NodeId]) -> usize {
+    fn without_quorum(
+        &self,
+        view: &View,
+        bucket: &BucketPolicy,
+        silent: &BTreeSet<NodeId>,
+    ) -> usize {
         let partitions = view.table.partitions;
         let lacks = |at: &u32| {
             let (first, _) = KeyHash::arc(*at, partitions);
@@ -161,7 +168,7 @@ impl Asked {
         (0..partitions).filter(lacks).count()
     }
 
-    fn has_quorum(&self, owners: &ReplicaSet, silent: &[NodeId]) -> bool {
+    fn has_quorum(&self, owners: &ReplicaSet, silent: &BTreeSet<NodeId>) -> bool {
         self.levels.iter().all(|(level, side)| {
             // Where no owner answers, any other server will do.
             if *level == Level::Available {

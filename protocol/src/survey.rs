@@ -1,0 +1,420 @@
+//! Surveys: questions that reach many nodes through a tree of requests.
+//!
+//! A node answers for itself, divides the other nodes of its request among a few delegates, and
+//! merges their replies. Requires feature level [`SURVEY`](crate::features::SURVEY).
+
+use crate::auto_remove::Hold;
+use crate::bounded;
+use crate::codec::{self, DecodeError};
+use crate::ids::{ClusterId, NodeId};
+use crate::limits::{JOINT_MAX, MEMBERS_MAX, NAME_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::metadata::CopiesOver;
+use crate::names::{named, tagged};
+use serde::{Deserialize, Serialize};
+
+/// The longest reply, in bytes.
+pub const REPLY_BYTES_MAX: usize = 32 << 20;
+/// The most zones in a summary. The first ones by name are kept.
+pub const ZONES_MAX: usize = 8_192;
+/// The most reports of silence in a summary. Those about the lowest node ids are kept.
+pub const SILENCES_MAX: usize = 16_384;
+/// The most nodes that a [`NodeGroup`] names.
+pub const NAMED_MAX: usize = 64;
+/// The most groups in a list of them.
+const GROUPS_MAX: usize = 64;
+
+/// The body of `POST /v1/peer/survey`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SurveyRequest {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The node that is asked. Another node at its address refuses.
+    pub to: NodeId,
+    /// The time within which it must reply, in milliseconds.
+    pub budget_ms: u32,
+    /// The question, and the nodes to put it to.
+    pub topic: Topic,
+}
+
+tagged! {
+    /// The question of a survey.
+    pub enum Topic {
+        /// The state of the members in a range of ids.
+        Summary(NodeRange) = "summary",
+        /// The streaming progress of some members.
+        Copies(NodeList) = "copies",
+    }
+}
+
+/// The members between two ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRange {
+    /// The first id.
+    pub from: NodeId,
+    /// The last id.
+    pub until: NodeId,
+}
+
+/// Some members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeList {
+    /// Sorted by id.
+    #[serde(deserialize_with = "bounded::list::<MEMBERS_MAX, _, _>")]
+    pub nodes: Vec<NodeId>,
+}
+
+/// The reply to a [`SurveyRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SurveyReply {
+    /// The answer to [`Topic::Summary`], and the nodes that no question reached.
+    pub summary: ClusterSummary,
+    /// The answers to [`Topic::Copies`].
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<MEMBERS_MAX, _, _>"
+    )]
+    pub copies: Vec<NodeCopies>,
+}
+
+/// One node's streaming progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeCopies {
+    /// The node.
+    pub node: NodeId,
+    /// Its progress.
+    pub copies: CopiesOver,
+}
+
+/// The state of many nodes: the reply to `GET /v1/summary`. Its size depends on the number of
+/// zones and of failures, but not on the number of nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterSummary {
+    /// The nodes that did not answer, sorted by id.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<MEMBERS_MAX, _, _>"
+    )]
+    pub unreachable: Vec<NodeId>,
+    /// The totals of the nodes that answered, sorted by region and zone.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<ZONES_MAX, _, _>"
+    )]
+    pub zones: Vec<ZoneSummary>,
+    /// The nodes whose heartbeats a neighbor misses, sorted by node and neighbor. Nodes that are
+    /// being decommissioned or are in maintenance are left out.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<SILENCES_MAX, _, _>"
+    )]
+    pub silences: Vec<Silence>,
+    /// The problems that nodes report about themselves.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<GROUPS_MAX, _, _>"
+    )]
+    pub problems: Vec<NodeGroup<Problem>>,
+    /// The unreachable nodes that automatic removal has left alone, as of its latest check.
+    #[serde(
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<GROUPS_MAX, _, _>"
+    )]
+    pub holds: Vec<NodeGroup<Hold>>,
+    /// The newest epoch in effect on any node, as an ordinal.
+    pub epoch: u64,
+    /// The longest repair lag of any node, in milliseconds.
+    pub repair_lag_ms: u64,
+    /// The recent rate of streaming to all nodes, in bytes per second.
+    pub copied_bytes_per_second: u64,
+}
+
+/// The totals of the nodes of one zone that answered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ZoneSummary {
+    /// The region.
+    pub region: String,
+    /// The zone.
+    pub zone: String,
+    /// The sum of their capacities.
+    pub capacity: u64,
+    /// The size of their data on disk, in bytes.
+    pub stored_bytes: u64,
+    /// The bytes that their disks can take before they count as filling up. Nodes that are being
+    /// decommissioned add nothing.
+    pub spare_bytes: u64,
+}
+
+/// A node's report that it misses the heartbeats of a neighbor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(NodeId, NodeId, u64)", into = "(NodeId, NodeId, u64)")]
+#[non_exhaustive]
+pub struct Silence {
+    /// The silent node.
+    pub node: NodeId,
+    /// The reporting neighbor.
+    pub by: NodeId,
+    /// The two have had no contact for at least this many milliseconds.
+    pub ms: u64,
+}
+
+impl From<(NodeId, NodeId, u64)> for Silence {
+    fn from((node, by, ms): (NodeId, NodeId, u64)) -> Self {
+        Self { node, by, ms }
+    }
+}
+
+impl From<Silence> for (NodeId, NodeId, u64) {
+    fn from(Silence { node, by, ms }: Silence) -> Self {
+        (node, by, ms)
+    }
+}
+
+/// The nodes that are in one condition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound(deserialize = "K: Deserialize<'de>"))]
+#[non_exhaustive]
+pub struct NodeGroup<K> {
+    /// The condition.
+    pub kind: K,
+    /// The number of nodes.
+    pub count: u64,
+    /// Up to 64 of them, sorted by id.
+    #[serde(deserialize_with = "bounded::list::<NAMED_MAX, _, _>")]
+    pub nodes: Vec<NodeId>,
+}
+
+named! {
+    /// A problem that a node reports about itself.
+    #[non_exhaustive]
+    pub enum Problem {
+        /// Its disk is full.
+        DiskFull = "disk_full",
+        /// Its disk is filling up.
+        DiskFilling = "disk_filling",
+        /// Its clock disagrees with its peers' clocks.
+        ClockSkew = "clock_skew",
+        /// Its storage engine delays or has stopped writes.
+        WriteStall = "write_stall",
+        /// A flush or compaction has failed.
+        StorageErrors = "storage_errors",
+        /// It is starting or shutting down.
+        NotReady = "not_ready",
+        /// It is recovering ranges after a crash.
+        Recovering = "recovering",
+        /// Its repair lag behind a peer is unusually long.
+        RepairLag = "repair_lag",
+        /// Corrupt data, here or on a source, blocks a move to it.
+        MoveBlocked = "move_blocked",
+        /// A problem that this version does not recognize.
+        Other = "other",
+    }
+    else Other
+}
+
+impl SurveyRequest {
+    /// Decodes a request.
+    ///
+    /// # Errors
+    /// If it is malformed or exceeds a limit.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
+        let request: Self = codec::decode(bytes)?;
+        if let Topic::Copies(list) = &request.topic {
+            codec::no_more("nodes", list.nodes.len(), MEMBERS_MAX)?;
+        }
+        Ok(request)
+    }
+}
+
+impl SurveyReply {
+    /// Decodes a reply.
+    ///
+    /// # Errors
+    /// If it is malformed or exceeds a limit.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
+        let reply: Self = codec::decode(bytes)?;
+        reply.summary.check()?;
+        codec::no_more("nodes", reply.copies.len(), MEMBERS_MAX)?;
+        let longest = reply.copies.iter().map(|one| one.copies.over.len()).max();
+        codec::no_more("copies", longest.unwrap_or(0), JOINT_MAX)?;
+        Ok(reply)
+    }
+
+    /// Adds the reply of other nodes.
+    pub fn merge(&mut self, other: Self) {
+        self.summary.merge(other.summary);
+        self.copies.extend(other.copies);
+    }
+}
+
+impl ClusterSummary {
+    /// Decodes a summary.
+    ///
+    /// # Errors
+    /// If it is malformed or exceeds a limit.
+    #[doc(hidden)]
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
+        let summary: Self = codec::decode(bytes)?;
+        summary.check()?;
+        Ok(summary)
+    }
+
+    /// Whether a node did not answer.
+    pub fn is_unreachable(&self, node: NodeId) -> bool {
+        self.unreachable.binary_search(&node).is_ok()
+    }
+
+    /// The neighbors' reports about a node.
+    pub fn silences_of(&self, node: NodeId) -> &[Silence] {
+        let from = self.silences.partition_point(|one| one.node < node);
+        let rest = &self.silences[from..];
+        &rest[..rest.partition_point(|one| one.node == node)]
+    }
+
+    /// The result does not depend on the order in which summaries are merged.
+    fn merge(&mut self, other: Self) {
+        merge_sorted(&mut self.unreachable, other.unreachable, MEMBERS_MAX);
+        merge_sorted(&mut self.silences, other.silences, SILENCES_MAX);
+        merge_groups(&mut self.problems, other.problems);
+        merge_groups(&mut self.holds, other.holds);
+        self.epoch = self.epoch.max(other.epoch);
+        self.repair_lag_ms = self.repair_lag_ms.max(other.repair_lag_ms);
+        add(
+            &mut self.copied_bytes_per_second,
+            other.copied_bytes_per_second,
+        );
+        self.zones.extend(other.zones);
+        self.zones.sort_by(|a, b| a.name().cmp(&b.name()));
+        self.zones.dedup_by(|zone, kept| {
+            let is_same = zone.name() == kept.name();
+            if is_same {
+                add(&mut kept.capacity, zone.capacity);
+                add(&mut kept.stored_bytes, zone.stored_bytes);
+                add(&mut kept.spare_bytes, zone.spare_bytes);
+            }
+            is_same
+        });
+        self.zones.truncate(ZONES_MAX);
+    }
+
+    fn check(&self) -> Result<(), DecodeError> {
+        codec::no_more("nodes", self.unreachable.len(), MEMBERS_MAX)?;
+        codec::no_more("zones", self.zones.len(), ZONES_MAX)?;
+        codec::no_more("silences", self.silences.len(), SILENCES_MAX)?;
+        let names = self.zones.iter().flat_map(|one| [&one.region, &one.zone]);
+        let longest = names.map(String::len).max().unwrap_or(0);
+        codec::limit("bytes in a name", longest, NAME_BYTES_MAX)?;
+        check_groups(&self.problems)?;
+        check_groups(&self.holds)
+    }
+}
+
+impl ZoneSummary {
+    fn name(&self) -> (&str, &str) {
+        (&self.region, &self.zone)
+    }
+}
+
+impl<K: Copy + Ord> NodeGroup<K> {
+    /// Groups nodes by their condition.
+    #[doc(hidden)]
+    pub fn all(nodes: impl IntoIterator<Item = (NodeId, K)>) -> Vec<Self> {
+        let single = |(node, kind)| Self {
+            kind,
+            count: 1,
+            nodes: vec![node],
+        };
+        let mut groups = Vec::new();
+        merge_groups(&mut groups, nodes.into_iter().map(single).collect());
+        groups
+    }
+}
+
+fn add(sum: &mut u64, more: u64) {
+    *sum = sum.saturating_add(more);
+}
+
+fn merge_sorted<T: Ord>(list: &mut Vec<T>, more: Vec<T>, most: usize) {
+    list.extend(more);
+    list.sort();
+    list.dedup();
+    list.truncate(most);
+}
+
+fn merge_groups<K: Copy + Ord>(groups: &mut Vec<NodeGroup<K>>, more: Vec<NodeGroup<K>>) {
+    groups.extend(more);
+    groups.sort_by_key(|group| group.kind);
+    groups.dedup_by(|group, kept| {
+        if group.kind == kept.kind {
+            add(&mut kept.count, group.count);
+            merge_sorted(&mut kept.nodes, std::mem::take(&mut group.nodes), NAMED_MAX);
+        }
+        group.kind == kept.kind
+    });
+}
+
+fn check_groups<K>(groups: &[NodeGroup<K>]) -> Result<(), DecodeError> {
+    codec::no_more("groups", groups.len(), GROUPS_MAX)?;
+    let longest = groups.iter().map(|group| group.nodes.len()).max();
+    codec::no_more("nodes", longest.unwrap_or(0), NAMED_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reply_of(id: u64) -> SurveyReply {
+        let zone = ZoneSummary {
+            zone: format!("z{}", id % 3),
+            capacity: 1,
+            stored_bytes: id,
+            ..ZoneSummary::default()
+        };
+        let silence = |n: u64| Silence::from((NodeId(1_000 + n), NodeId(id), 5));
+        let summary = ClusterSummary {
+            zones: vec![zone],
+            silences: (0..200).map(silence).collect(),
+            problems: NodeGroup::all([(NodeId(id), Problem::DiskFull)]),
+            epoch: id,
+            ..ClusterSummary::default()
+        };
+        SurveyReply {
+            summary,
+            copies: Vec::new(),
+        }
+    }
+
+    fn merged(ids: impl Iterator<Item = u64>) -> SurveyReply {
+        let mut all = SurveyReply::default();
+        ids.for_each(|id| all.merge(reply_of(id)));
+        all
+    }
+
+    #[test]
+    fn a_summary_stays_within_its_limits_in_any_order_of_merges() {
+        let all = merged(1..=99);
+        let mut halves = merged((50..=99).rev());
+        halves.merge(merged(1..50));
+        assert_eq!(all, halves);
+        assert_eq!(SurveyReply::decode(&codec::encode(&all)), Ok(halves));
+
+        let summary = all.summary;
+        assert_eq!((summary.zones.len(), summary.epoch), (3, 99));
+        assert_eq!(summary.zones[0].capacity, 33);
+        assert_eq!(
+            summary.zones[0].stored_bytes,
+            (3..=99).step_by(3).sum::<u64>()
+        );
+        let full = &summary.problems[0];
+        assert_eq!((full.count, full.nodes.len()), (99, NAMED_MAX));
+        assert_eq!(summary.silences.len(), SILENCES_MAX);
+        assert_eq!(summary.silences_of(NodeId(1_000)).len(), 99);
+        assert_eq!(summary.silences_of(NodeId(1_199)), []);
+    }
+}

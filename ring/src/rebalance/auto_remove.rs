@@ -1,0 +1,242 @@
+//! Decides which dead nodes to decommission without an operator.
+//!
+//! The controller surveys the cluster at intervals. It removes a node if all of these hold:
+//!
+//! 1. The survey did not reach the node, and the node is not in maintenance.
+//! 2. Every neighbor that answered has had no contact with it for the configured delay. There are
+//!    at least three of them, in at least two zones.
+//! 3. For the same time, no survey has found an outage: a whole zone, or more than the configured
+//!    share of the nodes, unreachable. Nodes that return late from an outage are therefore kept.
+//! 4. The rest of its region has enough zones and enough disk space.
+//!
+//! All durations come from monotonic clocks, and the shortest one counts, so one correct clock
+//! among the neighbors prevents an early removal.
+//!
+//! A removal is an ordinary decommission. It never marks a node as lost, so a partition with too
+//! few surviving replicas still waits for the node or for an operator.
+
+use super::reconcile::list_length;
+use crate::peers::overlay::Overlay;
+use crate::peers::survey;
+use annulet_protocol::auto_remove::{Hold, REMOVALS_MAX};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::survey::ClusterSummary;
+use annulet_protocol::view::{Member, MemberState, View};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The fewest neighbors that must confirm a silence, and the fewest zones that they must span.
+const WITNESSES_MIN: usize = 3;
+const WITNESS_ZONES_MIN: usize = 2;
+
+/// The controller's state between surveys. A node that becomes the controller starts a new one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AutoRemover {
+    /// The first and the last survey of an unbroken series without an outage.
+    calm_ms: Option<(u64, u64)>,
+}
+
+/// What follows from one survey.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    /// The nodes to decommission, each with the length of its silence in milliseconds.
+    pub removed: Vec<(NodeId, u64)>,
+    /// The other unreachable nodes that are not being decommissioned yet.
+    pub held: Vec<(NodeId, Hold)>,
+    /// More nodes are due than fit into one epoch, so the next survey should follow at once.
+    pub has_more: bool,
+}
+
+/// The pause between two surveys for this delay, in milliseconds.
+pub fn interval_ms(after_ms: u64) -> u64 {
+    (after_ms / 10).clamp(1_000, 60_000)
+}
+
+impl AutoRemover {
+    /// Takes a summary of the whole cluster. `now_ms` is a monotonic time.
+    pub fn decide(
+        &mut self,
+        view: &View,
+        overlay: &Overlay,
+        summary: &ClusterSummary,
+        now_ms: u64,
+    ) -> Decision {
+        let (settings, mut decision) = (view.auto_remove(), Decision::default());
+        let Some(after_ms) = settings.after_ms else {
+            self.calm_ms = None;
+            return decision;
+        };
+        let mut zones = Zones::of(view, summary);
+        let silent = summary.unreachable.iter();
+        let silent: Vec<_> = silent.filter_map(|node| view.member(*node)).collect();
+        let allowed = view.members.len() * usize::from(settings.unreachable_percent_max);
+        let outage =
+            (zones.any_is_unreachable().then_some(Hold::ZoneUnreachable))
+                .or((silent.len() * 100 > allowed).then_some(Hold::TooManyUnreachable));
+        let is_calm = self.calm_for_ms(outage.is_some(), after_ms, now_ms) >= after_ms;
+        for member in silent.into_iter().filter(|member| !member.state.is_to_go()) {
+            let verdict = match outage {
+                _ if settings.is_in_maintenance(member.id) => Err(Hold::Maintenance),
+                Some(outage) => Err(outage),
+                None => silent_ms(view, overlay, summary, member.id),
+            };
+            match verdict {
+                Err(hold) => decision.held.push((member.id, hold)),
+                Ok(ms) if ms < after_ms => decision.held.push((member.id, Hold::Waiting)),
+                Ok(_) if !is_calm => decision.held.push((member.id, Hold::Settling)),
+                Ok(_) if decision.removed.len() == REMOVALS_MAX => decision.has_more = true,
+                Ok(ms) => match zones.reserve(member) {
+                    Ok(()) => decision.removed.push((member.id, ms)),
+                    Err(hold) => decision.held.push((member.id, hold)),
+                },
+            }
+        }
+        decision
+    }
+
+    /// For how long the surveys have found no outage. A gap between them breaks the series.
+    fn calm_for_ms(&mut self, is_outage: bool, after_ms: u64, now_ms: u64) -> u64 {
+        let gap_ms_max = interval_ms(after_ms) + 2 * survey::BUDGET_MS;
+        let unbroken = |(_, last_ms): &(u64, u64)| now_ms.abs_diff(*last_ms) <= gap_ms_max;
+        let series = self.calm_ms.filter(unbroken);
+        let first_ms = series.map_or(now_ms, |(first_ms, _)| first_ms);
+        self.calm_ms = (!is_outage).then_some((first_ms, now_ms));
+        now_ms.saturating_sub(first_ms)
+    }
+}
+
+/// Whether a node's silence is worth reporting. Reports about the others could fill a summary.
+pub fn is_removable(view: &View, node: NodeId) -> bool {
+    let stays = view.member(node).is_some_and(|one| !one.state.is_to_go());
+    stays && !view.auto_remove().is_in_maintenance(node)
+}
+
+/// Why the zones of a view would keep automatic removal from acting, if they would.
+pub fn obstacle(view: &View) -> Option<String> {
+    let summary = ClusterSummary::default();
+    let zones = Zones::of(view, &summary);
+    let replicas = zones.replicas;
+    zones.regions.iter().find_map(|(region, zones)| {
+        let place = match *region {
+            "" => String::from("the cluster"),
+            region => format!("region `{region}`"),
+        };
+        if zones.len() < replicas.max(WITNESS_ZONES_MIN) {
+            let needed = replicas.max(WITNESS_ZONES_MIN);
+            return Some(format!(
+                "{place} has fewer than {needed} zones, so its nodes are not removed"
+            ));
+        }
+        let (zone, _) = zones.iter().find(|(_, zone)| zone.active == 1)?;
+        Some(format!(
+            "zone `{zone}` of {place} has only one node, and no node is removed while a whole zone \
+             is unreachable"
+        ))
+    })
+}
+
+/// For how long no reachable neighbor has had contact with a node, in milliseconds.
+fn silent_ms(
+    view: &View,
+    overlay: &Overlay,
+    summary: &ClusterSummary,
+    node: NodeId,
+) -> Result<u64, Hold> {
+    let mut witnesses = overlay.neighbors(node);
+    witnesses.retain(|neighbor| !summary.is_unreachable(*neighbor));
+    let members = witnesses.iter().filter_map(|node| view.member(*node));
+    let zones: BTreeSet<_> = members.map(|one| (&one.region, &one.zone)).collect();
+    if witnesses.len() < WITNESSES_MIN || zones.len() < WITNESS_ZONES_MIN {
+        return Err(Hold::Unconfirmed);
+    }
+    let reports = summary.silences_of(node);
+    let reported_ms = |witness: &NodeId| {
+        let report = reports.iter().find(|report| report.by == *witness);
+        report.map_or(0, |report| report.ms)
+    };
+    Ok(witnesses.iter().map(reported_ms).min().unwrap_or(0))
+}
+
+/// The zones that have active nodes, by region and name.
+struct Zones<'a> {
+    regions: BTreeMap<&'a str, BTreeMap<&'a str, Zone>>,
+    replicas: usize,
+    /// The capacity that is being decommissioned, by region and zone.
+    leaving: BTreeMap<(&'a str, &'a str), u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Zone {
+    active: usize,
+    reachable: usize,
+    /// The totals of the nodes that answered.
+    capacity: u128,
+    stored_bytes: u128,
+    spare_bytes: u128,
+}
+
+impl<'a> Zones<'a> {
+    fn of(view: &'a View, summary: &ClusterSummary) -> Self {
+        let mut zones = Self {
+            regions: BTreeMap::new(),
+            replicas: list_length(view),
+            leaving: BTreeMap::new(),
+        };
+        for member in &view.members {
+            if member.state == MemberState::Active {
+                let region = zones.regions.entry(&member.region).or_default();
+                let zone = region.entry(&member.zone).or_default();
+                zone.active += 1;
+                zone.reachable += usize::from(!summary.is_unreachable(member.id));
+            } else if member.state.is_to_go() {
+                zones.add_leaving(member);
+            }
+        }
+        for totals in &summary.zones {
+            let region = zones.regions.get_mut(totals.region.as_str());
+            if let Some(zone) = region.and_then(|region| region.get_mut(totals.zone.as_str())) {
+                zone.capacity = totals.capacity.into();
+                zone.stored_bytes = totals.stored_bytes.into();
+                zone.spare_bytes = totals.spare_bytes.into();
+            }
+        }
+        zones
+    }
+
+    fn any_is_unreachable(&self) -> bool {
+        let mut zones = self.regions.values().flat_map(BTreeMap::values);
+        zones.any(|zone| zone.reachable == 0)
+    }
+
+    fn add_leaving(&mut self, member: &'a Member) {
+        let leaving = self.leaving.entry((&member.region, &member.zone));
+        *leaving.or_default() += u64::from(member.capacity);
+    }
+
+    /// Checks that the other nodes can take a member's data, besides that of the nodes that are
+    /// leaving already, and counts the member among those.
+    fn reserve(&mut self, member: &'a Member) -> Result<(), Hold> {
+        let region = self.regions.get(member.region.as_str());
+        let region = region.filter(|zones| zones.len() >= self.replicas);
+        let region = region.ok_or(Hold::TooFewZones)?;
+        // With no more zones than replicas, the data can only move within its zone.
+        let takes_part = |zone: &str| region.len() > self.replicas || zone == member.zone;
+        let sum = |total: fn(&Zone) -> u128| -> u128 {
+            let zones = region.iter().filter(|(name, _)| takes_part(name));
+            zones.map(|(_, zone)| total(zone)).sum()
+        };
+        let leaving = self.leaving.iter();
+        let leaving = leaving.filter(|((of, zone), _)| *of == member.region && takes_part(zone));
+        let moving = leaving.map(|(_, capacity)| *capacity).sum::<u64>();
+        let moving = u128::from(moving + u64::from(member.capacity));
+        // A dead node is taken to hold as much per unit of capacity as the nodes that answered.
+        let needed = (sum(|zone| zone.stored_bytes) * moving).checked_div(sum(|z| z.capacity));
+        if needed.is_none_or(|needed| needed >= sum(|zone| zone.spare_bytes)) {
+            return Err(Hold::NoSpace);
+        }
+        self.add_leaving(member);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,174 @@
+//! Runs this node's part in a survey. `annulet_ring::peers::survey` divides the work.
+
+use super::link::Reuse;
+use crate::http::State;
+use crate::{background, clock, metadata};
+use annulet_protocol::codec;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::DiskState;
+use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, Copies};
+use annulet_protocol::repair::status::RepairLag;
+use annulet_protocol::survey::{
+    ClusterSummary, NodeCopies, NodeGroup, NodeList, Problem, REPLY_BYTES_MAX, SurveyReply,
+    SurveyRequest, Topic, ZoneSummary,
+};
+use annulet_ring::peers::survey::{BUDGET_MS, Request, Survey, is_asked, whole_cluster};
+use annulet_ring::rebalance::auto_remove::is_removable;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+const PATH: &str = "/v1/peer/survey";
+/// The time that this node's own answer may take. It reads from the store.
+const OWN_ANSWER: Duration = Duration::from_secs(2);
+/// For this long, clients get the same summary again.
+const FRESH: Duration = Duration::from_millis(500);
+
+/// The latest summary for clients, encoded. It stays locked during a survey, so that concurrent
+/// callers share one.
+#[derive(Debug, Default)]
+pub(crate) struct Latest(Mutex<Option<(Instant, bytes::Bytes)>>);
+
+/// An encoded summary of the whole cluster, for a client.
+pub(crate) async fn shared_summary(state: &Arc<State>) -> bytes::Bytes {
+    let mut latest = state.peers.summary.0.lock().await;
+    if let Some((_, encoded)) = latest.as_ref().filter(|(at, _)| clock::since(*at) < FRESH) {
+        return encoded.clone();
+    }
+    let encoded = bytes::Bytes::from(codec::encode(&summary(state).await));
+    *latest = Some((clock::now(), encoded.clone()));
+    encoded
+}
+
+/// Surveys the whole cluster.
+pub(crate) async fn summary(state: &Arc<State>) -> ClusterSummary {
+    run(state, whole_cluster(), BUDGET_MS).await.summary
+}
+
+/// The streaming progress of these nodes, as far as they answer.
+pub(crate) async fn copies(state: &Arc<State>, nodes: Vec<NodeId>) -> Vec<(NodeId, ChainAnswer)> {
+    let reply = run(state, Topic::Copies(NodeList { nodes }), BUDGET_MS).await;
+    let answer = |one: NodeCopies| (one.node, ChainAnswer::Copied(one.copies));
+    reply.copies.into_iter().map(answer).collect()
+}
+
+/// Answers for this node and for the other nodes of a topic.
+pub(crate) async fn run(state: &Arc<State>, topic: Topic, budget_ms: u64) -> SurveyReply {
+    let began = clock::now();
+    let members = state.view().members.clone();
+    let (mut survey, requests) = Survey::begin(state.node, members.ids(), topic.clone(), budget_ms);
+    let delegating = async {
+        let send = |request| send(state, request);
+        let mut sent: FuturesUnordered<_> = requests.into_iter().map(send).collect();
+        while let Some((request, reply)) = sent.next().await {
+            let elapsed_ms = clock::since(began).as_millis() as u64;
+            let more = survey.handle_reply(request, reply, elapsed_ms);
+            sent.extend(more.into_iter().map(send));
+        }
+    };
+    let ((), own) = tokio::join!(delegating, own_reply(state, &topic));
+    survey.finish(own)
+}
+
+async fn send(state: &State, request: Request) -> (Request, Option<SurveyReply>) {
+    let view = state.view();
+    let message = codec::encode(&SurveyRequest {
+        cluster: view.cluster,
+        to: request.to,
+        budget_ms: request.budget_ms as u32,
+        topic: request.topic.clone(),
+    });
+    let limits = (Duration::from_millis(request.timeout_ms), REPLY_BYTES_MAX);
+    let reuse = if request.is_delegated() {
+        Reuse::Never
+    } else {
+        Reuse::Brief
+    };
+    let links = &state.links;
+    let body = links.post(&view, request.to, (PATH, message), limits, reuse);
+    let reply = body.await.and_then(|body| {
+        let decoded = SurveyReply::decode(&body);
+        decoded.map_err(|error| error.to_string())
+    });
+    let peer = request.to;
+    let reply = reply.inspect_err(|why| tracing::debug!(%peer, %why, "a survey request failed"));
+    (request, reply.ok())
+}
+
+/// A node whose store does not answer counts as unreachable, as it does for heartbeats.
+async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
+    let (node, mut reply) = (state.node, SurveyReply::default());
+    if !is_asked(topic, node) {
+        return reply;
+    }
+    let answering = async {
+        if let Topic::Summary(_) = topic {
+            reply.summary = own_summary(state).await?;
+        } else if let ChainAnswer::Copied(copies) = own_copies(state).await? {
+            reply.copies.push(NodeCopies { node, copies });
+        }
+        Some(())
+    };
+    let answered = timeout(OWN_ANSWER, answering).await;
+    if answered != Ok(Some(())) || state.pipeline.is_stuck() {
+        reply.summary.unreachable.push(node);
+    }
+    reply
+}
+
+async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
+    // Until then, the store may be one that must not be used.
+    state
+        .epochs
+        .introduced(clock::now() + OWN_ANSWER)
+        .await
+        .then_some(())?;
+    let question = ChainQuestion::Copies(Copies {});
+    metadata::answer(state, question).await.ok()
+}
+
+async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
+    let status = background::status(state).await.ok()?;
+    let (report, health) = (status.report, status.health.unwrap_or_default());
+    let (view, repair) = (state.view(), state.upkeep.repair.report());
+    let mut summary = ClusterSummary::default();
+    summary.epoch = view.ordinal();
+    let Some(member) = view.member(state.node) else {
+        return Some(summary);
+    };
+    let mut zone = ZoneSummary::default();
+    (zone.region, zone.zone) = (member.region.clone(), member.zone.clone());
+    (zone.capacity, zone.stored_bytes) = (member.capacity.into(), report.stored_bytes);
+    if !member.state.is_to_go() {
+        zone.spare_bytes = state.pipeline.disk().spare_bytes();
+    }
+    summary.zones = vec![zone];
+    summary.silences = state.peers.heartbeats().silences();
+    summary.silences.retain(|one| is_removable(&view, one.node));
+    summary.holds = state.epochs.holds.groups();
+    summary.repair_lag_ms = repair.lags.iter().map(|lag| lag.lag_ms).max().unwrap_or(0);
+    summary.copied_bytes_per_second = report.copied_bytes_per_second;
+    let disk = state.pipeline.disk().state();
+    let is_stalled = health.writes_delayed || health.writes_stopped;
+    let has_errors = health.background_errors > 0 || health.reclaim_suspended;
+    let is_ready = state.epochs.has_begun() && !state.stopping.load(Ordering::Acquire);
+    let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
+    let checks = [
+        (Problem::DiskFull, disk == DiskState::Full),
+        (Problem::DiskFilling, disk == DiskState::Filling),
+        (Problem::ClockSkew, !state.pipeline.trusts_clock()),
+        (Problem::WriteStall, is_stalled),
+        (Problem::StorageErrors, has_errors),
+        (Problem::NotReady, !is_ready),
+        (Problem::Recovering, repair.recovering_ranges > 0),
+        (Problem::RepairLag, is_lagging),
+        (Problem::MoveBlocked, !report.damaged.is_empty()),
+    ];
+    let found = checks.into_iter().filter(|(_, is_found)| *is_found);
+    summary.problems = NodeGroup::all(found.map(|(problem, _)| (state.node, problem)));
+    Some(summary)
+}

@@ -1,0 +1,85 @@
+//! Automatic removal of dead nodes, as an operator uses it.
+
+use annulet::Level;
+use annulet::admin::{MemberState, NodeId};
+use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within};
+use annulet_tests::cluster::{Cluster, Options, Place, binary};
+use serde_json::Value;
+use std::process::Command;
+
+const NODES: usize = 9;
+
+/// Runs the CLI with the admin profile, and returns its output.
+fn cli(cluster: &Cluster, line: &str) -> String {
+    let profile = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&profile).unwrap();
+    let mut command = Command::new(binary());
+    let output = command.arg("--profile").arg(profile).args(line.split(' '));
+    let output = output.output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn logged(cluster: &Cluster, text: &str) -> usize {
+    (0..NODES)
+        .map(|node| cluster.log(node).matches(text).count())
+        .sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_down() {
+    let place = |index| Place {
+        zone: format!("z{}", index % 3),
+        ..Place::default()
+    };
+    let options = Options {
+        places: (0..NODES).map(place).collect(),
+        limits: "hello_ms = 300".into(),
+        ..Options::default()
+    };
+    let mut cluster = Cluster::start_with(options).await;
+    let client = cluster.client().await;
+    let bucket = client.bucket("default");
+    let keys: Vec<_> = (0..200).map(|n| n.to_string()).collect();
+    for key in &keys {
+        bucket.put(key, key.clone()).await.unwrap();
+    }
+    assert!(!cli(&cluster, "cluster status").contains("auto-remove"));
+    cli(&cluster, "bucket delete single --yes");
+    let set = "cluster set --auto-remove-after 10s --auto-remove-max-unreachable 20";
+    assert!(cli(&cluster, set).starts_with("auto-remove: after 10s, unless more than 20 %"));
+    // The first node is the controller.
+    let (dead, exempt) = (cluster.address(0), cluster.address(6));
+    cli(&cluster, &format!("node maintenance {exempt} on"));
+    cluster.kill(0);
+    cluster.kill(6);
+
+    let refusal = format!("auto-remove: REFUSED for {dead}: too large a share of the nodes");
+    let shows = |cluster: &Cluster, text: &str| cli(cluster, "cluster status").contains(text);
+    until("the refusal shows", async || shows(&cluster, &refusal)).await;
+    assert!(logged(&cluster, "refusing to remove unreachable nodes") > 0);
+
+    cli(&cluster, "cluster set --auto-remove-max-unreachable 25");
+    let decision = format!("auto-remove: decommissioned {dead} at ");
+    let is_shown = async || {
+        let view = client.newest_view().await.unwrap();
+        !view.auto_remove().removals.is_empty() && shows(&cluster, &decision)
+    };
+    until_within(MOVES, "the decision shows", is_shown).await;
+    let status: Value = serde_json::from_str(&cli(&cluster, "--json cluster status")).unwrap();
+    let hold = &status["auto_remove"]["holds"][0];
+    assert_eq!(hold["reason"], "maintenance", "{status}");
+    assert_eq!(hold["nodes"][0]["address"], *exempt);
+
+    cluster.restart(6).await;
+    let has_left = async || client.newest_view().await.unwrap().members.len() == NODES - 1;
+    until_within(MOVES, "the dead node has left", has_left).await;
+    assert_eq!(logged(&cluster, "decommissioning a dead node"), 1);
+    let view = client.view();
+    assert_eq!(view.member(NodeId(1)), None);
+    assert_eq!(view.member(NodeId(7)).unwrap().state, MemberState::Active);
+    for key in keys {
+        let entry = bucket.get_with(&key, &read_at(Level::All)).await.unwrap();
+        assert_eq!(entry.unwrap().value, key);
+    }
+}
