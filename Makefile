@@ -106,9 +106,11 @@ release-bindings: setup rocksdb
 	scripts/swift.sh install release
 	SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build
 
-.PHONY: scale
-scale: ## What the planner does with up to 50,000 servers
-	cargo bench -p annulet-ring --bench scale
+.PHONY: scale scale-processes
+scale: ## The planner and the simulated control plane with up to 50,000 servers
+	cargo bench -p annulet-ring -p annulet-simulator --bench scale --bench control
+scale-processes: built ## 100 server processes lose ten, heal and restart; at most 30 min and 10 GiB
+	$(STAGE) $@ $(BUILT)/annulet-hundred
 
 .PHONY: bench-setup
 bench-setup: ## Install the stores the benchmark compares with

@@ -4,6 +4,7 @@
 //!
 //! # Layout
 //! - [`sim`]: simulates whole clusters, with the real coordinators and replica rules
+//! - [`control`]: simulates heartbeats, gossip, surveys and automatic removal, at any size
 //! - [`rounds`]: simulates clients that contend for one key of a strong bucket
 //! - [`recoveries`]: simulates forced reconfigurations of the metadata log
 //! - [`ring_model`]: model of one key during a rebalance
@@ -16,6 +17,7 @@
 //! - `mixed`, `origins`: the hasher and the trace reconstruction that the models share
 
 pub mod ballot_floor_model;
+pub mod control;
 pub mod floor_model;
 pub mod metadata_model;
 mod mixed;
