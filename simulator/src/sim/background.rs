@@ -416,6 +416,13 @@ impl World {
         self.coverage.hit("upkeep", name);
     }
 
+    /// The number of undelivered hints on all servers.
+    pub(crate) fn waiting_hints(&self) -> u64 {
+        let tally = |at: &Server| Tally::of(&at.store).expect("notes are never damaged here");
+        let tallies = self.servers.iter().map(tally);
+        tallies.flat_map(|tally| tally.waiting.into_values()).sum()
+    }
+
     /// In the end nothing waits for a server that is there.
     pub(crate) fn check_hints(&mut self) {
         // A record that is damaged and that too few others have is not written over.

@@ -80,6 +80,7 @@ impl World {
         let client = self.clients.len();
         let born = self.new_client(client, 0, &view);
         self.clients.push(born);
+        self.hints_at_read = self.waiting_hints();
         self.check_spread();
         for bucket in &view.buckets {
             for key in 0..self.scenario.keys {

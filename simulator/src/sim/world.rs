@@ -208,6 +208,8 @@ pub(crate) struct World {
     /// When that began, by the true clock.
     pub(crate) quiet_ms: u64,
     pub(crate) settling: Settling,
+    /// How many hints were undelivered when the final reads began.
+    pub(crate) hints_at_read: u64,
     pub(crate) over: bool,
     pub(crate) oracle: Oracle,
     pub(crate) coverage: Coverage,
@@ -263,6 +265,7 @@ impl World {
             quiet: false,
             quiet_ms: 0,
             settling: Settling::default(),
+            hints_at_read: 0,
             over: false,
             oracle: Oracle::default(),
             coverage: Coverage::default(),
@@ -386,6 +389,8 @@ impl World {
             Event::Probes => self.send_probe(),
             Event::Quiet => self.become_quiet(),
             Event::ReadEverything => self.read_everything(),
+            // A hint that arrives after read repair reaches one replica only.
+            Event::Compare if self.waiting_hints() < self.hints_at_read => self.read_everything(),
             Event::Compare => {
                 self.compare();
                 self.over = !self.lose_keepers();
