@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -59,12 +60,30 @@ impl Bench {
     }
 
     /// Runs a pass after writes, and one on the quiet store. Gives the bytes in use.
+    #[expect(clippy::disallowed_methods, reason = "it polls with a bound")]
     fn reclaim(&self) -> u64 {
-        for _ in 0..2 {
+        let pass = || {
             let outcome = self.store.reclaim(Urgency::Routine, &|| u64::MAX);
             assert_eq!(outcome, Ok(Reclaimed::Done));
+        };
+        pass();
+        // RocksDB's own threads may still be writing or deleting files.
+        for _ in 0..1_000 {
+            pass();
+            if self.has_only_live_files() {
+                return self.store.disk_bytes();
+            }
+            std::thread::sleep(Duration::from_millis(10));
         }
-        self.store.disk_bytes()
+        panic!("obsolete files remain among {:?}", self.files(""));
+    }
+
+    fn has_only_live_files(&self) -> bool {
+        let names = self.files(".sst").into_iter().chain(self.files(".blob"));
+        let files = names.filter_map(|name| self.folder.path().join(name).metadata().ok());
+        let bytes: u64 = files.map(|file| file.len()).sum();
+        let usage = self.store.usage();
+        bytes == usage.tables + usage.blobs
     }
 
     fn count(&self, family: Family, numbers: Range<u64>) -> usize {
@@ -140,6 +159,31 @@ fn deleted_hints_and_notes_give_their_space_back() {
         bench.delete(family, 0..count);
         let left = bench.reclaim();
         assert!(left < MIB, "{family:?}, {bytes}: {left}");
+    }
+}
+
+#[test]
+fn files_that_were_being_read_when_their_compaction_ended_are_deleted() {
+    let bench = Bench::new();
+    let keys: Vec<_> = (0..2_000).cycle().take(20_000).map(key).collect();
+    for _ in 0..10 {
+        bench.put(Family::Notes, 0..2_000, 1_000);
+        bench.store.settle().unwrap();
+        let done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    while !done.load(Ordering::Relaxed) {
+                        bench.store.read(Family::Notes, &keys);
+                    }
+                });
+            }
+            let outcome = bench.store.reclaim(Urgency::Requested, &|| u64::MAX);
+            done.store(true, Ordering::Relaxed);
+            assert_eq!(outcome, Ok(Reclaimed::Done));
+        });
+        let left = bench.reclaim();
+        assert!(left < 3 * MIB, "{left}");
     }
 }
 

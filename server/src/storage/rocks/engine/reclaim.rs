@@ -132,12 +132,27 @@ pub(super) fn marker(store: &RocksStore) -> PathBuf {
     store.db.path().join("RECLAIM_SUSPENDED")
 }
 
+impl RocksStore {
+    /// If a read still uses the inputs of a compaction when that ends, RocksDB keeps them until its
+    /// next background job, which may never come on an idle node or a full disk.
+    fn delete_obsolete_files(&self) -> Result<(), rocksdb::Error> {
+        if self.number(Family::Records, OBSOLETE_SST_FILES_SIZE) == 0 {
+            return Ok(());
+        }
+        // Enabling deletions also performs the pending ones, including those of blob files.
+        self.db.disable_file_deletions()?;
+        self.db.enable_file_deletions()
+    }
+}
+
 impl Pass<'_> {
-    /// Checks that `bytes` are free, and gives the free space.
+    /// Checks that `bytes` are free once obsolete files are deleted, and gives the free space.
     pub(super) fn need(&self, bytes: u64) -> Result<u64, Halt> {
         if self.store.space.is_cancelled() {
             return Err(Halt::Cancelled);
         }
+        let deleted = self.store.delete_obsolete_files();
+        deleted.map_err(|error| Halt::Failed(failed(error)))?;
         let room = (self.room)();
         if room < bytes {
             Err(Halt::NeedsRoom(bytes))
@@ -298,6 +313,8 @@ impl Pass<'_> {
     }
 }
 
+/// It covers all column families. The crate has no constant for it.
+const OBSOLETE_SST_FILES_SIZE: &str = "rocksdb.obsolete-sst-files-size";
 const SUSPENDED: &str = "an earlier compaction met corrupt data; replace this node, or run \
                          `annulet node compact` once the data has been repaired";
 /// The share of garbage that is worth a compaction: under load, on a quiet node, on a full disk.
