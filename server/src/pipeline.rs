@@ -13,7 +13,7 @@
 //! # Layout
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
 //! - `readers`: the threads that read, and what is read without them
-//! - `prefetch`: reads the records of uncached keys before their writes are queued
+//! - `prefetch`: reads a request's uncached records in parallel
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
 //! - `ranges`: purge marks and fingerprints
 //! - `delay`: what is refused since it would be done too late
@@ -223,8 +223,8 @@ impl Pipeline {
         }
         self.shared.confirm(epoch, &split.spreads);
         let mutations = std::mem::take(&mut split.mutations);
-        if self.needs_prefetch(&mutations) {
-            Box::pin(self.prefetch(&mutations, deadline)).await?;
+        if let Some(keys) = self.cold_writes(&mutations) {
+            Box::pin(self.prefetch(&keys, deadline)).await?;
         }
         // The writers work while this task reads.
         let writing = self.submit(Writes {
@@ -504,7 +504,12 @@ impl Pipeline {
         let in_memory = self.warmth.try_memory(&self.shared, epoch, &asked);
         let found = match in_memory {
             Some(read) => Ok(Found { read, share: None }),
-            None => self.readers.ask(epoch, asked, deadline).await?,
+            None => {
+                if let Some(keys) = self.cold_reads(&asked) {
+                    Box::pin(self.prefetch(&keys, deadline)).await?;
+                }
+                self.readers.ask(epoch, asked, deadline).await?
+            }
         };
         self.rest(found).await
     }
@@ -675,6 +680,12 @@ impl<J> Queue<J> {
         sender
             .as_ref()
             .is_some_and(|sender| sender.try_send(job).is_ok())
+    }
+
+    /// Whether no job is waiting for a thread.
+    fn is_empty(&self) -> bool {
+        let sender = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        sender.as_ref().is_none_or(Sender::is_empty)
     }
 
     /// Lets the lane end after what is queued.

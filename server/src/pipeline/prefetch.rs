@@ -1,12 +1,11 @@
-//! Reads the records that a request is about to overwrite, on the reader pool.
+//! Reads the uncached records of a request into the cache, on all threads of the reader pool.
 //!
-//! A write needs the stored record. A shard would read uncached ones from disk one at a time, while
-//! all other writes of the shard wait. The pool reads them in parallel, into the cache.
+//! One thread answers the reads of a request, and one shard decides the writes of a key, for which
+//! it needs the stored record. Either would read from disk one record at a time.
 
 use super::readers::Asked;
 use super::{Failed, Pipeline};
 use annulet_protocol::hash::storage_key;
-use annulet_protocol::view::View;
 use annulet_replica::rules::Mutation;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -19,37 +18,51 @@ const SAMPLED: usize = 2;
 const KEYS_PER_READER_MIN: usize = 8;
 
 impl Pipeline {
-    pub(super) fn needs_prefetch(&self, mutations: &[Mutation]) -> bool {
+    /// The storage keys to prefetch for these writes.
+    pub(super) fn cold_writes(&self, mutations: &[Mutation]) -> Option<Vec<Bytes>> {
         // A single write to an idle node has nothing to overlap with.
         let is_alone = mutations.len() == 1 && self.shards.queued().0 == 0;
         if mutations.is_empty() || is_alone {
-            return false;
+            return None;
         }
-        let served = self.shared.parts.current.load();
-        let mut sample = keys(&served.view, mutations).take(SAMPLED);
-        sample.any(|key| !self.engine().is_cached(&key))
+        self.if_cold(mutations.iter().filter_map(Mutation::record))
     }
 
-    /// A pool that is too busy refuses, and the shard then reads the records itself.
-    pub(super) async fn prefetch(
-        &self,
-        mutations: &[Mutation],
-        deadline: Instant,
-    ) -> Result<(), Failed> {
-        let served = self.shared.parts.current.load();
-        let keys: Vec<_> = keys(&served.view, mutations).collect();
+    /// The storage keys to prefetch for these reads.
+    pub(super) fn cold_reads(&self, asked: &Asked) -> Option<Vec<Bytes>> {
+        if asked.count() < 2 * KEYS_PER_READER_MIN || !self.readers.may_have_spare_threads() {
+            return None;
+        }
+        match asked {
+            Asked::Reads(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
+            Asked::Registers(reads) => self.if_cold(reads.iter().map(|r| (r.bucket, &r.key))),
+            Asked::Scans(_) | Asked::Copies(_) | Asked::Repairs(_) | Asked::Prefetch(_) => None,
+        }
+    }
+
+    /// A pool that is too busy refuses, and the records are then read when they are needed.
+    pub(super) async fn prefetch(&self, keys: &[Bytes], deadline: Instant) -> Result<(), Failed> {
+        let epoch = self.shared.parts.current.load().view.ordinal();
         let per_reader = keys.len().div_ceil(self.readers.threads);
         let chunks = keys.chunks(per_reader.max(KEYS_PER_READER_MIN));
         let ask = |keys: &[Bytes]| {
             let asked = Asked::Prefetch(keys.to_vec());
-            self.readers.ask(served.view.ordinal(), asked, deadline)
+            self.readers.ask(epoch, asked, deadline)
         };
         try_join_all(chunks.map(ask)).await.map(drop)
     }
-}
 
-/// The storage keys of the records that the mutations read.
-fn keys(view: &View, mutations: &[Mutation]) -> impl Iterator<Item = Bytes> {
-    let records = mutations.iter().filter_map(Mutation::record);
-    records.map(|(bucket, key)| storage_key(view.hash(bucket, key), bucket, key))
+    /// The storage keys of the records, each given as bucket and key, unless a sample is cached.
+    fn if_cold(
+        &self,
+        records: impl Iterator<Item = (u32, impl AsRef<[u8]>)> + Clone,
+    ) -> Option<Vec<Bytes>> {
+        let served = self.shared.parts.current.load();
+        let keys = records.map(|(bucket, key)| {
+            storage_key(served.view.hash(bucket, key.as_ref()), bucket, key.as_ref())
+        });
+        let mut sample = keys.clone().take(SAMPLED);
+        let is_cold = sample.any(|key| !self.engine().is_cached(&key));
+        is_cold.then(|| keys.collect())
+    }
 }

@@ -147,6 +147,11 @@ impl Readers {
         self.queued.used()
     }
 
+    /// Whether dividing a request can make it faster. While jobs wait, every thread is busy.
+    pub(super) fn may_have_spare_threads(&self) -> bool {
+        self.threads > 1 && self.jobs.is_empty()
+    }
+
     /// Lets the threads end after what is queued.
     pub(super) fn close(&self) {
         self.jobs.close();

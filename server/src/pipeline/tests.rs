@@ -76,6 +76,7 @@ struct Probe {
     syncs: AtomicUsize,
     syncing: Door,
     paging: Door,
+    reading: Door,
 }
 
 impl Probe {
@@ -100,6 +101,7 @@ impl Probe {
 impl Store for Probe {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
         self.reads.fetch_add(keys.len(), Ordering::SeqCst);
+        self.reading.pass();
         self.inner.read(family, keys)
     }
 
@@ -155,6 +157,7 @@ impl Drop for Bench {
         // A failed test must not leave a thread at a closed door.
         self.probe.release();
         self.probe.paging.hold(false);
+        self.probe.reading.hold(false);
     }
 }
 

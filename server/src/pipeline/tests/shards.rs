@@ -123,3 +123,24 @@ async fn uncached_records_are_read_by_the_pool_while_the_writer_is_busy() {
     assert_eq!(kinds(&first.await.unwrap().0), ["written"]);
     assert_eq!(kinds(&many.await.unwrap().0), ["written"; 12]);
 }
+
+#[tokio::test]
+async fn the_uncached_gets_of_one_request_are_read_by_several_threads_at_once() {
+    let limits = Limits {
+        reader_threads: 3,
+        ..one_shard()
+    };
+    let bench = Bench::with(limits, 1 << 30);
+    let puts = NAMES.map(|key| put(GROUP, key, 1, key.into()));
+    bench.ask(puts.into()).await.unwrap();
+    let keys = NAMES.into_iter().chain(["absent"; 12]);
+    let gets: Vec<_> = keys.map(|key| get(GROUP, key)).collect();
+    let cached = bench.ask(gets.clone()).await.unwrap();
+    bench.probe.cold.store(true, Ordering::SeqCst);
+    bench.probe.reading.hold(true);
+    let before = bench.probe.reading.state.lock().unwrap().0;
+    let uncached = bench.spawn(gets);
+    bench.probe.reading.begun(before + 3).await;
+    bench.probe.reading.hold(false);
+    assert_eq!(uncached.await.unwrap().0, cached);
+}
