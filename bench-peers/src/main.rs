@@ -18,7 +18,6 @@ mod load;
 mod pace;
 mod redis;
 mod workload;
-#[path = "../../cli/src/commands/bench/zipfian.rs"]
 mod zipfian;
 
 use crate::args::{Args, Peer};
