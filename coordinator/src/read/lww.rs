@@ -66,6 +66,12 @@ impl LwwReplies {
             })
     }
 
+    /// Whether the session has seen a newer version than `head`, and that one may have been purged.
+    fn predates_purged(&self, head: &Head) -> bool {
+        let seen = self.must_show.as_deref();
+        seen.is_some_and(|seen| head.version < *seen && seen.stamp <= self.floor)
+    }
+
     /// The record of the freshest head, if an owner sent it.
     fn record(&self) -> Option<&Record> {
         let newest = self.newest();
@@ -229,6 +235,8 @@ impl Replies for LwwReplies {
         };
         let value = record.filter(|_| live && with_value);
         let value = value.map(|record| record.value.clone());
+        // A tombstone or expired record is not read again, so it may be from before the purge.
+        let head = head.filter(|head| live || !self.predates_purged(head));
         ReadDone { head, value, live }
     }
 }
