@@ -1,7 +1,7 @@
 //! What must be carried over when lists change hands: promises that a majority has given, and what
 //! a server that owns a key no more was the only one to hold.
 
-use super::corruption::held;
+use super::corruption::{damaged, held};
 use super::oracle::{KeyId, freshness};
 use super::strong::stored;
 use super::world::{STRONG, World, key_bytes};
@@ -123,7 +123,12 @@ impl World {
                 let hash = view.hash(number, &bytes);
                 if lost.iter().any(|holding| holding.covers(bucket, hash)) {
                     let place = storage_key(hash, number, &bytes);
-                    let copy = held(&self.servers[server].store, &place);
+                    let store = &self.servers[server].store;
+                    // A copy that fails its checksum cannot be handed off.
+                    if damaged(store, number, &bytes, &place) {
+                        continue;
+                    }
+                    let copy = held(store, &place);
                     let owed = copy.map(|copy| (server, (number, key), copy.head));
                     self.carried.owed.extend(owed);
                 }

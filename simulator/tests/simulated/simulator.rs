@@ -26,6 +26,12 @@ fn seeds_keep_every_promise() {
 }
 
 #[test]
+fn a_former_replica_need_not_hand_off_a_corrupt_value() {
+    let violation = run(752_782_442, SEEDS.options).err();
+    assert_eq!(violation.map(|violation| violation.detail), None);
+}
+
+#[test]
 fn a_seed_tells_the_same_story_twice() {
     SEEDS.tell_twice(&[1, 17, 400, 1_234]);
 }
