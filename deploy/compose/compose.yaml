@@ -7,7 +7,7 @@
 name: annulet
 
 x-node: &node
-  image: annulet:${ANNULET_VERSION:-0.1.0}
+  image: annulet:${ANNULET_VERSION:-0.3.0}
   command: [serve, --config, /etc/annulet/server.toml]
   restart: unless-stopped
   stop_grace_period: 30s
