@@ -15,6 +15,7 @@
 //! | Check repair lag and bucket sizes | [`repair_status`] | [`RepairStatus`], [`BucketSize`] |
 //! | Force a repair | [`start_repair`] | [`Repair`], [`RepairProgress`] |
 //! | Reclaim disk space now | [`compact`] | [`CompactReply`] |
+//! | Resume reclaiming after a clock jump | [`trust_clocks`] | |
 //! | Recover from lost metadata voters | [`recover`] | [`RecoverReply`] |
 //!
 //! Most of these types are also available at the crate root, where their paths are deprecated. Nine
@@ -46,11 +47,13 @@
 //! [`repair_status`]: crate::Client::repair_status
 //! [`start_repair`]: crate::Client::start_repair
 //! [`compact`]: crate::Client::compact
+//! [`trust_clocks`]: crate::Client::trust_clocks
 //! [`recover`]: crate::Client::recover
 
 mod auto_remove;
 pub(crate) mod buckets;
 mod changes;
+mod clocks;
 mod compact;
 mod features;
 mod members;

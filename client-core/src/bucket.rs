@@ -193,10 +193,16 @@ impl Bucket {
     ) -> Result<OpContext> {
         let shared = self.client.shared();
         let called = shared.clock.now();
-        let begun = begin(&mut shared.core(), called);
+        let (begun, knows_time) = {
+            let mut core = shared.core();
+            (
+                begin(&mut core, called),
+                shared.time.is_open(&mut core, called),
+            )
+        };
         let start = match begun {
-            Ok(start) => start,
-            Err(unknown) => Box::pin(self.begin_anew(timeout_ms, (called, unknown), begin)).await?,
+            Ok(start) if knows_time => start,
+            begun => Box::pin(self.begin_late(timeout_ms, (called, begun), begin)).await?,
         };
         if let Some(session) = &self.session {
             session.check_cluster(start.view.cluster)?;
@@ -204,13 +210,34 @@ impl Bucket {
         Ok(start)
     }
 
-    /// Begins an operation once a newer view is there, if there is one.
-    async fn begin_anew(
+    /// Begins an operation that first has to find its bucket or confirm the time. Its timeout runs
+    /// from the call.
+    async fn begin_late(
         &self,
         timeout_ms: u64,
-        (called, unknown): (Now, Error),
+        (called, begun): (Now, Result<OpContext>),
         begin: impl Fn(&mut Core, Now) -> Result<OpContext>,
     ) -> Result<OpContext> {
+        let shared = self.client.shared();
+        let begin = move || {
+            let mut start = begin(&mut shared.core(), shared.clock.now())?;
+            start.deadline_ms = called.mono_ms + start.timeout_ms;
+            Ok::<_, Error>(start)
+        };
+        let start = match begun {
+            Ok(start) => start,
+            Err(unknown) => {
+                self.look_up(timeout_ms, called, unknown).await?;
+                begin()?
+            }
+        };
+        shared.confirm_time(&start).await?;
+        // The op id contains the time.
+        begin()
+    }
+
+    /// Looks for the bucket in a newer view. `unknown` is the error if there is no such bucket.
+    async fn look_up(&self, timeout_ms: u64, called: Now, unknown: Error) -> Result<()> {
         let shared = self.client.shared();
         let limit_ms = timeout_ms.min(u64::from(BUDGET_MS_MAX));
         if limit_ms == 0 || limit_ms < timeout_ms {
@@ -220,13 +247,7 @@ impl Bucket {
         let deadline = shared.clock.instant(called.mono_ms + limit_ms);
         let look = shared.look_for_bucket(&self.name);
         match tokio::time::timeout_at(deadline, look).await {
-            Ok(Ok(true)) => {
-                let now = Now {
-                    mono_ms: called.mono_ms,
-                    ..shared.clock.now()
-                };
-                begin(&mut shared.core(), now)
-            }
+            Ok(Ok(true)) => Ok(()),
             Ok(Ok(false)) => Err(unknown),
             Ok(Err(untold)) => Err(untold),
             Err(_) => {
@@ -385,8 +406,8 @@ impl Bucket {
         shared.stamp_gathered();
         let now = shared.clock.now();
         let mut core = shared.core();
-        let stamp = core.mint_after(start.hash, seen.as_ref(), now);
-        (stamp, core.clock.corrected_ms(now.wall_ms))
+        let stamp = core.mint_after(start, seen.as_ref(), now);
+        (stamp, core.clock.corrected_ms(now))
     }
 
     async fn try_write(

@@ -13,3 +13,4 @@ pub(crate) mod key_lock;
 pub(crate) mod pacer;
 pub(crate) mod run;
 pub(crate) mod shared;
+pub(crate) mod time;

@@ -90,10 +90,8 @@ impl Session {
         if client.shared().is_connected() {
             state.check_cluster(client.view().cluster)?;
         }
-        let wall_ms = client.shared().clock.now().wall_ms;
-        state
-            .lock()
-            .tell(&mut client.shared().core().clock, wall_ms);
+        let now = client.shared().clock.now();
+        state.lock().tell(&mut client.shared().core().clock, now);
         Ok(Self {
             client,
             state: Arc::new(state),
@@ -148,8 +146,8 @@ impl Session {
         loop {
             let reached_ms = {
                 let shared = self.client.shared();
-                let wall_ms = shared.clock.now().wall_ms;
-                shared.core().clock.reached_ms(wall_ms)
+                let now = shared.clock.now();
+                shared.core().clock.reached_ms(now)
             };
             self.state.lock().reach(reached_ms);
             let unsettled = match self.state.lock().token(cluster) {
@@ -342,8 +340,8 @@ mod tests {
         let silent = Silent::new().await;
         let shared = silent.client.shared();
         let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
-        let wall_ms = shared.clock.now().wall_ms;
-        shared.core().clock.observe(silent.hash(), ahead, wall_ms);
+        let now = shared.clock.now();
+        shared.core().clock.observe(silent.hash(), ahead, now);
         let token = silent.client.session().to_bytes().await;
         let token = Token::decode(&token.expect("it is short")).expect("just encoded");
         assert!(token.reached >= ahead);

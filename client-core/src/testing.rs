@@ -15,6 +15,7 @@ use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::testing::{BUCKET, KEY};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::time::Sample;
 use annulet_protocol::view::{Member, View};
 use rustls::{ClientConfig, RootCertStore};
 use std::path::{Path, PathBuf};
@@ -94,13 +95,19 @@ fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> 
         address.clone_into(&mut member.address);
     }
     let incarnation = Incarnation([7; 16]);
+    let clock = system::Clock::start();
+    let mut core = Core::new(incarnation, Arc::new(view), Home::default());
+    let (time_ms, took_ms) = (clock.now().wall_ms, 1_000);
+    core.clock
+        .time
+        .handle_first(Sample { time_ms, took_ms }, clock.now());
     Client::of(Shared::new(Parts {
         config,
-        clock: system::Clock::start(),
+        clock,
         dialer: dialer(),
         bootstrap: Bootstrap::default(),
         default_bucket: "b".into(),
-        core: Core::new(incarnation, Arc::new(view), Home::default()),
+        core,
         seeds,
         view_cache: None,
         incarnation,

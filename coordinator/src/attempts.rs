@@ -485,7 +485,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         }
         // It waited too long in a queue; there is a little time left, or the deadline ends it.
         RefusalKind::TooLate => Verdict::Again(None),
-        // An operation has one stamp for life: refused once, another attempt cannot succeed.
+        // The same message would be refused again.
         RefusalKind::SkewedClock
         | RefusalKind::Conflict
         | RefusalKind::WrongMode

@@ -15,10 +15,11 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
-use annulet_protocol::limits::{BUDGET_MS_MAX, KEY_BYTES_MAX};
+use annulet_protocol::limits::{BUDGET_MS_MAX, KEY_BYTES_MAX, SKEW_MS_MAX};
 use annulet_protocol::message::{Load, Operation};
 use annulet_protocol::metadata::ordinal;
 use annulet_protocol::session::Known;
+use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{LevelError, Quorum, Side};
@@ -26,14 +27,7 @@ use bytes::Bytes;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The current time on the monotonic clock and on the wall clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
-    /// Milliseconds of a clock that never jumps: deadlines and waits.
-    pub mono_ms: u64,
-    /// Milliseconds since the Unix epoch by the machine's clock: stamps and expiry.
-    pub wall_ms: u64,
-}
+pub use annulet_protocol::time::Now;
 
 /// The client's zone and region, used to prefer nearby replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,6 +76,8 @@ pub struct OpContext {
     pub timeout_ms: u64,
     /// When the caller stops waiting, in monotonic milliseconds.
     pub deadline_ms: u64,
+    /// The monotonic time at which `op` got its cluster time.
+    began_ms: u64,
     #[cfg(feature = "faults")]
     fault: Option<Fault>,
 }
@@ -147,6 +143,13 @@ impl OpContext {
         u32::try_from(left)
             .unwrap_or(BUDGET_MS_MAX)
             .min(BUDGET_MS_MAX)
+    }
+
+    /// Whether a timestamp is too far ahead to be that of a concurrent write. Cluster time may
+    /// have jumped since the operation began, so the earlier of the two times counts.
+    pub(crate) fn is_future(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        let own_ms = self.op.first_sent_ms + now.mono_ms.saturating_sub(self.began_ms);
+        stamp.millis() > own_ms.min(core.clock.corrected_ms(now)) + SKEW_MS_MAX
     }
 
     /// Lets it share the admission of the first operation of its batch.
@@ -416,7 +419,8 @@ impl Core {
         self.distances = view.members.iter().map(|m| (m.id, distance(m))).collect();
         let distances = &self.distances;
         self.peers.retain(|node| distances.contains_key(&node));
-        self.clock.retain(|node| distances.contains_key(&node));
+        let is_member = |node| distances.contains_key(&node);
+        self.clock.time.handle_members(distances.len(), is_member);
         let exists = |bucket| view.bucket(bucket).is_some();
         self.batch_backoff.retain(exists);
         self.read_only.retain(|bucket| exists(*bucket));
@@ -433,10 +437,11 @@ impl Core {
         if heard.compared == Some(Side::Read) {
             self.hedging.note_answer(self.distance(node), took_us);
         }
-        let took_ms = took_us / 1_000;
-        let server_ms = self.clock.server_ms(heard.time_ms, took_ms, now.wall_ms);
-        self.clock.note_machine(now.wall_ms, now.mono_ms);
-        self.clock.note_server(node, server_ms, now.wall_ms);
+        let sample = Sample {
+            time_ms: heard.time_ms,
+            took_ms: took_us.div_ceil(1_000),
+        };
+        self.clock.time.handle_sample(node, sample, now);
     }
 
     /// Notes the buckets that a reply reports as read-only. Reads there delegate their writes from
@@ -540,7 +545,7 @@ impl Core {
         let op = OpId {
             client: self.incarnation,
             sequence: self.sequence,
-            first_sent_ms: self.clock.corrected_ms(now.wall_ms),
+            first_sent_ms: self.clock.corrected_ms(now),
         };
         Ok(OpContext {
             view: Arc::clone(&self.view),
@@ -551,6 +556,7 @@ impl Core {
             home: self.home.region_of(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
+            began_ms: now.mono_ms,
             place,
             key: Bytes::new(),
             op,
@@ -625,24 +631,24 @@ impl Core {
         }
     }
 
-    /// A stamp for a write of this key.
+    /// A timestamp for a write of this key by the latest operation.
     pub fn mint(&mut self, hash: KeyHash, now: Now) -> Stamp {
-        self.clock.mint(hash, now.wall_ms)
+        self.clock.mint(hash, self.sequence, now)
     }
 
     /// A stamp for a write of this key by a session that has seen this of it, maybe in another
     /// process whose clock was ahead of this one.
-    pub fn mint_after(&mut self, hash: KeyHash, seen: Option<&Known>, now: Now) -> Stamp {
+    pub fn mint_after(&mut self, start: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
         if let Some(Known::Version(version)) = seen {
-            self.clock.observe(hash, version.stamp, now.wall_ms);
+            self.clock.observe(start.hash, version.stamp, now);
         }
-        self.mint(hash, now)
+        self.clock.mint(start.hash, start.op.sequence, now)
     }
 
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
     pub fn judged_ms(&self, now: Now) -> u64 {
         match self.heeds_expiry() {
-            true => self.clock.reached_ms(now.wall_ms),
+            true => self.clock.reached_ms(now),
             false => 0,
         }
     }

@@ -17,6 +17,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, SESSION_KEYS_MAX, Seen, TOKEN_BYTES_MAX, Token};
 use annulet_protocol::siblings::PAST_MAX;
+use annulet_protocol::time::Now;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -167,12 +168,12 @@ impl Session {
 
     /// Moves a client's clock past all that was seen, as far as one key may move it for others: so
     /// that what had expired there has expired here.
-    pub fn tell(&self, clock: &mut ClientClock, wall_ms: u64) {
-        clock.reach(self.reached, wall_ms);
+    pub fn tell(&self, clock: &mut ClientClock, now: Now) {
+        clock.reach(self.reached, now);
         // A stamp from far ahead is left alone, and must not keep lower ones from being told.
         for entry in self.entries.values() {
             if let Known::Version(version) = &entry.known {
-                clock.reach(version.stamp, wall_ms);
+                clock.reach(version.stamp, now);
             }
         }
     }

@@ -309,7 +309,7 @@ impl StrongOperation {
             true => core.proposer.take(&self.slot(), epoch),
             false => None,
         };
-        let now_ms = core.clock.corrected_ms(now.wall_ms);
+        let now_ms = core.clock.corrected_ms(now);
         let grace_ms = self.start.view.grace_ms(self.start.bucket().number);
         let reserved = reserved.filter(|one| {
             let has_value = one.counter.is_some() || one.register.head.length == 0;
@@ -342,7 +342,7 @@ impl StrongOperation {
             ballot,
             op,
             since: self.tried.map(|tried| tried.first),
-            now_ms: core.clock.reached_ms(now.wall_ms),
+            now_ms: core.clock.reached_ms(now),
         }
     }
 

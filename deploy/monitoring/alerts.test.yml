@@ -104,6 +104,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: annulet_safe_time_lag_seconds{job="annulet",instance="kv-1"}
+        values: 86400x5
+      - series: annulet_safe_time_lag_seconds{job="annulet",instance="kv-2"}
+        values: 120x5
+    alert_rule_test:
+      - { alertname: AnnuletClocksJumped, eval_time: 0m, exp_alerts: [] }
+      - alertname: AnnuletClocksJumped
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 saw all clocks jump ahead, or the cluster was stopped.
+              runbook: docs/operations/time.md#safe-time
+
+  - interval: 1m
+    input_series:
       - series: annulet_refusals_total{job="annulet",instance="kv-1",kind="overloaded"}
         values: 0+60x20
       - series: annulet_refusals_total{job="annulet",instance="kv-2",kind="overloaded"}

@@ -46,6 +46,14 @@ groups:
           summary: '{{ $labels.instance }} refuses writes because its clock differs from its peers.'
           runbook: docs/operations/troubleshooting.md#clock-skew
 
+      - alert: AnnuletClocksJumped
+        expr: annulet_safe_time_lag_seconds > 3600
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} saw all clocks jump ahead, or the cluster was stopped.'
+          runbook: docs/operations/time.md#safe-time
+
       - alert: AnnuletOverloaded
         expr: |
           sum without (kind) (rate(annulet_refusals_total{kind=~"overloaded|too_late"}[5m])) > 0

@@ -8,7 +8,7 @@
 //! - [`limits`]: every limit on wire input
 //! - [`ids`]: ids of clusters, nodes, clients and operations
 //! - [`hash`]: a key's position on the ring
-//! - [`clock`]: hybrid logical timestamps
+//! - [`clock`]: hybrid logical timestamps; [`time`]: cluster time and safe time
 //! - [`record`]: `lww` records, with their version, expiry and checksums
 //! - [`siblings`]: `siblings` records, which keep concurrent writes
 //! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
@@ -58,4 +58,5 @@ pub mod session;
 pub mod siblings;
 pub mod status;
 pub mod survey;
+pub mod time;
 pub mod view;

@@ -252,7 +252,7 @@ pub struct Reply {
     pub node: NodeId,
     /// The ordinal of the server's epoch; a sender with an older one should fetch the view.
     pub epoch: u64,
-    /// The server's clock, in milliseconds since the Unix epoch.
+    /// The server's cluster time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// How busy the server is.
     pub load: Load,
@@ -348,6 +348,9 @@ pub struct Refusal {
     /// When to come back, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u32>,
+    /// The range's `closed` mark, if that is in the future. A write stamped above it is accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed: Option<crate::clock::Stamp>,
 }
 
 impl Refusal {
@@ -357,6 +360,7 @@ impl Refusal {
             kind,
             message: message.into(),
             retry_after_ms: None,
+            closed: None,
         }
     }
 }
@@ -456,7 +460,7 @@ pub struct Hello {
     /// xxh3 of its encoded view. Servers with the same epoch may differ in where they know others
     /// to be.
     pub view_digest: u64,
-    /// Its clock, in milliseconds since the Unix epoch.
+    /// Its own wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// How much room it has on disk.
     #[serde(default = "disk_ok")]
@@ -494,6 +498,9 @@ pub struct Hello {
     /// Whether it is recovering ranges after a crash, and so counts in fewer quorums.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recovering: bool,
+    /// Its safe time, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub safe_ms: Option<u64>,
 }
 
 /// What tells the data of a member from any other that it may have had: an empty disk, or a copy

@@ -131,6 +131,12 @@ impl Head {
             .then_with(|| expiry(self).cmp(&expiry(other)))
     }
 
+    /// The timestamp of its last change: that of the version, or of a later renewal.
+    pub fn newest(&self) -> Stamp {
+        let renewed = self.expiry.map(|expiry| expiry.stamp);
+        renewed.unwrap_or_default().max(self.version.stamp)
+    }
+
     /// Whether a reader at `now_ms` sees a value: neither deleted nor expired.
     pub fn is_live(&self, now_ms: u64) -> bool {
         self.kind == Kind::Value && !self.is_expired(now_ms)

@@ -28,7 +28,7 @@ pub mod wire;
 
 use crate::clock::Stamp;
 use crate::ids::{Incarnation, NodeId, OpId};
-use crate::limits::SIBLINGS_MAX;
+use crate::limits::{SIBLINGS_MAX, SKEW_MS_MAX};
 use bytes::Bytes;
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
@@ -203,6 +203,12 @@ impl Sibling {
         let dots = self.minted.iter().map(|minting| minting.dot.stamp);
         dots.fold(Stamp::at(self.write.op.first_sent_ms), Stamp::min)
     }
+
+    /// The lowest floor at which it is purged, if it expires. A floor in the future does not cover
+    /// a value that was stamped above it.
+    pub fn dead_at(&self) -> Option<Stamp> {
+        Some(Stamp::at(self.write.expires_at_ms?).max(self.earliest()))
+    }
 }
 
 impl Siblings {
@@ -217,7 +223,10 @@ impl Siblings {
     /// then.
     #[must_use]
     pub fn trimmed(&self, floor: Stamp) -> Self {
-        let mut trimmed = self.without_expired(floor.millis());
+        let mut trimmed = self.clone();
+        trimmed
+            .siblings
+            .retain(|_, sibling| sibling.dead_at().is_none_or(|dead| dead > floor));
         trimmed.raise(floor);
         trimmed
     }
@@ -410,6 +419,10 @@ impl Siblings {
             return Err(PutError::TooManyActors);
         }
         let entry = self.vector.get(&actor).copied().unwrap_or_default();
+        // The merge `lww` must not prefer a value that was written while the clocks were ahead.
+        let dots = self.iter().flat_map(|one| &one.minted).map(|m| m.dot.stamp);
+        let future = dots.filter(|dot| dot.millis() > stamp.millis() + SKEW_MS_MAX);
+        let stamp = future.max().map_or(stamp, Stamp::next);
         let stamp = stamp.max(entry.next()).max(self.base.next());
         let dot = Dot { actor, stamp };
         self.vector.insert(actor, stamp);

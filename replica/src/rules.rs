@@ -113,12 +113,14 @@ pub const HINT_BYTES_MAX: u64 = 1 << 30;
 /// What an answer depends on besides the store.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment<'a> {
-    /// The server's clock, in milliseconds since the Unix epoch.
+    /// Cluster time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
+    /// Safe time, by which everything is decided that cannot be undone. 0: there is none yet.
+    pub safe_ms: u64,
     /// The first of as many stamps as there are mutations, above all that this start of the server
     /// was given before.
     pub stamp: Stamp,
-    /// Whether that clock agrees with the peers' clocks.
+    /// Whether the node's own clock agrees with the peers' clocks.
     pub clock_trusted: bool,
     /// Whether the disk is so full that only deletes, repairs and what frees room are taken.
     pub disk_full: bool,

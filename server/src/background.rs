@@ -21,7 +21,6 @@ mod request;
 pub(crate) mod safe_to_stop;
 pub(crate) mod space;
 
-use crate::clock;
 use crate::config::Limits;
 use crate::http::State;
 use crate::log;
@@ -187,16 +186,12 @@ async fn sweep(state: &Arc<State>) {
     let (mut pause_ms, mut steps) = (sweep_ms, 0u32);
     loop {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        // By a clock that is ahead, what is alive would be removed as expired.
-        if !state.peers.clock_holds() {
-            continue;
-        }
         let weighs = steps.is_multiple_of(STEPS_ALIKE);
         steps = steps.wrapping_add(1);
         let stepped = in_store(state, move |state| {
             let view = &state.view();
             let store = Plain(state.pipeline.engine());
-            let found = sweep.step(&store, view, clock::now_ms());
+            let found = sweep.step(&store, view, state.pipeline.clock().safe_ms());
             let pause_ms = match weighs {
                 true => sweep_pause_ms(state.pipeline.engine().usage(), sweep_ms),
                 false => pause_ms,
@@ -211,6 +206,9 @@ async fn sweep(state: &Arc<State>) {
         match found {
             Ok(found) => {
                 state.pipeline.note_damaged(&found.damaged);
+                for key in &found.dropped_early {
+                    state.pipeline.ranges().fingerprints.note_corrupt(key);
+                }
                 let tasks = found.tasks.into_iter().map(Mutation::Task).collect();
                 note(state, tasks).await;
                 if found.over {

@@ -4,6 +4,10 @@
     reason = "this is the module that clippy.toml sends callers to"
 )]
 
+use annulet_protocol::time::Now;
+use annulet_protocol::time::node::{NodeClock, NodeTime};
+use arc_swap::ArcSwap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// The wall clock, in milliseconds since the Unix epoch; 0 before it.
@@ -20,4 +24,73 @@ pub(crate) fn now() -> Instant {
 /// Time since an instant of the steady clock.
 pub(crate) fn since(start: Instant) -> Duration {
     now().saturating_duration_since(start)
+}
+
+/// The monotonic clock, in milliseconds since its first use.
+pub(crate) fn mono_ms() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(now);
+    since(*START).as_millis() as u64
+}
+
+/// Both clocks.
+pub(crate) fn read() -> Now {
+    Now {
+        mono_ms: mono_ms(),
+        wall_ms: now_ms(),
+    }
+}
+
+/// One node's cluster time and safe time. Requests read them without a lock.
+#[derive(Debug)]
+pub(crate) struct ClusterClock {
+    clock: Mutex<NodeClock>,
+    time: ArcSwap<NodeTime>,
+}
+
+impl ClusterClock {
+    /// The clock of a node that starts with this stored safe time.
+    pub(crate) fn new(safe_ms: Option<u64>) -> Self {
+        let clock = NodeClock::new(safe_ms, read());
+        Self {
+            time: ArcSwap::from_pointee(clock.time()),
+            clock: Mutex::new(clock),
+        }
+    }
+
+    /// The result of the last comparison with the peers.
+    pub(crate) fn time(&self) -> NodeTime {
+        **self.time.load()
+    }
+
+    /// Cluster time, in milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.time().now_ms(read())
+    }
+
+    /// Safe time, in milliseconds since the Unix epoch.
+    pub(crate) fn safe_ms(&self) -> u64 {
+        self.time().safe_ms(read())
+    }
+
+    /// Changes the clock, and publishes the result.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut NodeClock, Now) -> T) -> T {
+        // No change leaves the clock invalid, so a poisoned lock is still usable.
+        let mut clock = self.clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut clock, read());
+        self.time.store(Arc::new(clock.time()));
+        result
+    }
+
+    /// Lets two peers report a time that is a minute ahead.
+    #[cfg(test)]
+    pub(crate) fn skew(&self) {
+        use annulet_protocol::{ids::NodeId, time::Sample};
+        self.update(|clock, now| {
+            let (time_ms, took_ms) = (now.wall_ms + 60_000, 0);
+            for peer in [1, 2].map(NodeId) {
+                clock.handle_sample(peer, Sample { time_ms, took_ms }, None, now);
+            }
+            clock.judge(2, now);
+        });
+    }
 }

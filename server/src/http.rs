@@ -113,6 +113,7 @@ impl State {
         Hello {
             repair_lag,
             recovering,
+            safe_ms: self.pipeline.clock().time().reported_safe_ms(clock::read()),
             clock_off: !self.pipeline.trusts_clock(),
             store: self.known.of(self.node),
             known: known.map(|mark| KnownStore { node: to, mark }),
@@ -156,6 +157,7 @@ enum Endpoint {
     Members,
     Recover,
     Compact,
+    TrustClocks,
     Hello,
     Propose,
     Survey,
@@ -180,6 +182,7 @@ impl Endpoint {
             "/v1/members" => Self::Members,
             "/v1/recover" => Self::Recover,
             "/v1/compact" => Self::Compact,
+            "/v1/trust-clocks" => Self::TrustClocks,
             "/v1/peer/hello" => Self::Hello,
             "/v1/peer/chain" => Self::Propose,
             "/v1/peer/survey" => Self::Survey,
@@ -192,7 +195,7 @@ impl Endpoint {
 
     fn method(self) -> Method {
         match self {
-            Self::Ops | Self::Hello | Self::Propose => Method::POST,
+            Self::Ops | Self::Hello | Self::Propose | Self::TrustClocks => Method::POST,
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey => Method::POST,
@@ -223,6 +226,7 @@ impl Endpoint {
             Self::Members => "members",
             Self::Recover => "recover",
             Self::Compact => "compact",
+            Self::TrustClocks => "trust_clocks",
             Self::Hello => "hello",
             Self::Propose => "peer_chain",
             Self::Metrics => "metrics",
@@ -238,6 +242,7 @@ impl Endpoint {
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
+            Self::TrustClocks => false,
         }
     }
 
@@ -253,6 +258,7 @@ impl Endpoint {
                 Some(&[Role::Admin])
             }
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
+            Self::TrustClocks => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose | Self::Survey => Some(&[Role::Peer]),
@@ -355,6 +361,7 @@ async fn answer(
         Endpoint::Members => metadata::change_member(state, request, is_peer(caller)).await,
         Endpoint::Recover => metadata::recover(state, request).await,
         Endpoint::Compact => status::compact(state).await,
+        Endpoint::TrustClocks => repair::trust_clocks(state),
         Endpoint::Hello => hello(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {
@@ -447,9 +454,11 @@ async fn view(state: &State, headers: &HeaderMap) -> Response {
     headers.insert(header::ETAG, served.tag.clone());
     headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
     headers.insert("annulet-epoch", HeaderValue::from(served.view.epoch));
-    // Who connects goes by it until servers have answered its operations.
-    if state.peers.clock_holds() {
-        headers.insert(codec::TIME_HEADER, HeaderValue::from(clock::now_ms()));
+    // Released clients follow it without asking a second node.
+    let time = state.pipeline.clock().time();
+    if time.was_confirmed() {
+        let now_ms = time.now_ms(clock::read());
+        headers.insert(codec::TIME_HEADER, HeaderValue::from(now_ms));
     }
     if is_compressed {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("zstd"));

@@ -60,6 +60,7 @@ pub(crate) struct Metrics {
     pub(crate) certificate_errors: Counter,
     pub(crate) clock_offset_ms: Gauge,
     pub(crate) clock_trusted: Gauge,
+    pub(crate) safe_time_lag_seconds: Gauge,
     pub(crate) peers_heard: Gauge,
     pub(crate) peers_disagreeing: Gauge,
     pub(crate) epoch: Gauge,
@@ -146,6 +147,7 @@ impl Metrics {
             certificate_errors: Counter::default(),
             clock_offset_ms: Gauge::default(),
             clock_trusted: Gauge::default(),
+            safe_time_lag_seconds: Gauge::default(),
             peers_heard: Gauge::default(),
             peers_disagreeing: Gauge::default(),
             epoch: Gauge::default(),
@@ -313,6 +315,9 @@ impl Metrics {
         r.register("clock_offset_ms", help, self.clock_offset_ms.clone());
         let help = "Whether this node's clock is accurate enough to accept client writes";
         r.register("clock_trusted", help, self.clock_trusted.clone());
+        let help = "Cluster time minus the safe time by which data is reclaimed";
+        let lag = self.safe_time_lag_seconds.clone();
+        r.register("safe_time_lag_seconds", help, lag);
         r.register(
             "peers_heard",
             "Peers with a recent heartbeat",

@@ -5,7 +5,7 @@
 //! than in a small one. No client waits for a heartbeat.
 //!
 //! # Layout
-//! - this file: greetings, and what follows for the clock; `offset`: how far that is off
+//! - this file: heartbeats; `time`: cluster time and safe time
 //! - [`introduce`]: the first greetings after the start
 //! - [`incarnation`]: the store incarnations that peers remember
 //! - [`link`]: connections to peers; [`moved`]: where members are that the view has elsewhere
@@ -15,8 +15,8 @@ pub(crate) mod incarnation;
 pub(crate) mod introduce;
 pub(crate) mod link;
 pub(crate) mod moved;
-mod offset;
 pub(crate) mod survey;
+mod time;
 
 use crate::clock;
 use crate::config::Limits;
@@ -26,15 +26,15 @@ use crate::pipeline::Failed;
 use crate::random;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
-use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, SKEW_MS_MAX};
+use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::Hello;
+use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use annulet_ring::peers::heartbeat::{self, Heartbeats};
 use annulet_ring::peers::overlay::Overlay;
 use futures_util::{StreamExt, stream};
 use http::Method;
 use link::{Call, Reuse};
-use offset::Sample;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -54,8 +54,6 @@ const ROUNDS_KEPT: u32 = 12;
 const ROUNDS_THERE: u32 = 3;
 /// Time between two warnings of different cluster files.
 const WARN_EVERY: Duration = Duration::from_secs(30);
-/// A clock further than this off the median of its peers takes no first-hand writes.
-const OFFSET_MS_MAX: i64 = (SKEW_MS_MAX / 2) as i64;
 
 /// What is known of the peers.
 #[derive(Debug)]
@@ -67,8 +65,6 @@ pub(crate) struct Peers {
     summary: survey::Latest,
     /// When a disagreement was last warned of.
     warned: Mutex<Option<Instant>>,
-    /// What the peers' clocks said of this one last.
-    judged: Mutex<Option<Judged>>,
     /// See [`Self::sought_elsewhere`].
     sought_elsewhere: AtomicU64,
     /// When members greeted this server last.
@@ -76,43 +72,6 @@ pub(crate) struct Peers {
     /// When this server started.
     began: Instant,
     every: Duration,
-}
-
-/// What this server's clocks said at one moment.
-#[derive(Clone, Copy, Debug)]
-struct Clocks {
-    steady: Instant,
-    wall_ms: u64,
-}
-
-impl Clocks {
-    fn now() -> Self {
-        Self {
-            steady: clock::now(),
-            wall_ms: clock::now_ms(),
-        }
-    }
-
-    /// Whether the wall clock has run evenly from then to `now`: nobody has set it.
-    fn ran_evenly(self, now: Self) -> bool {
-        let ran = now.steady.saturating_duration_since(self.steady);
-        let expected_ms = self.wall_ms.saturating_add(ran.as_millis() as u64);
-        now.wall_ms.abs_diff(expected_ms) <= OFFSET_MS_MAX as u64
-    }
-}
-
-/// What was found out of this server's clock, and when.
-#[derive(Clone, Copy, Debug)]
-struct Judged {
-    trusted: bool,
-    at: Clocks,
-}
-
-impl Judged {
-    /// Whether the clock was right, and has run evenly since.
-    fn holds(&self, now: Clocks) -> bool {
-        self.trusted && self.at.ran_evenly(now)
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -136,8 +95,7 @@ impl Peer {
 /// What a peer said last.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
-    sample: Sample,
-    at: Clocks,
+    at: Instant,
     disagrees: bool,
 }
 
@@ -149,7 +107,6 @@ impl Peers {
             overlay: Mutex::default(),
             summary: survey::Latest::default(),
             warned: Mutex::default(),
-            judged: Mutex::default(),
             sought_elsewhere: AtomicU64::new(0),
             greeted: Mutex::default(),
             began: clock::now(),
@@ -172,7 +129,7 @@ impl Peers {
         let there = self.every * ROUNDS_THERE;
         heard
             .get(&node)
-            .is_some_and(|heard| clock::since(heard.at.steady) < there)
+            .is_some_and(|heard| clock::since(heard.at) < there)
     }
 
     /// A member has greeted this server. It may become a keeper before it does so again.
@@ -215,13 +172,6 @@ impl Peers {
             );
         }
         disagrees
-    }
-
-    /// Whether this server's clock may be gone by where a wrong one would do harm: it was compared
-    /// with the peers', and has not jumped since.
-    pub(crate) fn clock_holds(&self) -> bool {
-        let judged = *self.judged.lock().unwrap_or_else(PoisonError::into_inner);
-        judged.is_some_and(|judged| judged.holds(Clocks::now()))
     }
 
     /// Loudly, but not with every greeting.
@@ -273,13 +223,16 @@ fn peers_at_start(state: &State) -> Vec<Peer> {
 
 /// Sends rounds of heartbeats until the node stops.
 pub(crate) async fn run(state: Arc<State>) {
-    let mut trusted = true;
+    tokio::join!(send_heartbeats(&state), time::run(&state));
+}
+
+async fn send_heartbeats(state: &Arc<State>) {
     loop {
         // First, so that the others are told of it at once.
-        incarnation::keep_up(&state).await;
-        round(&state, next_peers(&state)).await;
-        moved::seek(&state).await;
-        trusted = judge(&state, trusted);
+        incarnation::keep_up(state).await;
+        round(state, next_peers(state)).await;
+        moved::seek(state).await;
+        count_heard(state);
         tokio::time::sleep(state.peers.every).await;
     }
 }
@@ -309,73 +262,21 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
         });
     }
     while greetings.join_next().await.is_some() {}
+    time::judge(state);
 }
 
-/// What peers said of this server's clock since it was set last. In a large cluster most of what
-/// was heard may be from before.
-fn samples<'a>(heard: impl Iterator<Item = &'a Heard>, now: Clocks) -> Vec<Sample> {
-    let since_set = heard.filter(|heard| heard.at.ran_evenly(now));
-    since_set.map(|heard| heard.sample).collect()
-}
-
-/// Whether the peers confirm this server's clock, of which so many were `heard` of lately. Where
-/// none was, it is as it was found `last`, unless somebody has set it since.
-fn is_confirmed(samples: &[Sample], heard: usize, last: Option<Judged>, now: Clocks) -> bool {
-    match heard {
-        0 => last.is_none_or(|last| last.holds(now)),
-        _ => offset::is_confirmed(samples, OFFSET_MS_MAX),
-    }
-}
-
-/// Draws conclusions from what was heard lately.
-fn judge(state: &State, before: bool) -> bool {
-    let now = Clocks::now();
-    let (samples, heard, disagreeing) = {
-        let mut heard = state.peers.lock();
-        let kept = state.peers.every * ROUNDS_KEPT;
-        heard.retain(|_, heard| clock::since(heard.at.steady) <= kept);
-        let disagreeing = heard.values().filter(|heard| heard.disagrees).count();
-        (samples(heard.values(), now), heard.len(), disagreeing)
-    };
-    let offset_ms = offset::median_ms(&samples);
-    let trusted = offset_ms.is_none_or(|offset| offset.abs() <= OFFSET_MS_MAX);
-    state.pipeline.trust_clock(trusted);
-    let is_alone = state.view().members.ids() == [state.node];
-    let mut last = state
-        .peers
-        .judged
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
-    let is_confirmed = is_alone || is_confirmed(&samples, heard, *last, now);
-    *last = Some(Judged {
-        trusted: trusted && is_confirmed,
-        at: now,
-    });
-    drop(last);
-    let metrics = &state.metrics;
-    metrics.peers_heard.set(heard as i64);
-    metrics.peers_disagreeing.set(disagreeing as i64);
-    metrics.clock_offset_ms.set(offset_ms.unwrap_or(0));
-    metrics.clock_trusted.set(i64::from(trusted));
-    match (before, trusted) {
-        (true, false) => tracing::error!(
-            offset_ms,
-            "this node's clock is skewed from its peers' clocks; rejecting client writes until it \
-             is corrected"
-        ),
-        (false, true) => tracing::info!("this node's clock agrees with its peers' clocks again"),
-        (true, true) | (false, false) => {}
-    }
-    trusted
+/// Forgets old heartbeats, and counts the rest.
+fn count_heard(state: &State) {
+    let mut heard = state.peers.lock();
+    heard.retain(|_, heard| clock::since(heard.at) <= state.peers.every * ROUNDS_KEPT);
+    let disagreeing = heard.values().filter(|heard| heard.disagrees).count();
+    state.metrics.peers_heard.set(heard.len() as i64);
+    state.metrics.peers_disagreeing.set(disagreeing as i64);
 }
 
 /// Says hello to one peer, and compares what both say.
 async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
-    let Greeted {
-        ours,
-        theirs,
-        round_trip,
-    } = say_hello(state, peer).await?;
+    let Greeted { ours, theirs } = say_hello(state, peer).await?;
     if theirs.node != peer.node {
         let Hello { node, cluster, .. } = theirs;
         return Err(format!(
@@ -385,8 +286,7 @@ async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
     }
     follow::heard(state, &theirs);
     Ok(Heard {
-        sample: Sample::of(ours.time_ms, round_trip, theirs.time_ms),
-        at: Clocks::now(),
+        at: clock::now(),
         disagrees: state.peers.compare(&theirs, &ours),
     })
 }
@@ -421,7 +321,6 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
 struct Greeted {
     ours: Hello,
     theirs: Hello,
-    round_trip: Duration,
 }
 
 /// Says hello to whoever of the cluster is at the address of a peer.
@@ -443,10 +342,19 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     let cluster = state.view().cluster;
     let body = state.links.call(cluster, &address, call).await?;
     let (sent, ours) = said.ok_or("no heartbeat was sent")?;
-    let round_trip = clock::since(sent);
     let theirs = codec::decode_hello(&body).map_err(|error| error.to_string())?;
     if theirs.cluster != ours.cluster {
         return Err(format!("the node belongs to cluster {}", theirs.cluster));
+    }
+    if theirs.node == peer.node {
+        state.pipeline.clock().update(|clock, now| {
+            let (time_ms, took_ms) = (theirs.time_ms, clock::since(sent).as_millis() as u64 + 1);
+            clock.handle_sample(peer.node, Sample { time_ms, took_ms }, theirs.safe_ms, now);
+        });
+        // Silent peers must not delay the first confirmation.
+        if !state.pipeline.clock().time().was_confirmed() {
+            time::judge(state);
+        }
     }
     features::heard(state, &theirs);
     let heard = incarnation::hear(state, &theirs).await;
@@ -457,11 +365,7 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
         let sought = &state.peers.sought_elsewhere;
         sought.store(view.ordinal(), Ordering::Relaxed);
     }
-    Ok(Greeted {
-        ours,
-        theirs,
-        round_trip,
-    })
+    Ok(Greeted { ours, theirs })
 }
 
 /// Whether a peer of the same epoch looks for this server where it is not.
@@ -481,10 +385,9 @@ mod tests {
             hello_ms: 10_000,
             ..Limits::default()
         };
-        let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), Clocks::now());
+        let (mut peers, keeper, at) = (Peers::new(NodeId(2), &limits), NodeId(1), clock::now());
         assert!(!peers.is_in_touch(keeper), "it does not answer");
         let heard = Heard {
-            sample: Sample::of(at.wall_ms, Duration::ZERO, at.wall_ms),
             at,
             disagrees: false,
         };
@@ -494,73 +397,5 @@ mod tests {
         assert!(!peers.is_in_touch(keeper), "it answers, and does not greet");
         peers.note_greeting(keeper);
         assert!(peers.is_in_touch(keeper));
-    }
-
-    #[test]
-    fn a_clock_that_jumped_is_not_gone_by_until_it_was_compared_again() {
-        let at = Clocks {
-            steady: clock::now(),
-            wall_ms: 1_000_000,
-        };
-        let judged = |trusted| Judged { trusted, at };
-        let second = Duration::from_secs(1);
-        let trusted = judged(true);
-        for (wall_ms, expected) in [
-            (1_001_000, true),
-            (1_001_500, true),
-            (1_001_501, false),
-            (1_000_499, false),
-            (90_000_000, false),
-        ] {
-            let steady = at.steady + second;
-            let holds = trusted.holds(Clocks { steady, wall_ms });
-            assert_eq!(holds, expected, "{wall_ms}");
-        }
-        let distrusted = judged(false);
-        assert!(!distrusted.holds(at));
-    }
-
-    #[test]
-    fn a_clock_that_was_set_while_no_peer_answers_is_not_gone_by() {
-        let at = Clocks {
-            steady: clock::now(),
-            wall_ms: 1_000_000,
-        };
-        let steady = at.steady + Duration::from_secs(70);
-        let later = |wall_ms| Clocks { steady, wall_ms };
-        let found = |trusted| Some(Judged { trusted, at });
-        for (last, wall_ms, expected) in [
-            (None, 1_070_000, true),
-            (found(true), 1_070_000, true),
-            (found(true), 90_000_000, false),
-            (found(false), 1_070_000, false),
-        ] {
-            let confirmed = is_confirmed(&[], 0, last, later(wall_ms));
-            assert_eq!(confirmed, expected, "{last:?} {wall_ms}");
-        }
-    }
-
-    #[test]
-    fn what_peers_said_before_the_clock_was_set_does_not_count() {
-        const DAY_MS: u64 = 86_400_000;
-        let before = Clocks {
-            steady: clock::now(),
-            wall_ms: 1_000_000,
-        };
-        let after = Clocks {
-            steady: before.steady + Duration::from_secs(1),
-            wall_ms: 1_001_000 + DAY_MS,
-        };
-        let heard = |at: Clocks, their_ms| Heard {
-            sample: Sample::of(at.wall_ms, Duration::ZERO, their_ms),
-            at,
-            disagrees: false,
-        };
-        let mut all = vec![heard(before, 1_000_000); 5];
-        let offset_ms = |all: &[Heard], now| offset::median_ms(&samples(all.iter(), now));
-        assert_eq!(offset_ms(&all, before), Some(0));
-        assert_eq!(offset_ms(&all, after), None);
-        all.extend([heard(after, 1_001_000); 2]);
-        assert_eq!(offset_ms(&all, after), Some(-(DAY_MS as i64)));
     }
 }

@@ -33,7 +33,7 @@ mod warnings;
 mod writer;
 
 use crate::budget::{Budget, Share};
-use crate::clock;
+use crate::clock::{self, ClusterClock};
 use crate::config::Limits;
 use crate::disk::Disk;
 use crate::metadata::served::{Current, ServedView};
@@ -73,6 +73,7 @@ pub(crate) struct Parts {
     pub(crate) replica: Replica,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) disk: Disk,
+    pub(crate) clock: ClusterClock,
     pub(crate) current: Arc<Current>,
     pub(crate) ranges: Ranges,
     pub(crate) metrics: Arc<Metrics>,
@@ -97,7 +98,6 @@ struct Shared {
     synced: watch::Sender<u64>,
     /// Since when each shard is at one batch; `None`: it waits for the next.
     at_work: Vec<Mutex<Option<Instant>>>,
-    clock_trusted: AtomicBool,
     /// Storage keys of records that were found damaged, until somebody takes them.
     damaged: Mutex<Vec<Bytes>>,
     /// What clients said of what was minted here.
@@ -164,7 +164,6 @@ impl Pipeline {
             written: AtomicU64::new(0),
             synced: watch::Sender::new(0),
             at_work: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
-            clock_trusted: AtomicBool::new(true),
             damaged: Mutex::default(),
             confirmed: Mutex::default(),
             failed: AtomicBool::new(false),
@@ -440,14 +439,14 @@ impl Pipeline {
         &*self.shared.parts.engine
     }
 
-    /// Says whether first-hand stamps are to be measured by this server's clock.
-    pub(crate) fn trust_clock(&self, trusted: bool) {
-        self.shared.clock_trusted.store(trusted, Ordering::Relaxed);
+    /// Cluster time and safe time.
+    pub(crate) fn clock(&self) -> &ClusterClock {
+        &self.shared.parts.clock
     }
 
-    /// What was said last by [`Self::trust_clock`].
+    /// Whether this node's clock is close enough to its peers' clocks to accept client writes.
     pub(crate) fn trusts_clock(&self) -> bool {
-        self.shared.clock_trusted.load(Ordering::Relaxed)
+        !self.clock().time().is_skewed()
     }
 
     /// Waits until the store fails.
@@ -586,10 +585,12 @@ impl Shared {
 
     /// The moment of a read, which depends on no room on disk.
     fn moment<'a>(&self, at: &'a Snapshot) -> Moment<'a> {
+        let (time, now) = (self.parts.clock.time(), clock::read());
         Moment {
-            now_ms: clock::now_ms(),
+            now_ms: time.now_ms(now),
+            safe_ms: time.safe_ms(now),
             stamp: Stamp::default(),
-            clock_trusted: self.clock_trusted.load(Ordering::Relaxed),
+            clock_trusted: !time.is_skewed(),
             disk_full: false,
             view: &at.served.view,
             unready: &at.served.unready,

@@ -34,7 +34,7 @@ use annulet_replica::metadata::{MetadataLog, resync};
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::marks::Loss;
 use annulet_replica::rules::Replica;
-use annulet_replica::storage::{Batch, Store, StoreError};
+use annulet_replica::storage::{Batch, Store, StoreError, safe_time};
 use futures_util::future::select_all;
 use port::Port;
 use std::net::SocketAddr;
@@ -129,6 +129,7 @@ impl Server {
         let metrics = Arc::new(Metrics::new());
         let memory = Budget::new(config.limits.message_bytes);
         let parts = Parts {
+            clock: open_clock(&*engine)?,
             ranges,
             replica: Replica {
                 hint_bytes_max: config.limits.hint_bytes,
@@ -379,6 +380,12 @@ fn marks_of(
     store.sync().map_err(failed)?;
     marks.set(node, own);
     Ok(marks)
+}
+
+fn open_clock(engine: &dyn Engine) -> Result<clock::ClusterClock, ServerError> {
+    let safe_ms = safe_time::load(&Plain(engine));
+    let safe_ms = safe_ms.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
+    Ok(clock::ClusterClock::new(safe_ms))
 }
 
 /// Marks the metadata log for recovery if it may have lost a synced write.

@@ -4,6 +4,7 @@
 //!
 //! # Layout
 //! - [`sim`]: simulates whole clusters, with the real coordinators and replica rules
+//! - [`clocks`]: simulates wrong clocks on nodes and clients, over hours
 //! - [`control`]: simulates heartbeats, gossip, surveys and automatic removal, at any size
 //! - [`rounds`]: simulates clients that contend for one key of a strong bucket
 //! - [`recoveries`]: simulates forced reconfigurations of the metadata log
@@ -17,6 +18,7 @@
 //! - `mixed`, `origins`: the hasher and the trace reconstruction that the models share
 
 pub mod ballot_floor_model;
+pub mod clocks;
 pub mod control;
 pub mod floor_model;
 pub mod metadata_model;

@@ -524,6 +524,7 @@ impl World {
     fn moment(&self) -> Moment<'_> {
         Moment {
             now_ms: self.now_ms,
+            safe_ms: self.now_ms,
             stamp: Stamp::default(),
             clock_trusted: true,
             disk_full: false,

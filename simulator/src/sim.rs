@@ -129,6 +129,7 @@ mod world;
 pub use coverage::Coverage;
 #[cfg(feature = "faults")]
 pub use repair_faults::RepairFault;
+pub(crate) use world::member;
 
 /// How to run a seed.
 #[derive(Clone, Copy, Debug, Default)]

@@ -153,7 +153,7 @@ fn coordinate() {
         measured(&mut || {
             let mut own = core.take().unwrap();
             let start = testing::begin(&mut own, Side::Write, Level::Quorum);
-            let (stamp, op) = (own.mint_after(start.hash, None, testing::NOW), start.op);
+            let (stamp, op) = (own.mint_after(&start, None, testing::NOW), start.op);
             let put = WriteOperation::new(start, Origin { stamp, op }, Some(value.clone()), None);
             let mut rig = Rig::new(own, put.unwrap());
             (1..=3).for_each(|node| rig.answer(node, WRITTEN));
@@ -177,6 +177,7 @@ fn write() {
     let fingerprints = Fingerprints::default();
     let moment = Moment {
         now_ms: WALL_MS,
+        safe_ms: WALL_MS,
         stamp: Stamp::at(WALL_MS),
         clock_trusted: true,
         disk_full: false,

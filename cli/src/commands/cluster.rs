@@ -9,6 +9,7 @@ mod recover;
 mod repair;
 mod set;
 pub(super) mod status;
+mod trust_clocks;
 mod wait;
 
 use crate::args::Common;
@@ -37,6 +38,9 @@ pub(crate) enum ClusterCommand {
     /// Recover from the PERMANENT loss of a majority of the metadata voters or of a partition's
     /// replicas (requires an admin certificate)
     Recover(recover::RecoverArgs),
+    /// Declare that the nodes' clocks are right, so that reclaiming resumes at once after a clock
+    /// jump or a stop of the whole cluster (requires an admin certificate)
+    TrustClocks(trust_clocks::TrustClocksArgs),
 }
 
 pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit, Failure> {
@@ -64,6 +68,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::Hints => hints::run(&client, common.json).await,
         ClusterCommand::Repair(args) => repair::run(&client, &args, common.json).await,
         ClusterCommand::Recover(args) => recover::run(&client, &args, common).await,
+        ClusterCommand::TrustClocks(args) => trust_clocks::run(&client, &args, common.json).await,
     };
     client.close().await;
     match changes {

@@ -1,10 +1,9 @@
 //! Compaction of one node's store on request.
 
 use crate::client::Client;
-use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::status::CompactReply;
-use bytes::Bytes;
 
 impl Client {
     /// Compacts a node's whole store, waits until that is done, and reports the space in use before
@@ -34,20 +33,9 @@ impl Client {
             )
         })?;
         let address = &member.address;
-        let failed = |failure| match failure {
-            SendFailure::Rejected(error, _) => error,
-            SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
-                Error::new(ErrorKind::Unavailable, why)
-            }
-        };
-        let mut connection = self.connect_to(address).await.map_err(failed)?;
-        // A node that has the route refuses a GET with 405.
-        let (status, _) = connection.get_any(PATH).await.map_err(failed)?;
-        if status == http::StatusCode::NOT_FOUND {
-            let why = format!("{address} does not support compaction on request: upgrade it");
-            return Err(Error::new(ErrorKind::InvalidInput, why));
-        }
-        let body = connection.post(PATH, Bytes::new()).await.map_err(failed)?;
+        let body = self
+            .post_empty(address, PATH, "compaction on request")
+            .await?;
         let reply = CompactReply::decode(&body).map_err(|error| {
             Error::new(
                 ErrorKind::Internal,

@@ -30,7 +30,13 @@ impl Client {
         shared.ready().await?;
         let setting = "revoking a certificate";
         self.check_level(setting, REVOCATION).await?;
-        let now_ms = shared.core().clock.corrected_ms(shared.clock.now().wall_ms);
+        // The command drops the entries that have expired by then, so a doubtful clock drops none.
+        let now_ms = shared
+            .core()
+            .clock
+            .time
+            .confirmed_ms(shared.clock.now())
+            .unwrap_or(0);
         let revoke = MemberCommand::Revoke(Revoke {
             certificate,
             now_ms,

@@ -19,7 +19,9 @@ use annulet_coordinator::batch::Tell;
 use annulet_coordinator::batch::read::KEYS_MAX;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
+use annulet_protocol::time::client::Confidence;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable, Either};
@@ -163,7 +165,8 @@ impl Bucket {
         cancelled: impl Stream<Item = usize> + Send,
     ) {
         // Checked for each chunk: the bucket may have become known, or been replaced, meanwhile.
-        if !(2..=KEYS_MAX).contains(&requests.len()) || !self.can_batch(kind) {
+        let is_batch = (2..=KEYS_MAX).contains(&requests.len()) && self.can_batch(kind);
+        if !is_batch || !self.knows_time(kind.timeout()).await {
             return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
         }
         match self.with_time_left(kind, end_ms) {
@@ -173,6 +176,21 @@ impl Bucket {
             }
             Err(late) => (0..requests.len()).for_each(|i| tell(i, K::refuse(self, late.clone()))),
         }
+    }
+
+    /// Whether the client's time is confirmed, after a short wait if need be. Otherwise each request
+    /// has to decide by its own level.
+    async fn knows_time(&self, timeout: Option<Duration>) -> bool {
+        let shared = self.client.shared();
+        if shared.time.is_open(&mut shared.core(), shared.clock.now()) {
+            return true;
+        }
+        let (level, timeout_ms) = (Some(Level::One), self.timeout_ms(timeout));
+        let begun = self.begin(timeout_ms, |core, now| {
+            core.begin_scan(now, &self.name, level, timeout_ms)
+        });
+        Box::pin(begun).await.is_ok()
+            && shared.core().clock.time.confidence(shared.clock.now()) == Confidence::Confirmed
     }
 
     /// Runs each request by itself. Writes of one key run in sequence, because concurrent writes

@@ -182,8 +182,8 @@ impl Bucket {
     /// The time by which expiry is set, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
         let shared = self.client.shared();
-        let wall_ms = shared.clock.now().wall_ms;
-        shared.core().clock.corrected_ms(wall_ms)
+        let now = shared.clock.now();
+        shared.core().clock.corrected_ms(now)
     }
 
     /// Runs a future where the client's work runs.

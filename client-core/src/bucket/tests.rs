@@ -53,8 +53,8 @@ async fn a_write_in_a_session_is_stamped_after_what_another_process_saw() {
     };
     let put = session.bucket("b").put_with(KEY, "new", &options).await;
     assert!(put.is_err(), "nobody answers");
-    let wall_ms = shared.clock.now().wall_ms;
-    let next = shared.core().clock.mint(silent.hash(), wall_ms);
+    let now = shared.clock.now();
+    let next = shared.core().mint(silent.hash(), now);
     assert!(
         next > ahead.next(),
         "the put was stamped just after it: {next:?}"
@@ -67,8 +67,8 @@ async fn a_session_that_is_handed_on_moves_the_clock() {
     let shared = silent.client.shared();
     let ahead = Stamp::at(shared.clock.now().wall_ms + 400);
     handed_on(&silent, vec![seen(silent.hash(), version(ahead))]);
-    let wall_ms = shared.clock.now().wall_ms;
-    assert!(shared.core().clock.mint(KeyHash(1), wall_ms) > ahead);
+    let now = shared.clock.now();
+    assert!(shared.core().mint(KeyHash(1), now) > ahead);
 }
 
 /// A touch that is about to begin at level `one`.

@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
 use crate::driver::pacer::Pacer;
+use crate::driver::time::TimeGate;
 use crate::net::channel::NodeChannel;
 use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
@@ -25,6 +26,7 @@ use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
 use annulet_coordinator::policy::view_checks::ViewChecks;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
+use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
 use smallvec::SmallVec;
@@ -49,6 +51,7 @@ const LOOK_AGAIN_MS: u64 = 1_000;
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) clock: Clock,
+    pub(crate) time: TimeGate,
     /// Set with the first view.
     cluster: OnceLock<ClusterId>,
     pub(crate) dialer: Arc<Dialer>,
@@ -142,6 +145,7 @@ impl Shared {
         let shared = Arc::new(Self {
             config: parts.config,
             clock: parts.clock,
+            time: TimeGate::default(),
             cluster,
             dialer: parts.dialer,
             bootstrap: parts.bootstrap,
@@ -193,8 +197,11 @@ impl Shared {
             // Under the lock, so that no operation begins before all of these are set.
             let mut core = self.core();
             core.install_first(Arc::clone(&view));
-            if let Some((server_ms, now)) = time {
-                core.clock.begin(server_ms, now);
+            if let Some((time_ms, asked)) = time {
+                let (now, took_ms) = (self.clock.now(), asked.mono_ms() + 1);
+                core.clock
+                    .time
+                    .handle_first(Sample { time_ms, took_ms }, now);
             }
             self.view.store(Arc::clone(&view));
             let _ = self.cluster.set(view.cluster);

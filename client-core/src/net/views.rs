@@ -6,7 +6,6 @@ use super::dialer::Dialer;
 use crate::files;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
-use annulet_coordinator::client::Now;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::codec;
 use annulet_protocol::metadata::{EpochId, EpochRecord};
@@ -43,9 +42,8 @@ pub(crate) struct Told {
     /// The server's address.
     pub(crate) from: String,
     pub(crate) view: View,
-    /// What its clock showed, in milliseconds since the Unix epoch, if it told that, too; and when
-    /// that came, by clocks that began when it was asked.
-    pub(crate) time: Option<(u64, Now)>,
+    /// Its cluster time, if it sent that, and a clock that was started when it was asked.
+    pub(crate) time: Option<(u64, Clock)>,
 }
 
 /// The view of the first server that has one which `wanted` accepts, by the address and the view.
@@ -152,7 +150,7 @@ async fn ask(
     let clock = Clock::start();
     let got = connection.get_timed("/v1/view", || arrives.send_replace(()));
     let (body, time_ms) = got.await.map_err(fail)?;
-    let time = time_ms.map(|time_ms| (time_ms, clock.now()));
+    let time = time_ms.map(|time_ms| (time_ms, clock));
     let view = codec::decode_view(&body).map_err(|e| {
         Error::new(
             ErrorKind::Internal,

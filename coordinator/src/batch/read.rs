@@ -214,7 +214,7 @@ impl BatchRead {
         };
         if let Some(head) = &head {
             let hash = self.keys[place].hash;
-            core.clock.observe(hash, head.version.stamp, now.wall_ms);
+            core.clock.observe(hash, head.version.stamp, now);
         }
         let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
         let value = value.filter(|_| live);

@@ -285,7 +285,7 @@ proptest! {
         let writes = |core: &mut Core| {
             let write = |level: &Level| {
                 let start = begin(core, Side::Write, *level);
-                let stamp = core.mint_after(start.hash, None, NOW);
+                let stamp = core.mint_after(&start, None, NOW);
                 let origin = Origin { stamp, op: start.op };
                 let value = Some(bytes::Bytes::from_static(b"v"));
                 WriteOperation::new(start, origin, value, None).expect("a sound write")

@@ -93,9 +93,9 @@ impl Touching {
             return Err(start.bucket_deleted());
         }
         if let Some(expiry) = head.expiry {
-            core.clock.observe(start.hash, expiry.stamp, now.wall_ms);
+            core.clock.observe(start.hash, expiry.stamp, now);
         }
-        let stamp = core.mint(start.hash, now);
+        let stamp = core.mint_after(&start, None, now);
         let at_ms = self.expires_at_ms.unwrap_or(0);
         let bucket = start.bucket().number;
         let expiry = Expiry::seal(bucket, &start.key, &head.version, at_ms, stamp);

@@ -1,10 +1,10 @@
 //! Put and delete in a last-write-wins bucket. The same timestamped record is sent to all replicas
 //! at once, and the operation succeeds when as many have acknowledged it as its level requires.
 //!
-//! The record's timestamp and op id never change, and merging is idempotent, so any attempt can be
+//! Every attempt sends the very same record, and merging is idempotent, so any attempt can be
 //! retried at any replica. After reporting its result, the coordinator continues until every
 //! replica has responded or the deadline has passed. This keeps a single refusal from leaving a
-//! stale replica behind.
+//! stale replica behind. Only `restamp` gives a write a new timestamp, after a clock fault.
 //!
 //! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
 //! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
@@ -16,6 +16,7 @@
 
 mod change;
 mod hints;
+mod restamp;
 
 use crate::attempts::{Owner, OwnerState, Owners, failure_error, refusal_error, travel_ms};
 use crate::client::{Core, Now, OpContext};
@@ -33,6 +34,7 @@ use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use change::Change;
 use hints::{Fallbacks, Missing, Offered};
+use restamp::Restamps;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -76,6 +78,7 @@ pub struct WriteOperation {
     telling: Option<(NodeId, Attempt)>,
     /// Nobody will be there to try again later.
     hurried: bool,
+    restamps: Restamps,
 }
 
 impl WriteOperation {
@@ -146,7 +149,7 @@ impl WriteOperation {
             false => (self.kept, self.completed) = (true, true),
         }
         self.send_all(now, &mut effects);
-        self.conclude(core, &mut effects);
+        self.conclude(core, now, &mut effects);
         effects
     }
 
@@ -178,6 +181,7 @@ impl WriteOperation {
             minted: None,
             telling: None,
             hurried: false,
+            restamps: Restamps::default(),
         })
     }
 
@@ -320,8 +324,7 @@ impl WriteOperation {
         self.owners.set(node, OwnerState::Done);
         self.taken.push(node);
         if let Some(version) = written.superseded {
-            core.clock
-                .observe(self.start.hash, version.stamp, now.wall_ms);
+            core.clock.observe(self.start.hash, version.stamp, now);
             self.superseded = self.superseded.max(Some(version));
         }
     }
@@ -350,7 +353,7 @@ impl WriteOperation {
     }
 
     /// Completes the operation once it is decided.
-    fn conclude(&mut self, core: &Core, effects: &mut Effects<WriteDone>) {
+    fn conclude(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
         if self.completed {
             return;
         }
@@ -362,6 +365,9 @@ impl WriteOperation {
             }),
         };
         if met || self.is_available() && self.holders.any_holds() {
+            if self.overtake_future_version(core, now, effects) {
+                return;
+            }
             self.completed = true;
             let version = self
                 .change
@@ -471,7 +477,7 @@ impl Coordinator for WriteOperation {
         if self.holders.expects(node, attempt) {
             self.take_from_holder(core, now, node, response);
             self.leave_hints(core, now, &mut effects);
-            self.conclude(core, &mut effects);
+            self.conclude(core, now, &mut effects);
             return effects;
         }
         if self.telling == Some((node, attempt)) {
@@ -489,6 +495,9 @@ impl Coordinator for WriteOperation {
                 let refused = (&refusal, epoch.unwrap_or(0));
                 let newer = self.owners.refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
+                if let Some(closed) = refusal.closed.filter(|closed| self.is_below(*closed)) {
+                    self.restamp(core, now, closed, &mut effects);
+                }
             }
             Ok(other) => {
                 self.uncertain = true;
@@ -506,7 +515,7 @@ impl Coordinator for WriteOperation {
         }
         self.bring(now, &mut effects);
         self.leave_hints(core, now, &mut effects);
-        self.conclude(core, &mut effects);
+        self.conclude(core, now, &mut effects);
         self.leave_hints(core, now, &mut effects);
         self.confirm(core, now, &mut effects);
         effects
@@ -561,7 +570,7 @@ impl Coordinator for WriteOperation {
             self.send(node, now, &mut effects);
         }
         self.leave_hints(core, now, &mut effects);
-        self.conclude(core, &mut effects);
+        self.conclude(core, now, &mut effects);
         effects
     }
 

@@ -223,8 +223,7 @@ impl Replies for LwwReplies {
     fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> ReadDone {
         let head = self.newest();
         if let Some(head) = &head {
-            core.clock
-                .observe(start.hash, head.version.stamp, now.wall_ms);
+            core.clock.observe(start.hash, head.version.stamp, now);
         }
         // The read has judged it expired, and the clock may have stepped back since.
         let is_dropped = self.is_gone() && self.record().is_none();

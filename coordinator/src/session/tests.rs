@@ -162,11 +162,13 @@ fn a_write_comes_after_what_its_session_has_seen_in_another_process() {
     session.observe(KeyHash(1), ahead(600), true);
     session.observe(KeyHash(2), ahead(300), true);
     let mut core = core();
-    session.tell(&mut core.clock, NOW.wall_ms);
+    session.tell(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 300);
-    let stamp = core.mint_after(KeyHash(1), session.floor(KeyHash(1)), NOW);
+    let start = crate::testing::begin(&mut core, annulet_ring::quorum::Side::Write, Level::One);
+    let of = |hash| start.of_key(0, start.key.clone(), KeyHash(hash));
+    let stamp = core.mint_after(&of(1), session.floor(KeyHash(1)), NOW);
     assert!(stamp > Stamp::at(WALL_MS + 600), "{stamp:?}");
-    let other = core.mint_after(KeyHash(3), session.floor(KeyHash(3)), NOW);
+    let other = core.mint_after(&of(3), session.floor(KeyHash(3)), NOW);
     assert!(other < Stamp::at(WALL_MS + 301), "{other:?}");
 }
 
@@ -178,7 +180,7 @@ fn what_had_expired_for_a_session_has_expired_where_it_goes_on() {
     let token = session.token(CLUSTER).expect("it is short");
     let token = Token::decode(&token).expect("just encoded");
     let mut core = core();
-    Session::from_token(token).tell(&mut core.clock, NOW.wall_ms);
+    Session::from_token(token).tell(&mut core.clock, NOW);
     assert_eq!(core.judged_ms(NOW), WALL_MS + 400);
 }
 

@@ -16,7 +16,8 @@ use crate::lww::write::{WriteDone, WriteOperation, may_have_arrived};
 use crate::policy::admission::Class;
 use crate::sequence::{Joined, Link, ROUND, Sequence};
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
-use annulet_protocol::ids::NodeId;
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::{NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::siblings::message::{Mint, Minted};
@@ -122,7 +123,7 @@ impl Link for Putting {
         view: Option<&Arc<View>>,
         first: Result<MintDone>,
     ) -> Joined<Self> {
-        let MintDone { minter, record } = match first {
+        let MintDone { minter, op, record } = match first {
             Ok(done) => done,
             Err(error) => return Joined::Over(Err(error)),
         };
@@ -133,7 +134,7 @@ impl Link for Putting {
         {
             return unknown(self.start.bucket_deleted());
         }
-        let (bucket, op) = (self.start.bucket().number, self.start.op);
+        let bucket = self.start.bucket().number;
         let put = record.sibling(&op);
         let siblings = record.iter().len();
         let alone = siblings == 1 && put.is_some();
@@ -181,6 +182,8 @@ impl Link for Putting {
 pub struct MintDone {
     /// Who minted: an owner, or a fallback.
     pub minter: NodeId,
+    /// The operation under which the value is stored.
+    pub op: OpId,
     /// Its record, with all values.
     pub record: Siblings,
 }
@@ -323,6 +326,21 @@ impl MintOperation {
         effects.push(Effect::Send(send));
     }
 
+    /// Dates the put after a node's `closed` mark, which is in the future, and asks that node again.
+    /// The date is part of the op id, so the put fails instead if it may already be stored.
+    fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<MintDone>) {
+        let mut op = self.write.op;
+        let may_be_stored = !self.doubtful.is_empty() || self.minters.any_in_flight();
+        if may_be_stored || op.first_sent_ms > closed.millis() {
+            let error = self.minters.failure(NOBODY);
+            return self.fail(error, effects);
+        }
+        op.first_sent_ms = closed.millis() + 1;
+        let (bucket, value) = (self.start.bucket().number, self.write.value.clone());
+        self.write = Write::seal(bucket, &self.start.key, op, value, self.write.expires_at_ms);
+        self.minters.set(node, OwnerState::Idle);
+    }
+
     /// Whether another node is asked that has not answered.
     fn elsewhere(&self, node: NodeId) -> bool {
         let outstanding = self.minters.outstanding();
@@ -344,8 +362,8 @@ impl MintOperation {
         };
         let record = record.with_value(&self.write.op, self.write.value.clone());
         self.completed = true;
-        let minter = node;
-        effects.push(Effect::Complete(Ok(MintDone { minter, record })));
+        let (minter, op) = (node, self.write.op);
+        effects.push(Effect::Complete(Ok(MintDone { minter, op, record })));
         // Whoever else was asked has the same sibling, and sends it on by itself.
         self.minters.restart([]);
     }
@@ -417,6 +435,9 @@ impl Coordinator for MintOperation {
                     .minters
                     .refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
+                if let Some(closed) = refusal.closed {
+                    self.restamp(node, closed, &mut effects);
+                }
                 if refusal.kind == RefusalKind::Conflict {
                     // Every owner would say so, or soon will.
                     let error = self.minters.failure(NOBODY);

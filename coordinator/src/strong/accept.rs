@@ -87,7 +87,7 @@ impl StrongOperation {
         }
         let reservation = proposal.reservation(self.start.lists_epoch());
         core.proposer.reserve(&self.slot(), reservation);
-        let now_ms = core.clock.reached_ms(now.wall_ms);
+        let now_ms = core.clock.reached_ms(now);
         let result = self.outcome(proposal, now_ms);
         self.exposed = false;
         if !self.is_read() && self.calms() {

@@ -45,7 +45,7 @@ impl StrongOperation {
             return self.pause(now, 1);
         }
         let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
-        let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now.wall_ms)));
+        let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = value.filter(|_| live && self.wants_value());
         let is_sound = head.is_none_or(|head| {
             let is_whole = match &value {

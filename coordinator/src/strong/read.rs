@@ -95,7 +95,7 @@ impl StrongOperation {
         self.note_contention(now.mono_ms);
         let begun = self.votes.begun();
         let is_same = std::mem::replace(&mut self.begun, begun) == begun;
-        let now_ms = core.clock.corrected_ms(now.wall_ms);
+        let now_ms = core.clock.corrected_ms(now);
         // Ballots are drawn from the clock.
         let is_new = |b: Ballot| Stamp(b.number).millis().abs_diff(now_ms) < STOPPED_MS;
         let looks = (self.open_looks + 1) % LOOKS;
@@ -162,7 +162,7 @@ impl StrongOperation {
             return self.begin_round(core, now, effects);
         }
         self.cancel_looks(effects);
-        let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now.wall_ms)));
+        let live = head.is_some_and(|head| head.is_live(core.clock.reached_ms(now)));
         let value = self.votes.value().cloned().filter(|_| live);
         if live && self.wants_value() && value.is_none() {
             return self.begin_fetch(now, effects);
@@ -181,7 +181,7 @@ impl StrongOperation {
     /// Whether a read has found a value whose time is over, be it that it ended while the value was
     /// fetched or a round was under way: it is absent for good before anybody is told so.
     pub(super) fn must_settle(&self, core: &Core, now: Now, head: Option<&Head>) -> bool {
-        let now_ms = core.clock.reached_ms(now.wall_ms);
+        let now_ms = core.clock.reached_ms(now);
         core.settles_expiry() && head.is_some_and(|head| head.is_expired(now_ms))
     }
 

@@ -107,6 +107,10 @@ named! {
         Settling = "settling",
         /// A cause that this version does not recognize.
         Other = "other",
+        /// Safe time is behind, after a jump of all clocks or a stop of the whole cluster.
+        SafeTime = "safe_time",
+        /// The range was closed while the clocks were ahead, at a time that is still to come.
+        ClosedInFuture = "closed_in_future",
     }
     else Other
 }

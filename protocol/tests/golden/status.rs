@@ -37,6 +37,7 @@ fn greetings_never_change() {
         known: None,
         peer_address: None,
         feature_level: annulet_protocol::features::BASE,
+        safe_ms: None,
         repair_lag: None,
         recovering: false,
     };
@@ -44,11 +45,16 @@ fn greetings_never_change() {
         clock_off: true,
         ..plain.clone()
     };
+    let safe = Hello {
+        safe_ms: Some(7),
+        ..plain.clone()
+    };
     let fields = "a7636c7573746572c410c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1c1a46e6f646509a56570\
         6f636808ab766965775f646967657374cedeadbeefa774696d655f6d73cf0000018bcfe5\
         6802a46469736ba766696c6c696e67";
     for (hello, golden) in [
         (plain, format!("86{fields}")),
+        (safe, format!("87{fields}a7736166655f6d7307")),
         (off, format!("87{fields}a9636c6f636b5f6f6666c3")),
     ] {
         let bytes = encode(&hello);

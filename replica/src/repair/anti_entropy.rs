@@ -47,16 +47,14 @@ const SCANS_AT_ONCE: usize = 32;
 const FULL_PASSES_MAX: u32 = 10;
 /// A range that a replica has not indexed after this many milliseconds is taken to be unreadable.
 const STALL_MS: u64 = 120_000;
-/// A larger change of the wall clock against the monotonic clock counts as a jump.
-const JUMP_MS: u64 = 2_000;
 
 /// The timing of anti-entropy and purging, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The pause between two passes.
     pub interval_ms: u64,
-    /// All replicas must have been reachable, and the clock steady, for the grace period or this
-    /// long before a range is closed further. Hints for a returning replica arrive in that time.
+    /// All replicas must have been reachable for the grace period or this long before a range is
+    /// closed further. Hints for a returning replica arrive in that time.
     pub settle_ms_max: u64,
     /// Caps the grace period of every bucket. Simulations use it to purge within a short run.
     pub grace_ms_max: u64,
@@ -144,8 +142,8 @@ pub struct AntiEntropy {
     scans: Scans,
     full: Option<Full>,
     delays: BTreeSet<PurgeDelay>,
-    /// The wall clock minus the monotonic clock, and since when that has been steady.
-    clock: Option<(u64, u64)>,
+    /// The ranges whose next pass restores values that were dropped before they expired.
+    dropped_early: BTreeSet<RangeId>,
     repaired: u64,
 }
 
@@ -219,7 +217,6 @@ impl AntiEntropy {
 
     /// The next thing to do.
     pub fn next(&mut self, local: &Local<'_, impl Store>) -> Action {
-        let steady_ms = self.watch_clock(local);
         loop {
             if let Some(work) = self.maintenance.pop_front() {
                 return Action::Maintain(work);
@@ -239,13 +236,13 @@ impl AntiEntropy {
                 let policy = outcome::Policy {
                     timing: self.timing,
                     peers: &self.peers,
-                    steady_ms,
                 };
                 let changes = policy.conclude(local, pass, &mut cycle.findings);
                 if !changes.is_empty() {
                     let work = Maintenance::mark(cycle.partitions, changes);
                     self.maintenance.push_back(work);
                 }
+                self.dropped_early.extend(pass.unrestored());
                 cycle.pass = None;
             } else if cycle.ranges.is_empty() {
                 self.end_cycle(local);
@@ -255,7 +252,8 @@ impl AntiEntropy {
                 let patience_ms = cycle
                     .full
                     .map_or(4 * self.timing.pause_ms(self.peers.count()), |_| 0);
-                cycle.pass = Some(Pass::new(local, ranges, patience_ms));
+                let pass = cycle.pass.insert(Pass::new(local, ranges, patience_ms));
+                pass.restore(&mut self.dropped_early);
             }
         }
     }
@@ -290,6 +288,7 @@ impl AntiEntropy {
     /// Takes the outcome of an [`Action::Maintain`].
     pub fn handle_progress(&mut self, progress: Progress) {
         let of_full = self.scans.submitted.take();
+        self.dropped_early.extend(progress.dropped_early);
         match progress.rest {
             Some(Maintenance::Scan { mut ranges, .. }) => {
                 let full = self.full.as_mut().and_then(|full| full.scans.as_mut());
@@ -360,17 +359,6 @@ impl AntiEntropy {
             report
         });
         report
-    }
-
-    /// Returns since when the wall clock has run without a jump.
-    fn watch_clock(&mut self, local: &Local<'_, impl Store>) -> u64 {
-        let offset = local.moment.now_ms.wrapping_sub(local.mono_ms);
-        let steady = self
-            .clock
-            .filter(|(known, _)| known.abs_diff(offset) <= JUMP_MS);
-        let since_ms = steady.map_or(local.mono_ms, |(_, since_ms)| since_ms);
-        self.clock = Some((offset, since_ms));
-        since_ms
     }
 
     /// Scans until the next cycle is due, and then begins it. Scans get at most one pause

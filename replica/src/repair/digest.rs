@@ -43,6 +43,12 @@ impl Digest {
         })
     }
 
+    /// Whether it is of an `lww` record that lacks its value although it has not expired.
+    pub fn is_dropped_early(&self, now_ms: u64) -> bool {
+        let is_value = Stamp::default() < self.stamp && self.stamp < self.dead;
+        is_value && self.value_bytes.is_none() && self.dead.millis() > now_ms
+    }
+
     /// Like [`Digest::of`], but a corrupt entry gets a digest that matches no other replica's.
     pub fn or_corrupt(key: &[u8], entry: &Bytes) -> Self {
         Self::of(key, entry).unwrap_or_else(|_| Self {
@@ -149,7 +155,7 @@ fn of_register(key: &[u8], acceptor: &Acceptor) -> Digest {
 fn of_siblings(key: &[u8], stored: &StoredSiblings) -> Digest {
     let StoredSiblings { record, marks, .. } = stored;
     let live_dots = || record.iter().flat_map(|one| &one.minted).map(|m| m.dot);
-    let expiry = |one: &Sibling| one.write.expires_at_ms.map_or(NEVER, Stamp::at);
+    let expiry = |one: &Sibling| one.dead_at().unwrap_or(NEVER);
     let mut hasher = Hasher::new(key);
     let mut overwritten = NEVER;
     for dot in live_dots() {

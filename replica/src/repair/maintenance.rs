@@ -83,6 +83,8 @@ pub struct Progress {
     pub purged: u64,
     /// The storage keys of corrupt records.
     pub damaged: Vec<Bytes>,
+    /// The ranges with values that were dropped before they expired.
+    pub dropped_early: Vec<RangeId>,
     /// The ranges that were abandoned because part of them cannot be read.
     pub unreadable: Vec<(RangeId, StoreError)>,
 }
@@ -242,6 +244,10 @@ impl<S: Store> Step<'_, S> {
                 continue;
             };
             let kept = self.purge(entries, standing.floor());
+            let now_ms = self.moment.now_ms;
+            if kept.iter().any(|(_, one)| one.is_dropped_early(now_ms)) {
+                self.done.progress.dropped_early.push(range);
+            }
             let is_cut = reached.is_some();
             let at = (partitions, range);
             self.fingerprints.extend_scan(at, &kept, reached);

@@ -52,6 +52,9 @@ pub struct Found {
     pub tasks: Vec<Task>,
     /// Entries that cannot be read, by storage key.
     pub damaged: Vec<Bytes>,
+    /// The storage keys of values that were dropped before they expired. A scan of their ranges
+    /// makes anti-entropy restore them.
+    pub dropped_early: Vec<Bytes>,
     /// Everything was looked at once; the next step begins anew.
     pub over: bool,
 }
@@ -85,7 +88,7 @@ impl Sweep {
         }
     }
 
-    /// Looks at the next entries.
+    /// Looks at the next entries, and judges their expiry by safe time.
     ///
     /// # Errors
     /// What the store says of a part that cannot be read; the next step goes on behind it.
@@ -93,7 +96,7 @@ impl Sweep {
         &mut self,
         store: &impl Store,
         view: &View,
-        now_ms: u64,
+        safe_ms: u64,
     ) -> Result<Found, StoreError> {
         if let Some(random) = self.random_start.take() {
             let buckets = store.buckets()?;
@@ -118,12 +121,12 @@ impl Sweep {
             ..Found::default()
         };
         for (key, entry) in entries {
-            self.look(view, now_ms, key, entry, &mut found);
+            self.look(view, safe_ms, key, entry, &mut found);
         }
         Ok(found)
     }
 
-    fn look(&self, view: &View, now_ms: u64, key: Bytes, entry: Bytes, found: &mut Found) {
+    fn look(&self, view: &View, safe_ms: u64, key: Bytes, entry: Bytes, found: &mut Found) {
         let Some((_, number, _)) = parse_storage_key(&key) else {
             found.damaged.push(key);
             return;
@@ -131,9 +134,19 @@ impl Sweep {
         let Some(bucket) = view.bucket(number) else {
             return;
         };
-        let until_ms = now_ms.saturating_sub(self.expired_kept_ms);
+        let until_ms = safe_ms.saturating_sub(self.expired_kept_ms);
         let expired = match bucket.mode {
-            Mode::Lww => expired_record(&key, entry, until_ms),
+            Mode::Lww => layout::decode(entry).map(|Stored { head, value }| {
+                let is_dropped = value == StoredValue::Gone;
+                if is_dropped && safe_ms > 0 && head.is_live(safe_ms) {
+                    found.dropped_early.push(key.clone());
+                }
+                let expired = !is_dropped && head.kind == Kind::Value && head.is_expired(until_ms);
+                expired.then(|| Task::Expire {
+                    key: key.clone(),
+                    head,
+                })
+            }),
             Mode::Siblings => expired_siblings(&key, entry, until_ms),
             Mode::Strong => layout::register::decode(entry).map(|_| None),
         };
@@ -144,16 +157,7 @@ impl Sweep {
     }
 }
 
-/// What is to be done about a record whose value had expired by then.
-fn expired_record(key: &Bytes, entry: Bytes, until_ms: u64) -> Result<Option<Task>, String> {
-    let Stored { head, value } = layout::decode(entry)?;
-    let gone = value == StoredValue::Gone || head.kind == Kind::Tombstone;
-    let key = key.clone();
-    let expired = !gone && head.is_expired(until_ms);
-    Ok(expired.then_some(Task::Expire { key, head }))
-}
-
-/// The same of concurrent values.
+/// The task that drops the siblings which had expired by then.
 fn expired_siblings(key: &Bytes, entry: Bytes, until_ms: u64) -> Result<Option<Task>, String> {
     let expired = layout::siblings::any_expired(entry, until_ms)?;
     let key = key.clone();

@@ -103,7 +103,7 @@ impl Replica {
             })
         };
         Ok(RepairAnswer::States(States {
-            time_ms: at.0.now_ms,
+            time_ms: at.0.safe_ms,
             states: ranges.iter().map(state).collect(),
         }))
     }

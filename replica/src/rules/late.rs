@@ -39,7 +39,7 @@ impl Replica {
     ) -> Lateness {
         let is_late = |stamp| self.is_late(standing, source, stamp);
         let version = head.version.stamp;
-        let renewed = head.expiry.map_or(version, |e| e.stamp.max(version));
+        let renewed = head.newest();
         // Until then, another replica may have an older value that this record has to supersede.
         let is_merged = standing.complete && version <= standing.marks.merged;
         match current {
@@ -55,7 +55,7 @@ impl Replica {
                 }
             }
             _ if source == Source::FirstHand => Lateness::Late,
-            None if is_merged && !head.is_live(moment.now_ms) => Lateness::Covered,
+            None if is_merged && !head.is_live(moment.safe_ms) => Lateness::Covered,
             _ if standing.complete => Lateness::Late,
             // A future replica is still streaming. Every current replica has the records at or
             // below the floor. A client saw a later renewal at a current replica, because hints
@@ -106,10 +106,22 @@ pub(super) fn refuse(moment: Moment<'_>, standing: Standing, source: Source) -> 
         Source::Handoff => RefusalKind::Closed,
         Source::FirstHand | Source::Repair => RefusalKind::SkewedClock,
     };
+    let closed = standing.marks.closed;
+    if closed.millis() > moment.now_ms {
+        let why = format!(
+            "the key's range is closed for another {} ms, because the nodes' clocks were ahead or \
+             are now behind: check the clocks, and put the value with a client of 0.3.0 or later",
+            closed.millis() - moment.now_ms
+        );
+        return Refusal {
+            closed: Some(closed),
+            ..Refusal::new(kind, why)
+        };
+    }
     let why = format!(
         "the write is too old: this replica has purged or closed everything older than {} ms; \
          check the client's clock, or raise the bucket's grace period",
-        moment.now_ms.saturating_sub(standing.marks.closed.millis())
+        moment.now_ms - closed.millis()
     );
     Refusal::new(kind, why)
 }

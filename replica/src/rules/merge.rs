@@ -83,9 +83,12 @@ impl Replica {
         let standing = admitted.place.map(|place| place.standing);
         let standing = standing.unwrap_or_default();
         let held = current.as_ref().map(|stored| &stored.head);
+        let known = held.map(Head::newest).max(Some(standing.marks.closed));
         let changed = match mutation {
             Mutation::Write(write) => {
-                if let Some(refusal) = self.refuse_write(moment, write, current.as_ref()) {
+                if let Some(refusal) =
+                    self.refuse_first_hand(moment, write.source, &write.record, known)
+                {
                     return Answer::Refused(refusal);
                 }
                 match self.lateness(moment, standing, (write.source, &write.record.head), held) {
@@ -98,7 +101,6 @@ impl Replica {
             }
             Mutation::Touch(touch) => {
                 let stamp = touch.expiry.stamp.max(touch.version.stamp);
-                let known = current.as_ref().map(|stored| stored.head.version.stamp);
                 if let Some(refusal) = self.refuse_stamp(moment, stamp, known) {
                     return Answer::Refused(refusal);
                 }
@@ -155,18 +157,6 @@ impl Replica {
         fresher
     }
 
-    /// Why a write is not taken that is sound by itself.
-    fn refuse_write(
-        &self,
-        moment: Moment<'_>,
-        write: &Write,
-        current: Option<&Stored>,
-    ) -> Option<Refusal> {
-        let Write { source, record, .. } = write;
-        let known = current.map(|stored| stored.head.version.stamp);
-        self.refuse_first_hand(moment, *source, record, known)
-    }
-
     /// Why a record is not taken from its writer. `known`: the newest stamp that the key has here.
     pub(super) fn refuse_first_hand(
         &self,
@@ -178,11 +168,7 @@ impl Replica {
         if source != Source::FirstHand {
             return None;
         }
-        let Head {
-            version, expiry, ..
-        } = record.head;
-        let stamp = expiry.map_or(version.stamp, |e| e.stamp.max(version.stamp));
-        if let Some(refusal) = self.refuse_stamp(moment, stamp, known) {
+        if let Some(refusal) = self.refuse_stamp(moment, record.head.newest(), known) {
             return Some(refusal);
         }
         self.refuse_room(moment, record.head.kind == Kind::Value)
@@ -197,7 +183,8 @@ impl Replica {
         })
     }
 
-    /// First-hand stamps must be near this server's clock, unless the key has one as far ahead.
+    /// A client's timestamp must be near cluster time, or at most a millisecond above `known`, the
+    /// newest timestamp or mark that the write has to exceed.
     pub(super) fn refuse_stamp(
         &self,
         moment: Moment<'_>,
@@ -214,7 +201,7 @@ impl Replica {
         }
         let limit_ms = moment.now_ms.saturating_add(self.skew_ms_max);
         let ahead = stamp.millis() > limit_ms;
-        if !ahead || known.is_some_and(|known| known.millis() >= stamp.millis()) {
+        if !ahead || known.is_some_and(|known| known.millis() + 1 >= stamp.millis()) {
             return None;
         }
         let why = format!(

@@ -12,8 +12,8 @@ use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
 use crate::repair::digest::record_dead_at;
 use crate::repair::marks::Loss;
-use crate::storage::layout::Stored;
 use crate::storage::layout::register::StoredRegister;
+use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -268,7 +268,13 @@ pub(super) fn merge_record(
         (None, None) => None,
     };
     let is_newer = match &current {
-        Some(Stored { head: own, .. }) => head.freshness(own) == Ordering::Greater,
+        Some(Stored {
+            head: own,
+            value: held,
+        }) => match head.freshness(own) {
+            Ordering::Equal => *held == StoredValue::Gone && value.is_some(),
+            order => order == Ordering::Greater,
+        },
         None => floor.is_none_or(|floor| record_dead_at(&head) > floor),
     };
     if !is_newer {

@@ -168,7 +168,7 @@ impl Replica {
                     Ok(Put::Minted(dot)) => draft.note_minted(key, dot),
                     Ok(Put::Known) => {}
                 }
-                after.record.forget_past(moment.now_ms);
+                after.record.forget_past(moment.safe_ms);
                 minted(mint, &after.record)
             }
             Mutation::Merge(merge) => {
@@ -180,7 +180,7 @@ impl Replica {
             }
             Mutation::Task(task) => {
                 take_note(task, &mut after);
-                after.record.forget_past(moment.now_ms);
+                after.record.forget_past(moment.safe_ms);
                 Answer::Written(Written::default())
             }
             // They are about other modes and families.
@@ -222,7 +222,7 @@ impl Replica {
             Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
         };
         held.absorb(&self.heeded(record));
-        held.forget_past(moment.now_ms);
+        held.forget_past(moment.safe_ms);
         refuse_size(moment, brought, held).map_or(Ok(answer), Err)
     }
 
@@ -243,7 +243,7 @@ impl Replica {
                 changed: None,
             },
         };
-        restored.record.forget_past(moment.now_ms);
+        restored.record.forget_past(moment.safe_ms);
         if !restored.record.fits() {
             let why = "merging the other replicas' siblings of the key would exceed the limits";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
@@ -290,11 +290,11 @@ impl Replica {
             return Err(refusal);
         }
         let first_sent = Stamp::at(mint.write.op.first_sent_ms);
-        if let Some(refusal) = self.refuse_stamp(moment, first_sent, None) {
+        let standing = standing.unwrap_or_default();
+        if let Some(refusal) = self.refuse_stamp(moment, first_sent, Some(standing.marks.closed)) {
             return Err(refusal);
         }
         // An earlier attempt may have been applied, overwritten and purged.
-        let standing = standing.unwrap_or_default();
         if self.is_late(standing, Source::FirstHand, first_sent) && !record.has_done(&mint.write.op)
         {
             return Err(late::refuse(moment, standing, Source::FirstHand));
@@ -310,8 +310,8 @@ impl Replica {
         let bytes = record.value_bytes() + mint.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
             // They would keep the key from being written, and no reader is shown them. One clock
-            // may be wrong: they are over by the writer's and by this server's.
-            let over_ms = moment.now_ms.min(mint.write.op.first_sent_ms);
+            // may be wrong: they have expired by the writer's time and by safe time.
+            let over_ms = moment.safe_ms.min(mint.write.op.first_sent_ms);
             *record = record.without_expired(over_ms);
         }
         // The stamps of a server whose clock was ahead stay there when it is set right: others
@@ -355,13 +355,15 @@ impl Replica {
                        again, and write with the new context";
             return Some(Refusal::new(RefusalKind::SkewedClock, why));
         }
+        let known = standing.unwrap_or_default().marks.closed.max(held.newest());
         if source != Source::FirstHand {
             // No server has minted it, and nothing could be minted above it.
-            let minted = record.newest().millis() <= moment.now_ms.saturating_add(AHEAD_MS_MAX);
+            let latest_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
+            let minted = record.newest().millis() <= latest_ms.max(known.millis() + 1);
             let why = "the siblings record has a timestamp more than a year in the future";
             return (!minted).then(|| Refusal::new(RefusalKind::BadChecksum, why));
         }
-        let refused = self.refuse_stamp(moment, record.newest(), Some(held.newest()));
+        let refused = self.refuse_stamp(moment, record.newest(), Some(known));
         refused.or_else(|| self.refuse_room(moment, adds))
     }
 
@@ -397,7 +399,7 @@ impl Replica {
         let (owners, answer) = match admitted.mutation {
             Mutation::Mint(mint) => {
                 self.mint(moment, mint, (&brought, None), tenure.0, &mut record)?;
-                record.forget_past(moment.now_ms);
+                record.forget_past(moment.safe_ms);
                 (&mint.owners, minted(mint, &record))
             }
             Mutation::Merge(merge) => {
@@ -411,7 +413,7 @@ impl Replica {
                     return Err(refusal);
                 }
                 record.absorb(brought.record);
-                record.forget_past(moment.now_ms);
+                record.forget_past(moment.safe_ms);
                 if let Some(refusal) = refuse_size(moment, brought, &record) {
                     return Err(refusal);
                 }

@@ -145,6 +145,9 @@ impl Replica {
             Ok(current) => current,
         };
         let standing = admitted.standing(self, moment);
+        // Ballots have to exceed the mark, however far in the future it is.
+        let now_ms = moment.now_ms.max(standing.marks.closed.millis());
+        let moment = Moment { now_ms, ..moment };
         let before = unless_dead(current.clone(), standing.floor());
         let mut acceptor = before.clone();
         let is_late =

@@ -70,6 +70,7 @@ impl Rig {
     fn moment(&self) -> Moment<'_> {
         Moment {
             now_ms: self.now_ms,
+            safe_ms: self.now_ms,
             stamp: self.stamp,
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,

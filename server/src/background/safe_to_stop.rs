@@ -68,7 +68,11 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let looked = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
         let view = state.view();
-        let before_ms = clock::now_ms().saturating_sub(ON_ITS_WAY_MS);
+        let before_ms = state
+            .pipeline
+            .clock()
+            .now_ms()
+            .saturating_sub(ON_ITS_WAY_MS);
         let covered = |key: &[u8], stamp| state.pipeline.confirmed().covers(key, stamp);
         let known = StopInput {
             view: &view,
@@ -131,7 +135,7 @@ mod tests {
         let server = Server::bind(config).await.unwrap();
         let state = &server.state;
         assert_eq!(hindered(state, &[]), [].into());
-        state.pipeline.trust_clock(false);
+        state.pipeline.clock().skew();
         let off = [(NODE, WriteBlock::Clock)].into();
         assert_eq!(hindered(state, &[]), off);
     }

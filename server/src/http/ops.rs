@@ -197,7 +197,7 @@ pub(super) async fn answer(
         // It may have changed while the lanes worked: a refusal that tells of a newer epoch must
         // not come with an older one, which would tell the client that there is nothing to fetch.
         epoch: state.view().ordinal(),
-        time_ms: clock::now_ms(),
+        time_ms: state.pipeline.clock().now_ms(),
         load: state.pipeline.load(),
         results: folds.fold(answered.answers),
         read_only,

@@ -1,4 +1,4 @@
-//! The repair endpoints: the status of anti-entropy, and starting a full repair.
+//! The repair endpoints: the status of anti-entropy, starting a full repair, and safe time.
 
 use super::State;
 use super::body::{self, Arriving};
@@ -6,7 +6,9 @@ use super::respond::{self, Refused, Response, overloaded};
 use crate::background::repair::anti_entropy;
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
+use annulet_protocol::message::FailureKind;
 use annulet_protocol::repair::status::RepairRequest;
+use annulet_protocol::time::node::NodeClock;
 use http::{Request, StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
@@ -30,6 +32,18 @@ pub(super) async fn start(
     Ok(message(
         &state.upkeep.repair.start_full_repair(request.bucket),
     ))
+}
+
+/// Moves safe time to the present.
+pub(super) fn trust_clocks(state: &State) -> Result<Response, Refused> {
+    if !state.pipeline.clock().update(NodeClock::trust) {
+        let why = "too few peers confirm this node's time: start the nodes that are down, and \
+                   synchronise the clocks";
+        let status = StatusCode::SERVICE_UNAVAILABLE;
+        return Err(respond::refusal(status, FailureKind::Unavailable, why));
+    }
+    tracing::warn!("safe time was moved to the present on an operator's command");
+    Ok(message(&()))
 }
 
 fn message(message: &impl Serialize) -> Response {

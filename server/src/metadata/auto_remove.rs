@@ -89,7 +89,7 @@ async fn check(
         return Ok(false);
     }
     let change = ChangeId(random::bytes().map_err(|_| NotMade::Failed)?);
-    let (removed, at_ms) = (&decision.removed, clock::now_ms());
+    let (removed, at_ms) = (&decision.removed, state.pipeline.clock().now_ms());
     // Moves may make epochs meanwhile, but a new exemption or member voids the decision.
     let own = |now: &View| {
         if now.members != view.members || now.auto_remove() != view.auto_remove() {

@@ -86,6 +86,7 @@ impl ServedView {
             known: None,
             peer_address: None,
             feature_level: features::SUPPORTED,
+            safe_ms: None,
             repair_lag: None,
             recovering: false,
         }

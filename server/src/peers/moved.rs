@@ -120,11 +120,10 @@ async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
 mod tests {
     use super::*;
     use crate::cluster_file::{ClusterFile, MemberEntry};
-    use crate::peers::{Clocks, Heard, Sample, next_peers, round};
+    use crate::peers::{Heard, next_peers, round};
     use crate::support::{Authority, NODE, member, write_files};
     use crate::{Config, Server};
     use annulet_protocol::ids::ClusterId;
-    use std::time::Duration;
 
     fn found(address: &str, listed: &str) -> Found {
         Found {
@@ -156,8 +155,7 @@ mod tests {
         let server = Server::bind(config).await.unwrap();
         let (state, moved) = (&server.state, &server.state.links.moved);
         let heard = Heard {
-            sample: Sample::of(0, Duration::ZERO, 0),
-            at: Clocks::now(),
+            at: crate::clock::now(),
             disagrees: false,
         };
         state.peers.lock().insert(other, heard);

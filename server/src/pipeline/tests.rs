@@ -195,6 +195,7 @@ impl Bench {
         file.buckets = vec![lazy, strong];
         let probe = Arc::new(Probe::default());
         let parts = Parts {
+            clock: ClusterClock::new(None),
             ranges: Ranges::default(),
             replica: Replica::new(node, Incarnation::default()),
             engine: probe.clone(),
@@ -675,7 +676,7 @@ async fn no_read_waits_for_a_page() {
 #[tokio::test]
 async fn a_distrusted_clock_takes_no_first_hand_writes() {
     let bench = Bench::new();
-    bench.pipeline.trust_clock(false);
+    bench.pipeline.clock().skew();
     let operations = vec![put(GROUP, "a", 1, "1".into()), get(GROUP, "a")];
     let answers = bench.ask(operations).await.unwrap();
     assert_eq!(kinds(&answers), ["skewed_clock", "absent"]);

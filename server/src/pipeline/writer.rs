@@ -242,7 +242,7 @@ impl Writer {
             mutations.map(|mutation| (writes.epoch, mutation))
         });
         let count = writes().map(|writes| writes.mutations.len() as u64).sum();
-        let stamp = shared.stamps().reserve(clock::now_ms(), count);
+        let stamp = shared.stamps().reserve(parts.clock.now_ms(), count);
         let at = shared.snapshot();
         let (served, moment) = (&at.served, shared.write_moment(&at, stamp));
         let store = Plain(&*parts.engine);

@@ -316,6 +316,7 @@ fn hello(view: &View) -> Hello {
         }),
         peer_address: Some(peer.address.clone()),
         feature_level: SUPPORTED,
+        safe_ms: None,
         repair_lag: None,
         recovering: false,
     }

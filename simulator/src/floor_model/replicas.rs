@@ -252,6 +252,7 @@ impl Replicas {
     fn moment<'a>(&'a self, running: &'a Running) -> Moment<'a> {
         Moment {
             now_ms: NOW_MS,
+            safe_ms: NOW_MS,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,

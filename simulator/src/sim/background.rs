@@ -228,11 +228,9 @@ impl World {
     fn sweep(&mut self, server: usize) {
         let now_ms = self.server_ms(server);
         let at = &mut self.servers[server];
-        if !at.clock_trusted {
-            return;
-        }
+        let safe_ms = at.moment(now_ms).safe_ms;
         let view = std::sync::Arc::clone(&at.view);
-        let found = at.upkeep.sweep.step(&at.store, &view, now_ms);
+        let found = at.upkeep.sweep.step(&at.store, &view, safe_ms);
         let found = found.expect("a store in memory does not fail");
         at.upkeep.damaged.extend(found.damaged);
         let removals = at.upkeep.remover.step(&at.store, &view);

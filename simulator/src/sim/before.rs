@@ -236,6 +236,7 @@ impl World {
         let at = &self.servers[server];
         let moment = Moment {
             now_ms,
+            safe_ms: now_ms,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,

@@ -216,6 +216,8 @@ impl World {
                 compared: Some(if known_read { Side::Read } else { Side::Write }),
             };
             let core = &mut self.clients[client].core;
+            // These clients never wait for a second node, so that wrong timestamps stay common.
+            core.clock.time.stop_waiting(now);
             core.note_reply(reply.node, now, heard);
             core.peers.note_epoch(reply.node, reply.epoch);
             let class = match known_read {
@@ -227,8 +229,9 @@ impl World {
             let taken = reply.results.len() as u64 - refused;
             core.peers
                 .note_taken((reply.node, class), (taken, refused), now.mono_ms);
-            // The core takes the way back for half of the whole.
-            let off_us = (self.now_us - sent_us).abs_diff(took_us / 2);
+            // The node may have read its clock at any time during the round trip.
+            let back_us = self.now_us - sent_us;
+            let off_us = back_us.max(took_us - back_us);
             let skew_ms = self.servers[server].skew_ms.unsigned_abs();
             self.oracle.clock_sample(skew_ms + off_us / 1_000 + 2);
         }

@@ -446,6 +446,7 @@ impl World {
         let most_ms = self.scenario.server_jump_ms_max;
         let off_ms = self.operator.rng.random_range(600..most_ms);
         at.skew_ms += if self.operator.rng.random_bool(0.5) {
+            at.step_ms = off_ms.unsigned_abs();
             off_ms
         } else {
             -off_ms
@@ -484,6 +485,7 @@ impl World {
         {
             self.operator.clock = None;
             self.servers[server].skew_ms = skew_ms;
+            self.servers[server].step_ms = 0;
             self.servers[server].clock_trusted = true;
         }
     }

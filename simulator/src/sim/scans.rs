@@ -318,8 +318,8 @@ impl World {
     fn scan_shows(&mut self, client: usize, number: u64, key: &[u8], done: &ScanDone) {
         let shown = done.entries.iter().find(|entry| entry.key == key);
         let head = shown.map(|entry| entry.head);
-        let client_ms = self.client_now(client).wall_ms;
-        let reached_ms = self.clients[client].core.clock.reached_ms(client_ms);
+        let now = self.client_now(client);
+        let reached_ms = self.clients[client].core.clock.reached_ms(now);
         let live = head.is_some_and(|head| head.is_live(reached_ms));
         let value = shown.and_then(|entry| entry.value.clone());
         let without = value.is_none();

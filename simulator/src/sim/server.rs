@@ -78,6 +78,8 @@ pub(crate) struct Server {
     /// Counts its starts; what belonged to an earlier one is ignored.
     pub(crate) life: u32,
     pub(crate) skew_ms: i64,
+    /// The part of the skew that is a step forward, which safe time does not follow.
+    pub(crate) step_ms: u64,
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
     pub(crate) upkeep: Upkeep,
@@ -165,6 +167,7 @@ impl Server {
             state: State::Up,
             life: 0,
             skew_ms,
+            step_ms: 0,
             clock_trusted: true,
             disk_full: false,
             upkeep: Upkeep::new(0, fault),
@@ -196,6 +199,7 @@ impl Server {
     pub(crate) fn moment(&self, now_ms: u64) -> Moment<'_> {
         Moment {
             now_ms,
+            safe_ms: now_ms - self.step_ms,
             stamp: Stamp::default(),
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,
@@ -705,10 +709,11 @@ fn too_far_ahead(
             let storage_key = [storage_key(hash, bucket, key)];
             let entry = at.store.read(Family::Records, &storage_key).pop();
             let before = entry.and_then(|e| layout::decode(e.ok()??).ok());
-            let far_ms = before.map(|stored| stored.head.version.stamp.millis());
+            let far_ms = before.map(|stored| stored.head.newest().millis());
+            let far_ms = far_ms.max(Some(at.marks.at(bucket, hash).closed.millis()));
             let own = taken.iter().filter(|(b, k, _)| (*b, *k) == (bucket, key));
             let far_ms = far_ms.into_iter().chain(own.map(|(_, _, ms)| *ms)).max();
-            if far_ms.is_none_or(|far_ms| far_ms < stamp_ms) {
+            if far_ms.is_none_or(|far_ms| far_ms + 1 < stamp_ms) {
                 return Some(head);
             }
         }

@@ -57,7 +57,7 @@ impl World {
             Action::Put { bytes, ttl_ms } => {
                 let value = value_of(op, bytes);
                 let core = &self.clients[client].core;
-                let now_ms = core.clock.corrected_ms(now.wall_ms);
+                let now_ms = core.clock.corrected_ms(now);
                 let ends_ms = ttl_ms
                     .or(errand.bucket.ttl_ms)
                     .map(|ttl_ms| now_ms + ttl_ms);

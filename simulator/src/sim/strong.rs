@@ -207,7 +207,7 @@ impl World {
     ) -> Result<Running, Error> {
         let now = self.client_now(client);
         let clock = &self.clients[client].core.clock;
-        let end = |ttl_ms: Option<u64>| ttl_ms.map(|ttl| clock.corrected_ms(now.wall_ms) + ttl);
+        let end = |ttl_ms: Option<u64>| ttl_ms.map(|ttl| clock.corrected_ms(now) + ttl);
         let set = |value, ttl_ms, condition| {
             let expires_at_ms = end(ttl_ms);
             Task::Write(Change::Set {

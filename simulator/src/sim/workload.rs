@@ -299,10 +299,10 @@ impl World {
         let core = &mut self.clients[client].core;
         let mut write = |value: Option<Bytes>, ttl_ms: Option<u64>| {
             let origin = Origin {
-                stamp: core.mint_after(start.hash, floor.known.as_ref(), now),
+                stamp: core.mint_after(&start, floor.known.as_ref(), now),
                 op: start.op,
             };
-            let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now.wall_ms) + ttl);
+            let expires = ttl_ms.map(|ttl| core.clock.corrected_ms(now) + ttl);
             WriteOperation::new(start.clone(), origin, value, expires).map(Machine::Write)
         };
         let level = start.level;
@@ -313,7 +313,7 @@ impl World {
                 write(None, None)
             }
             Action::Touch { ttl_ms } => {
-                let now_ms = core.clock.corrected_ms(now.wall_ms);
+                let now_ms = core.clock.corrected_ms(now);
                 let at_ms = ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
                 let touch = TouchOperation::touch(start.reading(), start, at_ms)?;
                 let touch = match &floor.known {

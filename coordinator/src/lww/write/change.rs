@@ -6,9 +6,10 @@ use crate::client::{Now, OpContext};
 use crate::error::{Error, ErrorKind};
 use crate::policy::admission::Class;
 use crate::{Effects, Response};
+use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Hint, Operation, Read, Source, Touch, Write};
-use annulet_protocol::record::{Head, Record};
+use annulet_protocol::record::{Expiry, Head, Kind, Origin, Record};
 use annulet_protocol::siblings::message::Merge;
 use annulet_ring::placement::replicas::Nodes;
 use bytes::Bytes;
@@ -141,6 +142,24 @@ impl Change {
                 (_, None) => Operation::Unknown,
             },
         }
+    }
+
+    /// Gives a record or a renewal a new timestamp.
+    pub(super) fn restamp(&mut self, start: &OpContext, stamp: Stamp) {
+        let (bucket, key) = (start.bucket().number, &start.key);
+        let at_ms = self.head().and_then(|head| head.expiry).map(|e| e.at_ms);
+        match self {
+            Self::Record(record) => {
+                let value = (record.head.kind == Kind::Value).then(|| record.value.clone());
+                let op = record.head.op;
+                *record = Record::seal(bucket, key, Origin { stamp, op }, value, at_ms);
+            }
+            Self::Touch(TouchState { head, .. }) => {
+                head.expiry = at_ms.map(|ms| Expiry::seal(bucket, key, &head.version, ms, stamp));
+            }
+            Self::Merge(_) => {}
+        }
+        self.restart();
     }
 
     /// The owners changed: what was found out about them is forgotten.

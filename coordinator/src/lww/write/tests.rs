@@ -10,6 +10,7 @@ use annulet_protocol::placement::{Joint, RegionTable};
 use annulet_protocol::view::{Member, View};
 
 mod hints;
+mod restamp;
 
 fn put(level: Level) -> Rig<WriteOperation> {
     put_by(core(), level)

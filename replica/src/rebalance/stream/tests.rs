@@ -68,6 +68,7 @@ impl Cluster {
     fn moment(&self) -> Moment<'_> {
         Moment {
             now_ms: NOW_MS,
+            safe_ms: NOW_MS,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,

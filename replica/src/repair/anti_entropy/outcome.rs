@@ -4,12 +4,15 @@ use super::lag::Peers;
 use super::pass::{Compared, Pass};
 use super::{Findings, Local, STALL_MS, Timing};
 use crate::rebalance::stream::is_lost;
+use crate::repair::digest::NEVER;
 use crate::repair::maintenance::MarkChange;
 use crate::repair::marks::Marks;
 use crate::repair::proof::{Closing, Report};
+use crate::rules::Moment;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::repair::status::{PurgeDelay, PurgeDelayCause as Cause};
 use std::collections::BTreeMap;
 
@@ -18,12 +21,12 @@ use std::collections::BTreeMap;
 const SCANNED_PER_SECOND: u64 = 20_000;
 /// Otherwise they are an eighth of the grace period apart, but at most this many milliseconds.
 const SPACING_MS_MAX: u64 = 3_600_000;
+/// A smaller lag of safe time is not reported, in milliseconds.
+const SAFE_LAG_MS: u64 = 60_000;
 
 pub(super) struct Policy<'a> {
     pub(super) timing: Timing,
     pub(super) peers: &'a Peers,
-    /// Since when the wall clock has run without a jump, by the monotonic clock.
-    pub(super) steady_ms: u64,
 }
 
 impl Policy<'_> {
@@ -39,7 +42,7 @@ impl Policy<'_> {
             let totals = local.totals(compared.range);
             *entries.entry(compared.range.bucket).or_default() += totals.map_or(0, |t| t.entries);
         }
-        let now_ms = local.moment.now_ms.min(pass.time_ms);
+        let safe_ms = local.moment.safe_ms.min(pass.time_ms);
         let mut changes = Vec::new();
         for compared in &pass.ranges {
             for (peer, report) in &compared.peers {
@@ -51,7 +54,7 @@ impl Policy<'_> {
                 true => recovered(local, compared),
                 false => {
                     let entries = entries[&compared.range.bucket];
-                    self.proved(local, compared, (now_ms, entries), findings)
+                    self.proved(local, compared, (safe_ms, entries), findings)
                 }
             };
             findings.hurry |= compared.postponed || marks != own;
@@ -70,12 +73,12 @@ impl Policy<'_> {
         &self,
         local: &Local<'_, S>,
         compared: &Compared,
-        (now_ms, entries): (u64, u64),
+        (safe_ms, entries): (u64, u64),
         findings: &mut Findings,
     ) -> Marks {
         let (view, range, own) = (local.moment.view, compared.range, compared.standing.marks);
         let grace_ms = view.grace_ms(range.bucket).min(self.timing.grace_ms_max);
-        let latest = Stamp::at(now_ms.saturating_sub(grace_ms));
+        let latest = Stamp::at(safe_ms.saturating_sub(grace_ms));
         let due = local.totals(range).map(|totals| totals.due);
         let is_due = due.is_some_and(|due| own.floor < due && due <= latest);
         let is_open = own.closed > own.floor;
@@ -85,10 +88,14 @@ impl Policy<'_> {
             let delay = PurgeDelay::new(range.bucket, cause, node);
             findings.delays.insert(delay);
         }
+        let of_time = delay_by_time(local.moment, own, due, grace_ms);
+        findings
+            .delays
+            .extend(of_time.map(|cause| PurgeDelay::new(range.bucket, cause, None)));
         if let Some((Cause::FeatureLevel | Cause::Rebalancing, _)) = delay {
             return own;
         }
-        findings.hurry |= is_open && delay.is_none();
+        findings.hurry |= is_open && delay.is_none() && of_time.is_none();
         let spacing_ms = (grace_ms / 8)
             .min(SPACING_MS_MAX)
             .max(self.timing.interval_ms)
@@ -96,10 +103,12 @@ impl Policy<'_> {
         let is_spaced = own.closed.millis() + spacing_ms <= latest.millis();
         let closing = Closing {
             wanted: (is_due && is_spaced && !is_open && delay.is_none()).then_some(latest),
-            limit: Stamp::at(now_ms),
+            // Writes are stamped just above a mark in the future, so all replicas need the same.
+            limit: NEVER,
         };
         let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
-        local.replica.advance(own, &reports, closing)
+        let marks = local.replica.advance(own, &reports, closing);
+        within_safe_time(own, marks, &reports, local.moment.safe_ms)
     }
 
     /// A peer that has long had no fingerprint for a range, so that no round can end.
@@ -152,8 +161,45 @@ impl Policy<'_> {
         };
         let delay = compared.peers.iter().filter_map(of_peer).min();
         let own = (Cause::Settling, Some(local.replica.node));
-        delay.or((!is_settled(self.steady_ms)).then_some(own))
+        delay.or((!is_settled(0)).then_some(own))
     }
+}
+
+/// Holds back the steps of a round whose timestamp has not certainly passed, because it would purge
+/// values that have not expired. A floor that another replica has reached is still adopted.
+fn within_safe_time(own: Marks, mut marks: Marks, reports: &[Report], safe_ms: u64) -> Marks {
+    if marks.merged.millis() > safe_ms {
+        marks.merged = own.merged;
+    }
+    let mut states = reports.iter().filter_map(|report| report.state);
+    let is_allowed = marks.floor.millis() <= safe_ms || states.any(|one| one.floor >= marks.floor);
+    if !is_allowed || marks.floor > marks.merged {
+        marks.floor = own.floor;
+    }
+    marks
+}
+
+/// The clock fault that holds up the purging of a range whose next record is `due`.
+fn delay_by_time(
+    moment: Moment<'_>,
+    own: Marks,
+    due: Option<Stamp>,
+    grace_ms: u64,
+) -> Option<Cause> {
+    let Moment {
+        now_ms, safe_ms, ..
+    } = moment;
+    // Without a safe time, peers have not confirmed the clock either.
+    if safe_ms > 0 && own.closed.millis() > now_ms + SKEW_MS_MAX {
+        return Some(Cause::ClosedInFuture);
+    }
+    let is_due = due.is_some_and(|due| own.floor < due && due.millis() + grace_ms <= now_ms);
+    let cause = if safe_ms > 0 {
+        Cause::SafeTime
+    } else {
+        Cause::Clock
+    };
+    (is_due && safe_ms + SAFE_LAG_MS < now_ms).then_some(cause)
 }
 
 /// The marks of a recovering range after a pass.

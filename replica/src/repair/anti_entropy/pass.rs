@@ -16,7 +16,7 @@ use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::repair::{Fetch, Fetched, RangeId, Ranges, RepairAnswer, RepairQuestion};
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most questions of each kind, and keys to fetch, in one request.
 const PARTS_MAX: usize = 256;
@@ -38,6 +38,8 @@ pub(super) struct Compared {
     pub(super) outrun: Option<Stamp>,
     /// Some comparison was put off because a replica is still indexing or purging.
     pub(super) postponed: bool,
+    /// Values were dropped before they expired, which the fingerprints do not show.
+    restores: bool,
     /// The index in `peers` of the replica that is pulled from, or is next.
     at: usize,
     pull: Option<Pull>,
@@ -61,7 +63,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Pass {
     pub(super) ranges: Vec<Compared>,
-    /// The lowest clock reading that a peer reported.
+    /// The lowest safe time that a peer reported.
     pub(super) time_ms: u64,
     /// How long a comparison may be put off for a purge.
     patience_ms: u64,
@@ -138,6 +140,7 @@ impl Pass {
                 peers,
                 outrun: None,
                 postponed: false,
+                restores: false,
                 at: 0,
                 pull: None,
             })
@@ -267,6 +270,22 @@ impl Pass {
         (!changes.is_empty()).then(|| Maintenance::mark(local.partitions(), changes))
     }
 
+    /// Takes its ranges out of this set, and restores the values that they dropped too early.
+    pub(super) fn restore(&mut self, dropped_early: &mut BTreeSet<RangeId>) {
+        for compared in &mut self.ranges {
+            compared.restores = dropped_early.remove(&compared.range);
+        }
+    }
+
+    /// The ranges that a later pass has to restore.
+    pub(super) fn unrestored(&self) -> impl Iterator<Item = RangeId> {
+        let left = self
+            .ranges
+            .iter()
+            .filter(|one| one.restores && one.postponed);
+        left.map(|one| one.range)
+    }
+
     /// Gives up on ranges whose old records could not be discarded.
     pub(super) fn abandon(&mut self, ranges: impl Iterator<Item = RangeId>) {
         for range in ranges {
@@ -381,7 +400,9 @@ impl Compared {
                     && self.outrun.is_none();
                 match local.totals(self.range).zip(state.fingerprint) {
                     None => self.postponed = true,
-                    Some((own, theirs)) if own.fingerprint == theirs => report.pulled = true,
+                    Some((own, theirs)) if own.fingerprint == theirs && !self.restores => {
+                        report.pulled = true
+                    }
                     // The peer may lack tombstones that this replica has purged.
                     Some(_) if state.merged < self.outrun.unwrap_or(floor) => {}
                     // Most of the difference is then records that one side has yet to purge.
@@ -392,7 +413,10 @@ impl Compared {
                         self.postponed = true;
                     }
                     Some((own, _)) => {
-                        self.pull = Some(Pull::new(local.partitions(), self.range, own.entries));
+                        let restores_at_ms = self.restores.then_some(local.moment.now_ms);
+                        let pull =
+                            Pull::new(local.partitions(), self.range, own.entries, restores_at_ms);
+                        self.pull = Some(pull);
                         return;
                     }
                 }

@@ -57,12 +57,19 @@ pub(super) struct Pull {
     pub(super) wanted: VecDeque<Bytes>,
     /// Some record could not be pulled.
     pub(super) failed: bool,
+    /// If set, it also fetches the dropped values that have not expired at this time.
+    restores_at_ms: Option<u64>,
 }
 
 impl Pull {
-    pub(super) fn new(partitions: u32, range: RangeId, entries: u64) -> Self {
+    pub(super) fn new(
+        partitions: u32,
+        range: RangeId,
+        entries: u64,
+        restores_at_ms: Option<u64>,
+    ) -> Self {
         let arc = KeyHash::arc(range.partition, partitions);
-        let probe = match entries <= LISTED_ENTRIES {
+        let probe = match entries <= LISTED_ENTRIES || restores_at_ms.is_some() {
             true => Probe::list(arc, Bytes::new()),
             false => Probe::Parts {
                 arc,
@@ -76,6 +83,7 @@ impl Pull {
             probes: vec![probe],
             wanted: VecDeque::new(),
             failed: false,
+            restores_at_ms,
         }
     }
 
@@ -118,6 +126,9 @@ impl Pull {
         let last = last.map(|(key, _)| key.clone()).unwrap_or_default();
         let digests = page.entries.into_iter();
         own.extend(digests.map(|(key, entry)| (key.clone(), Digest::or_corrupt(&key, &entry))));
+        if let Some(now_ms) = self.restores_at_ms {
+            own.retain(|_, digest| !digest.is_dropped_early(now_ms));
+        }
         Some(RepairQuestion::List(List {
             bucket,
             from,

@@ -59,6 +59,7 @@ impl Node {
     fn moment<'a>(&'a self, view: &'a View, now_ms: u64) -> Moment<'a> {
         Moment {
             now_ms,
+            safe_ms: now_ms,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,

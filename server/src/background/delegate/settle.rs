@@ -23,8 +23,8 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<Answer, Refusal> {
     // A clock that is ahead would expire the key early, for every client.
-    if !state.pipeline.trusts_clock() {
-        let why = "this node's clock is off, so it cannot settle the key";
+    if !state.pipeline.trusts_clock() || !state.pipeline.clock().time().was_confirmed() {
+        let why = "this node's clock is skewed or unconfirmed, so it cannot settle the key";
         return Err(Refusal::new(RefusalKind::SkewedClock, why));
     }
     let left = deadline.saturating_duration_since(clock::now());
@@ -119,7 +119,7 @@ fn with_core<T>(state: &State, step: impl FnOnce(&mut Core, Now) -> T) -> Result
     core.install(state.view());
     let now = Now {
         mono_ms: clock::since(delegate.started).as_millis() as u64,
-        wall_ms: clock::now_ms(),
+        wall_ms: state.pipeline.clock().now_ms(),
     };
     Ok(step(core, now))
 }

@@ -40,7 +40,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         let room = OWNERS_MAX.saturating_sub(underway.len());
         let due = in_store(state, |state| {
             let tally = Tally::of(&Plain(state.pipeline.engine()))?;
-            let due = state.upkeep.courier().due(&tally, clock::now_ms());
+            let due = state.upkeep.courier().due(&tally, clock::mono_ms());
             Ok::<_, StoreError>((due, tally))
         });
         let (due, tally) = match due.await {
@@ -76,7 +76,7 @@ async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
         settle(state, &parcel, answers.as_deref()).await;
         let more = in_store(state, move |state| {
             let tally = Tally::of(&Plain(state.pipeline.engine())).ok()?;
-            let due = state.upkeep.courier().due(&tally, clock::now_ms());
+            let due = state.upkeep.courier().due(&tally, clock::mono_ms());
             due.contains(&owner).then_some(())
         });
         let Some(Some(())) = more.await else { return };
@@ -127,7 +127,7 @@ async fn settle(state: &State, parcel: &HintBatch, answers: Option<&[Answer]>) {
     metrics.hints_delivered.inc_by(taken as u64);
     let tasks = {
         let mut courier = state.upkeep.courier();
-        courier.handle_answers(parcel, answers, clock::now_ms(), random::spread())
+        courier.handle_answers(parcel, answers, clock::mono_ms(), random::spread())
     };
     let own = parcel.own.iter().cloned();
     let tasks = parcel

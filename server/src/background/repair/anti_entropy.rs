@@ -103,9 +103,10 @@ impl Shared {
 fn with_local<T>(state: &State, mono_ms: u64, work: impl FnOnce(&Local<'_, Plain<'_>>) -> T) -> T {
     let (served, ranges) = (state.served(), state.pipeline.ranges());
     let moment = Moment {
-        now_ms: clock::now_ms(),
+        now_ms: state.pipeline.clock().now_ms(),
+        safe_ms: state.pipeline.clock().safe_ms(),
         stamp: Stamp::default(),
-        clock_trusted: state.peers.clock_holds(),
+        clock_trusted: state.pipeline.trusts_clock(),
         disk_full: false,
         view: &served.view,
         unready: &served.unready,

@@ -2,7 +2,6 @@
 
 use crate::background::request::ask;
 use crate::background::{in_store, note};
-use crate::clock;
 use crate::http::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
@@ -32,7 +31,13 @@ pub(crate) async fn run(state: &Arc<State>) {
             let store = Plain(state.pipeline.engine());
             let view = &state.view();
             let confirmed = |note: &mut _| state.pipeline.confirmed().take_from(note);
-            let round = spreader.round(&store, view, state.node, clock::now_ms(), confirmed);
+            let round = spreader.round(
+                &store,
+                view,
+                state.node,
+                state.pipeline.clock().now_ms(),
+                confirmed,
+            );
             (spreader, round)
         });
         let round;
@@ -59,7 +64,7 @@ async fn work(state: &Arc<State>, spreader: &mut SiblingRepair, mut round: Round
         for (owner, answers) in ask_all(state, &round).await {
             round.take(owner, &answers);
         }
-        spreader.handle_answers(&round, clock::now_ms());
+        spreader.handle_answers(&round, state.pipeline.clock().now_ms());
         let (tasks, next) = round.end();
         settle(state, tasks).await;
         round = next;

@@ -53,6 +53,7 @@ pub(crate) fn hello(node: NodeId) -> Hello {
         known: None,
         peer_address: None,
         feature_level: annulet_protocol::features::BASE,
+        safe_ms: None,
         repair_lag: None,
         recovering: false,
     }

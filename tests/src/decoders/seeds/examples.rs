@@ -207,6 +207,7 @@ pub(super) fn hello() -> Hello {
         }),
         peer_address: None,
         feature_level: PURGE,
+        safe_ms: None,
         repair_lag: None,
         recovering: false,
     }

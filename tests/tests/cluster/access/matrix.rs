@@ -56,6 +56,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("POST", "/v1/buckets", "admin"),
         ("POST", "/v1/recover", "admin"),
         ("POST", "/v1/compact", "admin"),
+        ("POST", "/v1/trust-clocks", "admin"),
         ("POST", "/v1/members", "peer admin"),
         ("POST", "/v1/peer/hello", "peer"),
         ("POST", "/v1/peer/chain", "peer"),

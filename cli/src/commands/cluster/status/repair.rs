@@ -144,6 +144,14 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
             "check the logs of all replicas for corruption or a full disk",
         ),
         Cause::Clock => ("clock skew", "synchronise the clocks"),
+        Cause::SafeTime => (
+            "the clocks jumped, or the whole cluster was stopped",
+            "check the clocks, then wait or run `annulet cluster trust-clocks`",
+        ),
+        Cause::ClosedInFuture => (
+            "ranges are closed in the future",
+            "until that time, only clients of 0.3.0 or later can write to all of them",
+        ),
         Cause::Settling => (
             "replicas started or returned recently",
             "it resumes within 5 minutes",

@@ -108,19 +108,6 @@ fn nothing_is_purged_at_the_first_feature_level() {
 }
 
 #[test]
-fn a_jump_of_the_clock_does_not_close_anything_at_once() {
-    let mut cluster = Cluster::new();
-    cluster.run_past_grace();
-    cluster.put(&REPLICAS, KEY, None, None);
-    let mut logic = std::mem::take(&mut cluster.node(1).logic);
-    let steady_ms = logic.watch_clock(&cluster.nodes[&1].local(&cluster.view, cluster.now_ms));
-    let mut local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
-    local.moment.now_ms += 10 * GRACE_MS;
-    assert!(steady_ms < cluster.now_ms - GRACE_MS);
-    assert_eq!(logic.watch_clock(&local), cluster.now_ms);
-}
-
-#[test]
 fn a_longer_grace_lowers_no_mark_and_a_shorter_one_applies_to_existing_tombstones() {
     let mut cluster = Cluster::new();
     cluster.put(&REPLICAS, KEY, None, None);

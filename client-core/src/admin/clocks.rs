@@ -1,0 +1,68 @@
+//! The operator's confirmation that the nodes' clocks are right.
+
+use crate::client::Client;
+use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::time::Duration;
+
+impl Client {
+    /// Moves the cluster's safe time to the present, so that expired and deleted data is reclaimed
+    /// without the wait that follows a jump of all clocks or a stop of the whole cluster.
+    ///
+    /// **If the nodes' clocks are ahead, this destroys values before their TTLs end.**
+    ///
+    /// The call tells the metadata voters, and the other nodes follow within a few heartbeats.
+    ///
+    /// ```no_run
+    /// # async fn example(client: annulet::Client) -> annulet::Result<()> {
+    /// client.trust_clocks().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// `Unauthorized` if the client lacks the `admin` role. `Unavailable` if no voter responds
+    /// whose peers confirm its time. `InvalidInput` if the nodes' version has no safe time.
+    pub async fn trust_clocks(&self) -> Result<()> {
+        let view = self.newest_view().await?;
+        let voters = view.tip.keepers.iter().filter_map(|id| view.member(*id));
+        let asked = voters.map(|voter| tokio::time::timeout(LIMIT, self.trust(&voter.address)));
+        let results = join_all(asked).await.into_iter().flatten();
+        let rank = |error: &Error| error.kind() == ErrorKind::Unavailable;
+        let best = results.min_by_key(|result| result.as_ref().err().map(rank));
+        let why = "no metadata voter responded: check that the nodes are running";
+        best.unwrap_or_else(|| Err(Error::new(ErrorKind::Unavailable, why)))
+    }
+
+    async fn trust(&self, address: &str) -> Result<()> {
+        let what = "safe time";
+        self.post_empty(address, PATH, what).await.map(drop)
+    }
+
+    /// Posts to a route that takes no body, and that older nodes lack. `what` names its feature.
+    pub(super) async fn post_empty(
+        &self,
+        address: &str,
+        path: &'static str,
+        what: &str,
+    ) -> Result<Bytes> {
+        let failed = |failure| match failure {
+            SendFailure::Rejected(error, _) => error,
+            SendFailure::NotSent(why) | SendFailure::Unanswered(why) => {
+                Error::new(ErrorKind::Unavailable, why)
+            }
+        };
+        let mut connection = self.connect_to(address).await.map_err(failed)?;
+        // A node that has the route refuses a GET with 405.
+        let (status, _) = connection.get_any(path).await.map_err(failed)?;
+        if status == http::StatusCode::NOT_FOUND {
+            let why = format!("{address} does not support {what}: upgrade it");
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        connection.post(path, Bytes::new()).await.map_err(failed)
+    }
+}
+
+const PATH: &str = "/v1/trust-clocks";
+/// How long a voter has to answer.
+const LIMIT: Duration = Duration::from_secs(5);

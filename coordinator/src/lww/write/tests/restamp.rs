@@ -1,0 +1,67 @@
+use super::*;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Replica 1 holds a version that is this far ahead, and replica 2 completes the quorum.
+fn meet(rig: &mut Rig<WriteOperation>, ahead_ms: u64) -> Version {
+    let version = record(ahead_ms, None).head.version;
+    let superseded = Some(version);
+    rig.answer(1, Answer::Written(Written { superseded }));
+    rig.answer(2, WRITTEN);
+    version
+}
+
+#[test]
+fn a_write_overtakes_a_future_version_once() {
+    let mut rig = put(Level::Quorum);
+    let future = meet(&mut rig, DAY_MS);
+    assert_eq!((&rig.done, rig.sent.len()), (&None, 6));
+    let concurrent = meet(&mut rig, DAY_MS + 1);
+    let done = rig.done.unwrap().unwrap();
+    assert!(done.version > future);
+    assert_eq!(done.superseded, Some(concurrent));
+}
+
+#[test]
+fn a_write_whose_second_timestamp_is_refused_has_an_unknown_outcome() {
+    let mut rig = put(Level::Quorum);
+    meet(&mut rig, DAY_MS);
+    (1..=3).for_each(|node| rig.answer(node, refusal(RefusalKind::SkewedClock)));
+    assert_eq!(
+        failure(&rig),
+        Some((ErrorKind::Unavailable, Outcome::Unknown))
+    );
+}
+
+#[test]
+fn a_write_does_not_overtake_a_later_call_of_its_own_client() {
+    let mut rig = put(Level::Quorum);
+    let superseded = Some(record(DAY_MS, None).head.version);
+    rig.answer(1, Answer::Written(Written { superseded }));
+    let later = begin(&mut rig.core, Side::Write, Level::Quorum);
+    rig.core.mint_after(&later, None, NOW);
+    rig.answer(2, WRITTEN);
+    assert_eq!(rig.sent.len(), 3);
+    let error = rig.done.unwrap().unwrap_err();
+    assert!(error.message().contains("clocks"), "{error}");
+}
+
+#[test]
+fn a_write_is_stamped_above_a_future_mark_a_limited_number_of_times() {
+    let mut rig = put(Level::Available);
+    for days in 1..=5 {
+        assert_eq!(rig.done, None);
+        let closed = record(days * DAY_MS, None).head.version.stamp;
+        let refusal = Refusal {
+            closed: Some(closed),
+            ..Refusal::new(RefusalKind::SkewedClock, "closed")
+        };
+        rig.answer(1, Answer::Refused(refusal));
+        let last = records(&rig).last().unwrap().head.version.stamp;
+        assert_eq!(last > closed, days < 5);
+    }
+    assert_eq!(
+        failure(&rig),
+        Some((ErrorKind::Unavailable, Outcome::Unknown))
+    );
+}

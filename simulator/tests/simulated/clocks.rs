@@ -1,0 +1,37 @@
+//! Wrong clocks on nodes and clients, judged by true time.
+
+use annulet_simulator::clocks::{Fault, future, run};
+use annulet_simulator::tier::{by_tier, seeds};
+
+#[test]
+fn no_wrong_clock_loses_a_write_or_changes_a_ttl() {
+    let failed = seeds(120, 2_000).filter_map(|seed| Some((seed, run(seed, None).err()?)));
+    let failed: Vec<_> = failed.take(10).collect();
+    assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");
+}
+
+#[test]
+fn a_range_that_is_closed_in_the_future_stays_writable() {
+    let (depth, sequences) = by_tier((1, 432), (2, 6_912));
+    assert_eq!(future::explore(depth, None), Ok(sequences));
+}
+
+#[test]
+fn each_broken_rule_is_detected() {
+    for (fault, expected) in [
+        (Fault::UnconfirmedSweep, "lost"),
+        (Fault::SweepFollowsJump, "lost"),
+        (Fault::PurgeFollowsJump, "closed"),
+        (Fault::OwnClockReported, "reported"),
+        (Fault::OneSampleFollowed, "lost"),
+        (Fault::OneSampleFollowed, "expired"),
+        (Fault::StepIgnored, "lost"),
+        (Fault::FutureVersionWins, "lost"),
+        (Fault::DroppedValueIgnored, "restored"),
+    ] {
+        let mut found = (0..120).filter_map(|seed| run(seed, Some(fault)).err());
+        assert!(found.any(|(oracle, _)| oracle == expected), "{fault:?}");
+    }
+    let refused = future::explore(1, Some(Fault::FutureMarkRefuses));
+    assert_eq!(refused.map_err(|(oracle, _)| oracle), Err("writable"));
+}
