@@ -78,10 +78,10 @@ fn members_come_and_go_while_chains_are_begun_anew() {
 /// Two recoveries run on both sides of a partition, and one loses its voters before it finishes.
 #[test]
 fn repeating_an_unfinished_recovery_stops_one_of_two_diverged_logs() {
-    // In the second seed the recovery cannot be finished.
-    for seed in [1_026_052_071, 500_692] {
-        assert_eq!(World::new(seed, Kind::Both).run().err(), None, "{seed}");
-    }
+    let seen = World::new(1_026_052_071, Kind::Both).run();
+    assert!(seen.expect("one side stops").stopped > 0);
+    // In this seed the recovery cannot be finished, so the operator stops that side.
+    assert_eq!(World::new(500_692, Kind::Both).run().err(), None);
 }
 
 #[test]

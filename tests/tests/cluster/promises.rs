@@ -214,7 +214,9 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
     cluster.relay(2).set(Passage::Open);
     until("all replicas answer", async || {
         let entry = bucket.get_with("k", &read_at(Level::All)).await;
-        entry.is_ok_and(|entry| entry.unwrap().value == "new")
+        // Only errors are retried: the first answer must already be the new value.
+        let checked = entry.map(|entry| assert_eq!(entry.unwrap().value, "new"));
+        checked.is_ok()
     })
     .await;
     until("a repair is sent", async || client.statistics().repairs > 0).await;
