@@ -126,6 +126,7 @@ impl World {
                     let store = &self.servers[server].store;
                     // A copy that fails its checksum cannot be handed off.
                     if damaged(store, number, &bytes, &place) {
+                        self.coverage.hit("exemption", "corrupt_copy_not_drained");
                         continue;
                     }
                     let copy = held(store, &place);

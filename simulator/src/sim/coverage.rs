@@ -354,10 +354,11 @@ const REQUIRED: &[(&str, &[&str])] = &[
 
 /// Runs in which each thing in [`LEAST`] happens as often as that says.
 const RUNS_OF_LEAST: u64 = 10_000;
+/// The fewest runs in which [`LEAST`] is checked, in proportion.
+const RUNS_CHECKED_MIN: u64 = 3_000;
 
 /// What must happen again and again: once may be the one case in which nothing goes wrong.
 const LEAST: &[(&str, &[(&str, u64)])] = &[
-    // So many that an ordinary run, of 10,800 seeds, has 10,000 clusters of five servers or more.
     ("run", &[("many_servers", 9_300)]),
     (
         "fault",
@@ -478,7 +479,15 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
         "upkeep",
         &["repaired", "set_aside", "quarantined", "restored"],
     ),
-    ("strong", &["resolved_forgotten"]),
+    (
+        "strong",
+        &[
+            "resolved_forgotten",
+            "incremented",
+            "increment_retried",
+            "increment_declined",
+        ],
+    ),
     ("call", &["siblings_touch", "siblings_touch_closed"]),
 ];
 
@@ -534,14 +543,20 @@ impl Coverage {
 
     /// What happened too seldom. In fewer runs that is left to chance.
     fn too_rare(&self, runs: u64) -> Vec<String> {
-        if runs < RUNS_OF_LEAST {
+        if runs < RUNS_CHECKED_MIN {
             return Vec::new();
         }
         let mut rare = Vec::new();
         for (group, names) in LEAST.iter().copied() {
             for (name, least) in names.iter().copied() {
                 let (least, count) = (least * runs / RUNS_OF_LEAST, self.count(group, name));
-                if count < least {
+                // A smaller sample varies more, so it may fall short by one standard deviation.
+                let slack = if runs < RUNS_OF_LEAST {
+                    least.isqrt()
+                } else {
+                    0
+                };
+                if count + slack < least {
                     rare.push(format!("{group}: {name} {least} times, only {count}"));
                 }
             }

@@ -8,6 +8,8 @@
 //! Their versions must rise, and nothing may be shown that is over, or said to be absent before a
 //! round has settled that.
 
+mod increments;
+
 use super::causal::Wrong;
 use super::oracle::KeyId;
 use super::scenario::Micros;
@@ -48,6 +50,7 @@ pub(crate) struct Histories {
     seen: BTreeMap<KeyId, Vec<Ballot>>,
     /// The highest version of each key that was shown or made.
     highest: BTreeMap<KeyId, Ballot>,
+    increments: increments::Increments,
 }
 
 /// An operation as it is called.
@@ -174,6 +177,9 @@ impl Histories {
         if head.version != accept.ballot {
             return Ok(());
         }
+        if head.kind == Kind::Value {
+            self.increments.check_proposal(key, accept)?;
+        }
         let new = Proposed {
             by: head.op,
             value: (head.kind == Kind::Value).then(|| accept.value.clone()),
@@ -243,7 +249,7 @@ impl Histories {
         }
         let answer = match proposed.value.filter(|_| done.live) {
             Some(value) => Answer::Found {
-                value,
+                value: self.increments.label(proposed.by).unwrap_or(value),
                 version: Some(head.version.to_string()),
             },
             None => Answer::Absent,
@@ -537,7 +543,8 @@ impl Histories {
         for op in self.under_way.keys().copied().collect::<Vec<_>>() {
             self.forget(op);
         }
-        let all: Vec<_> = self.operations.values().cloned().collect();
+        let all = self.operations.values().chain(&self.increments.reads);
+        let all: Vec<_> = all.cloned().collect();
         let checked = check(&all, STEPS_MAX).and_then(|()| check_versions(&all));
         checked.map_err(|failure| ("linearizable", failure.to_string()))
     }

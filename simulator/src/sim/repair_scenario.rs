@@ -21,6 +21,8 @@ pub(crate) struct Repair {
     pub(crate) tears: f64,
     /// No hint is delivered until anti-entropy alone has made the replicas converge.
     pub(crate) holds_hints: bool,
+    /// Most writes of strong keys are increments.
+    pub(crate) has_counters: bool,
     /// The chances that an operation is replaced by a delete, and by a touch.
     deletes: f64,
     touches: f64,
@@ -42,6 +44,7 @@ impl Scenario {
             patience_us: one_of(rng, &[100_000, 400_000]),
             tears: 0.0,
             holds_hints: !self.elastic && rng.random_bool(0.3),
+            has_counters: false,
             deletes: one_of(rng, &[0.0, 0.15, 0.3]),
             touches: one_of(rng, &[0.0, 0.1, 0.3]),
         };
@@ -63,6 +66,10 @@ impl Scenario {
             self.replicas_min = self.replicas_min.max(2);
         } else {
             self.troubles.retain(|t| *t != Trouble::ServerClock);
+        }
+        repair.has_counters = self.strong > 0.0 && rng.random_bool(0.3);
+        if repair.has_counters {
+            (self.strong, repair.deletes) = (self.strong.max(0.7), repair.deletes.min(0.1));
         }
         self.repair = Some(repair);
     }
@@ -115,6 +122,7 @@ impl Scenario {
             patience_us: 100_000,
             tears: 1.0,
             holds_hints: true,
+            has_counters: false,
             deletes: 0.0,
             touches: 0.0,
         };

@@ -9,6 +9,7 @@ use super::workload::{Action, Errand, value_of};
 use super::world::{Event, STRONG, VALUE_BYTES_MAX, World, key_bytes};
 use annulet_coordinator::Outgoing;
 use annulet_coordinator::client::{Call, OpContext};
+use annulet_coordinator::strong::increment::Increment;
 use annulet_coordinator::strong::update::{Step, Update};
 use annulet_coordinator::strong::{Resolved, StrongDone, StrongOperation, Task};
 use annulet_coordinator::{Error, ErrorKind, OpId, Outcome};
@@ -29,6 +30,8 @@ use rand::seq::IndexedRandom;
 
 /// Writes of a key that are asked about at the end at most, the oldest first.
 const RESOLVED_MAX: usize = 2;
+/// Large enough that different increments have different sums, and too small for an overflow.
+const AMOUNT_MAX: i64 = 1 << 50;
 
 /// What is asked of a key of a strong bucket.
 #[derive(Clone, Debug)]
@@ -40,6 +43,11 @@ pub(crate) enum Ask {
         bytes: usize,
         ttl_ms: Option<u64>,
         condition: Condition,
+    },
+    /// Add these amounts to a counter, as one combined operation.
+    Increment {
+        amounts: Vec<i64>,
+        ttl_ms: Option<u64>,
     },
     /// Remove what is there.
     Delete { condition: Condition },
@@ -91,6 +99,7 @@ impl Ask {
                 Condition::Always => "delete",
                 Condition::Absent | Condition::Version(_) => "delete_if_version",
             },
+            Self::Increment { .. } => "increment",
             Self::Touch { .. } => "touch",
             Self::Resolve { .. } => "resolve",
             Self::Look { .. } => "update_reads",
@@ -158,7 +167,23 @@ impl World {
             },
             _ => Ask::Look { update: None },
         };
-        Action::Strong(ask)
+        Action::Strong(self.or_increment(ask, ttl_ms))
+    }
+
+    /// In a run with counters, increments replace most puts and updates.
+    fn or_increment(&mut self, ask: Ask, ttl_ms: Option<u64>) -> Ask {
+        let has_counters = self
+            .scenario
+            .repair
+            .is_some_and(|repair| repair.has_counters);
+        let is_put = matches!(ask, Ask::Set { .. } | Ask::Look { .. });
+        if !(has_counters && is_put && self.rng.random_bool(0.95)) {
+            return ask;
+        }
+        let members = 0..self.rng.random_range(1..=3);
+        let amounts = members.map(|_| self.rng.random_range(-AMOUNT_MAX..AMOUNT_MAX));
+        let amounts = amounts.collect();
+        Ask::Increment { amounts, ttl_ms }
     }
 
     /// A version that somebody has seen, mostly the last one.
@@ -237,6 +262,7 @@ impl World {
                 ttl_ms,
                 condition,
             } => set(value_of(op, *bytes), *ttl_ms, *condition),
+            Ask::Increment { ttl_ms, .. } => set(value_of(op, 0), *ttl_ms, Condition::Always),
             Ask::Commit { update } => set(value_of(op, 0), None, update.state.condition()),
             Ask::Delete { condition } => Task::Write(Change::Delete {
                 condition: *condition,
@@ -250,7 +276,7 @@ impl World {
         let deadline_us = self.at_mono(client, start.deadline_ms);
         let key = (errand.bucket.number, errand.key);
         let floor = self.session_floor(client, key, start.hash);
-        let mut machine = StrongOperation::new(start, task)?;
+        let mut machine = self.strong_machine(ask, start, task)?;
         if let Some(known) = &floor.known {
             machine = machine.at_least(known);
         }
@@ -261,6 +287,34 @@ impl World {
         let mut running = Running::new(Machine::Strong(machine), errand, deadline_us);
         running.floor = floor;
         Ok(running)
+    }
+
+    /// For an increment, `task` is the put that stands for it in the history.
+    fn strong_machine(
+        &mut self,
+        ask: &Ask,
+        start: OpContext,
+        task: Task,
+    ) -> Result<StrongOperation, Error> {
+        let (
+            Ask::Increment { amounts, .. },
+            Task::Write(Change::Set {
+                value,
+                expires_at_ms,
+                ..
+            }),
+        ) = (ask, &task)
+        else {
+            return StrongOperation::new(start, task);
+        };
+        self.histories
+            .declare_increment(start.op, value.clone(), amounts.clone());
+        let members = amounts.iter().map(|by| Increment {
+            by: *by,
+            expires_at_ms: *expires_at_ms,
+            must_exist: false,
+        });
+        StrongOperation::increment(start, members.collect())
     }
 
     /// The core refused before anything was sent.
@@ -316,6 +370,9 @@ impl World {
                     (Ask::Read { .. } | Ask::Look { .. }, _, _) => {
                         self.histories.read(op, &done, moment)
                     }
+                    (Ask::Increment { .. }, _, _) => {
+                        self.histories.incremented(op, &done, moment.now_us)
+                    }
                     (_, _, Some(said)) => self.histories.resolved(op, said, moment.now_us),
                     (_, Some(version), None) => self.histories.written(op, version, moment.now_us),
                     (_, None, None) => {
@@ -347,7 +404,11 @@ impl World {
                 self.check(checked);
             }
             Ask::Resolve { .. } => return,
-            Ask::Set { .. } | Ask::Delete { .. } | Ask::Touch { .. } | Ask::Commit { .. } => {}
+            Ask::Set { .. }
+            | Ask::Delete { .. }
+            | Ask::Touch { .. }
+            | Ask::Commit { .. }
+            | Ask::Increment { .. } => {}
         }
         if let Some(version) = version {
             let key = (errand.bucket.number, errand.key);
@@ -372,6 +433,9 @@ impl World {
                 Some(Resolved::NotApplied) | None => "resolved_not_applied",
                 Some(Resolved::Forgotten) => "resolved_forgotten",
             },
+            Ask::Increment { .. } if done.written.is_none() => "increment_declined",
+            Ask::Increment { .. } if asked.prepared.len() > 1 => "increment_retried",
+            Ask::Increment { .. } => "incremented",
             Ask::Commit { .. } => "updated",
             Ask::Set { .. } | Ask::Delete { .. } => "written",
         };
@@ -408,6 +472,7 @@ impl World {
             (3, _) => read(true),
             _ => read(false),
         };
+        let ask = self.or_increment(ask, None);
         let errand = Errand {
             action: Action::Strong(ask),
             ..errand.clone()
@@ -439,6 +504,9 @@ impl World {
         // floor then has an unknown outcome, even in a quiet cluster.
         let floor = self.oracle.floor(errand.bucket.number);
         let is_purged = error.op_id().is_some_and(|id| id.since().number <= floor.0);
+        if errand.must_succeed && is_purged {
+            self.coverage.hit("exemption", "write_below_floor_failed");
+        }
         self.note_error(op, error, errand.must_succeed && !is_purged);
         let conflict = error.kind() == ErrorKind::Conflict;
         // Or somebody asked what had become of it.

@@ -13,7 +13,7 @@ const SEEDS: Seeds = Seeds {
         batches: true,
         repair: false,
     },
-    count: 800,
+    count: 400,
     covered: 300,
     missing: Coverage::missing_of_batches,
 };

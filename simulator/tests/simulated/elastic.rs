@@ -15,7 +15,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: false,
     },
-    count: 5_000,
+    count: 1_600,
     covered: 500,
     missing: Coverage::missing_of_members,
 };

@@ -14,7 +14,8 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: true,
     },
-    count: 1_000,
+    // More than the other whole-cluster suites together, because the product runs this way.
+    count: 6_400,
     covered: 120,
     missing: Coverage::missing_of_repair,
 };
@@ -60,4 +61,16 @@ fn directed_scenarios_keep_every_promise() {
 #[test]
 fn a_seed_with_repair_replays_exactly() {
     SEEDS.tell_twice(&[1, 17]);
+}
+
+#[cfg(feature = "faults")]
+mod faults {
+    use annulet_coordinator::client::Fault::ConditionFirst;
+    use annulet_simulator::sim::Fault;
+    use annulet_simulator::sim::noticed::noticed_with_repair;
+
+    #[test]
+    fn an_increment_that_is_applied_twice_is_noticed() {
+        noticed_with_repair(158, Fault::Client(ConditionFirst), &["increment"]);
+    }
 }

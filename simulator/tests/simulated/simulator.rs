@@ -14,8 +14,8 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: false,
     },
-    // Of them 10,000 have five servers or more.
-    count: 10_800,
+    // Below 3,000, the coverage assertions do not check how often events occur.
+    count: 3_600,
     covered: 1_000,
     missing: Coverage::missing,
 };
