@@ -201,7 +201,7 @@ test-bench: setup ## The calculations and reports of the benchmark runner
 	$(STAGE) $@ scripts/python.sh run pytest benchmarks
 
 .PHONY: test-semver
-test-semver: setup-rust ## The Rust API against the released one
+test-semver: setup-rust ## The Rust API against those of the releases
 	$(STAGE) $@ scripts/semver.sh
 
 .PHONY: test-openapi

@@ -217,7 +217,7 @@ def put_cost(build: Build, scale: float) -> Iterator[Figure]:
         return result["ops_per_second"], cpu_us
 
     rates, costs = [], []
-    with cluster(Build.released()) as old, cluster(build) as new:
+    with cluster(Build.released("0.1.0")) as old, cluster(build) as new:
         for nodes in (old, new):
             # Both get the same client.
             nodes.build = build

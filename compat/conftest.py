@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness import Build
+from harness import RELEASES, Build
 
 
 @pytest.fixture(scope="session")
@@ -10,7 +10,13 @@ def current() -> Build:
     return Build.current()
 
 
+@pytest.fixture(scope="session", params=list(RELEASES))
+def released(request: pytest.FixtureRequest) -> Build:
+    """Each release in turn. Only tests marked `long` may use this: the first use builds it."""
+    return Build.released(request.param)
+
+
 @pytest.fixture(scope="session")
-def released() -> Build:
-    """Only tests marked `long` may use this: the first use builds the release."""
-    return Build.released()
+def first_release() -> Build:
+    """For long tests of what only 0.1.0 lacks, such as feature level 2."""
+    return Build.released("0.1.0")

@@ -1,6 +1,6 @@
-"""Writes a stored-data fixture: generate.py BINARY DESTINATION. See README.md.
+"""Writes a stored-data fixture: generate.py VERSION DESTINATION. See README.md.
 
-The binary and the importable `annulet` package must be those of the release.
+The importable `annulet` package must be that of the release.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 import annulet
 from annulet import sync
 
+import generate_level_2
 import stored
 from harness import NODES, PATIENCE, Build, Cluster, lay_out, wait_for
 
@@ -186,9 +187,10 @@ def generate(cluster: Cluster) -> dict[str, Any]:
         client.delete_bucket("recreated")
         client.create_bucket("recreated", mode="lww")
         client.set_bucket("recreated", write_level="all")
+    level_2 = generate_level_2.generate(cluster) if cluster.build.is_at_least("0.2.0") else {}
     key, op_id, version = asyncio.run(interrupted_write(cluster.profile))
     expected = populate(cluster) | {"recreated": {"gone": []}}
-    manifest = client_artifacts(cluster)
+    manifest = client_artifacts(cluster) | level_2
     manifest["interrupted"] = {"key": key, "op_id": op_id, "version": version}
     with stored.connect(cluster.profile) as client:
         manifest["policies"] = stored.policies(client)
@@ -203,8 +205,8 @@ def generate(cluster: Cluster) -> dict[str, Any]:
     return manifest | {"records": records}
 
 
-def main(binary: str, destination: str) -> None:
-    build, fixture = Build(Path(binary).resolve()), Path(destination)
+def main(version: str, destination: str) -> None:
+    build, fixture = Build.released(version), Path(destination)
     with tempfile.TemporaryDirectory() as temporary:
         root = Path(temporary) / "cluster"
         lay_out(build, root)

@@ -24,6 +24,7 @@ ROOT = HERE.parent
 # The limit of every wait, in seconds. It is generous because only a failing test reaches it.
 PATIENCE = 60
 NODES = (1, 2, 3)
+PURGED = "annulet_purged_records_total"
 # Small disk requirements and quick hint delivery.
 LIMITS = """\
 disk_ballast_bytes = 0
@@ -38,6 +39,21 @@ USER_SETTINGS = {"RUST_LOG"} | {
 }
 
 T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Release:
+    commit: str
+    feature_level: int
+
+
+# By version, oldest first.
+RELEASES = {
+    version: Release(commit[:7], int(level))
+    for version, commit, level in re.findall(
+        r"(?m)^(\d\S+) (\w+) (\d+)$", (HERE / "releases.txt").read_text()
+    )
+}
 
 
 def wait_for(what: str, probe: Callable[[], T | None]) -> T:
@@ -86,6 +102,10 @@ class Build:
     source: Path = ROOT
     # The directory of its Python package. None means the installed package.
     python: Path | None = None
+    # A key of RELEASES. None means the current build.
+    version: str | None = None
+    # Additional environment variables of its processes.
+    variables: tuple[tuple[str, str], ...] = ()
 
     @staticmethod
     def current() -> Build:
@@ -94,16 +114,18 @@ class Build:
         return Build(Path(os.environ["ANNULET_BIN"]).resolve())
 
     @staticmethod
-    def released() -> Build:
-        found = os.environ.get("ANNULET_RELEASED") or subprocess.check_output(
-            [ROOT / "scripts/released.sh"], text=True
-        )
+    def released(version: str) -> Build:
+        found = subprocess.check_output([ROOT / "scripts/released.sh", version], text=True)
         directory = Path(found.strip()).resolve()
-        return Build(directory / "annulet", directory / "source", directory / "python")
+        return Build(directory / "annulet", directory / "source", directory / "python", version)
 
     @property
     def is_current(self) -> bool:
-        return self.python is None
+        return self.version is None
+
+    def is_at_least(self, version: str) -> bool:
+        order = [*RELEASES, None]
+        return order.index(self.version) >= order.index(version)
 
     def command(self, *args: object) -> list[str]:
         return [str(self.binary), *map(str, args)]
@@ -115,7 +137,7 @@ class Build:
         env["ANNULET_PROFILE"] = str(profile or os.devnull)
         if self.python:
             env["PYTHONPATH"] = str(self.python)
-        return env
+        return env | dict(self.variables)
 
     def run(
         self, *args: object, profile: Path | None = None, code: int | None = 0
@@ -266,10 +288,27 @@ class Cluster:
             response = connection.getresponse()
             return response.status, response.headers, response.read()
 
+    def metric(self, node: int, name: str) -> float:
+        """The value of one series. A series with labels is 0 until its first event."""
+        text = self.request(node, "GET", "/metrics")[2].decode()
+        found = re.search(rf"(?m)^{re.escape(name)} (\S+)$", text)
+        assert found or "{" in name, f"node {node} has no metric {name}"
+        return float(found[1]) if found else 0
+
     def cli(self, *args: object, code: int | None = 0) -> Any:
         """Runs a command against this cluster and returns its JSON result."""
         done = self.build.run("--json", *args, profile=self.profile, code=code)
         return json.loads(done.stdout or "null")
+
+    def await_feature_level(self, build: Build) -> int:
+        """Waits until the cluster is at the highest level of `build`, and returns that level."""
+
+        def reached() -> int | None:
+            status = build.run("--json", "cluster", "status", profile=self.profile)
+            features = json.loads(status.stdout)["features"]
+            return int(features["level"]) if features["level"] == features["target"] else None
+
+        return wait_for("the feature level to rise", reached)
 
     def hints(self) -> int:
         """Counts the pending and quarantined hints on the nodes that are up."""

@@ -12,14 +12,17 @@ from typing import Any
 
 from annulet import sync
 
-from harness import HERE, PATIENCE, substitute
+from harness import HERE, PATIENCE, RELEASES, Cluster, substitute
 
 ARCHIVE = "cluster.tar.xz"
 MANIFEST = "manifest.json"
-CHECKED_IN = sorted((HERE / "data").glob("*/"))
 # Configuration, data directories and client files. Certificates and logs are left out.
 PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
 POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]
+
+
+def checked_in(version: str) -> Path:
+    return HERE / "data" / RELEASES[version].commit
 
 
 def pack(root: Path, fixture: Path) -> None:
@@ -80,3 +83,15 @@ def read(bucket: sync.Bucket, keys: Iterable[str], level: str | None = None) -> 
 
 def policies(client: sync.Client) -> dict[str, Any]:
     return {b.name: {field: getattr(b, field) for field in POLICY} for b in client.buckets()}
+
+
+def settings(cluster: Cluster) -> dict[str, Any]:
+    """The settings that feature level 2 added to the metadata log."""
+    auto_remove = cluster.cli("cluster", "status")["auto_remove"] or {}
+    revoked = cluster.cli("cert", "revoked")
+    return {
+        "grace_ms": {b["name"]: b["grace_ms"] for b in cluster.cli("bucket", "list")["buckets"]},
+        "auto_remove_after_ms": auto_remove.get("after_ms"),
+        "maintenance": auto_remove.get("maintenance"),
+        "revoked": revoked and revoked["serial"],
+    }

@@ -17,9 +17,11 @@ def issue(current, cluster, name, *scope):
     return certs / f"{name}.toml"
 
 
-def test_old_nodes_refuse_a_scoped_certificate_and_hold_up_revocation(current, released, tmp_path):
-    lay_out(released, tmp_path / "cluster", partitions=8)
-    with Cluster(released, tmp_path / "cluster") as cluster:
+def test_old_nodes_refuse_a_scoped_certificate_and_hold_up_revocation(
+    current, first_release, tmp_path
+):
+    lay_out(first_release, tmp_path / "cluster", partitions=8)
+    with Cluster(first_release, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
         reader = issue(current, cluster, "reader", "--read", "default")
         assert "scoped" in current.run("put", "k", "v", profile=reader, code=3).stderr

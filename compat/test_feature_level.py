@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from harness import NODES, Cluster, execute, lay_out, running, wait_for
+from harness import NODES, RELEASES, Cluster, execute, lay_out, running, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -38,9 +38,9 @@ def graces(cluster, current):
     return {bucket["name"]: bucket["grace_ms"] for bucket in json.loads(listed.stdout)["buckets"]}
 
 
-def test_a_grace_is_refused_until_the_last_node_is_upgraded(current, released, tmp_path):
-    lay_out(released, tmp_path / "cluster", partitions=8)
-    with Cluster(released, tmp_path / "cluster") as cluster:
+def test_a_grace_is_refused_until_the_last_node_is_upgraded(current, first_release, tmp_path):
+    lay_out(first_release, tmp_path / "cluster", partitions=8)
+    with Cluster(first_release, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
         set_grace = ["bucket", "set", "default", "--grace", "1m"]
         for node in NODES:
@@ -73,7 +73,8 @@ def test_an_old_node_cannot_join_after_the_raise(current, released, tmp_path):
     lay_out(current, tmp_path / "cluster", partitions=8)
     with Cluster(current, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
-        cluster.cli("bucket", "set", "default", "--grace", "1m")
+        if cluster.await_feature_level(current) == RELEASES[released.version].feature_level:
+            pytest.skip("this build has the same feature level as the release")
         cluster.configure_joiner(4)
         log = tmp_path / "old-joiner"
         with running(released.command("serve", "--config", cluster.config(4)), log, released.env()):

@@ -1,4 +1,4 @@
-"""The latest release and the current build work together."""
+"""Each release and the current build work together."""
 
 from __future__ import annotations
 
@@ -12,7 +12,18 @@ import pytest
 
 import names
 import stored
-from harness import HERE, NODES, PATIENCE, Cluster, lay_out, running, substitute, wait_for
+from harness import (
+    HERE,
+    NODES,
+    PATIENCE,
+    PURGED,
+    RELEASES,
+    Cluster,
+    lay_out,
+    running,
+    substitute,
+    wait_for,
+)
 from workload import MODES, value_of
 
 pytestmark = pytest.mark.long
@@ -49,7 +60,8 @@ def test_a_node_is_replaced_by_one_of_the_other_version(pair, current, tmp_path)
     lay_out(server, tmp_path / "cluster", partitions=8)
     if server == current:
         # Otherwise the cluster raises its feature level, and the older node cannot join.
-        substitute(tmp_path / "cluster/cluster.toml", r"\A", "feature_level_max = 1\n")
+        level = RELEASES[joiner.version].feature_level
+        substitute(tmp_path / "cluster/cluster.toml", r"\A", f"feature_level_max = {level}\n")
     with Cluster(server, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
         with stored.connect(cluster.profile) as client:
@@ -138,6 +150,9 @@ def test_rolling_upgrade_under_load(current, released, tmp_path):
         cluster.start(*NODES)
         for mode in MODES:
             cluster.cli("bucket", "create", mode, "--mode", mode)
+            if released.is_at_least("0.2.0"):
+                # Nodes of both versions then purge during the upgrade.
+                cluster.cli("bucket", "set", mode, "--grace", "10s")
         load = Load({"old": released, "new": current}, cluster, tmp_path, stack)
         load.advance()
         for node in NODES:
@@ -154,6 +169,10 @@ def test_rolling_upgrade_under_load(current, released, tmp_path):
             # Nodes of both versions must agree on a change of the metadata.
             cluster.cli("bucket", "create", f"after-{node}", "--mode", "lww")
             load.advance()
+            if node == 1 and released.is_at_least("0.2.0"):
+                wait_for("a purge", lambda: all(cluster.metric(n, PURGED) for n in NODES))
+        assert cluster.await_feature_level(current) >= RELEASES[released.version].feature_level
+        load.advance()
         states = load.finish()
         wait_for("hinted handoff", lambda: cluster.hints() == 0)
         assert lost_writes(cluster, states) == []

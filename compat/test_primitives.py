@@ -1,4 +1,4 @@
-"""Calls that the release's client lacks work against the release's servers."""
+"""Calls that the client of 0.1.0 lacks work against the servers of 0.1.0."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from workload import MODES
 pytestmark = pytest.mark.long
 
 
-def test_new_calls_on_servers_that_ignore_the_prefix(released, tmp_path):
-    lay_out(released, tmp_path / "cluster", partitions=8)
-    with Cluster(released, tmp_path / "cluster") as cluster:
+def test_new_calls_on_servers_that_ignore_the_prefix(first_release, tmp_path):
+    lay_out(first_release, tmp_path / "cluster", partitions=8)
+    with Cluster(first_release, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
         for mode in MODES:
             cluster.cli("bucket", "create", mode, "--mode", mode)

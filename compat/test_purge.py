@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import sys
 
 import pytest
 
-from harness import NODES, Cluster, await_output, lay_out, running, wait_for
+from harness import NODES, PURGED, Cluster, await_output, lay_out, running, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -56,12 +55,6 @@ with sync.connect(profile=profile, timeout=60) as client:
 """
 
 
-def purged_records(cluster, node):
-    *_, text = cluster.request(node, "GET", "/metrics")
-    (count,) = re.findall(rb"(?m)^annulet_purged_records_total (\d+)$", text)
-    return int(count)
-
-
 def test_an_old_client_works_after_a_purge(current, released, tmp_path):
     lay_out(current, tmp_path / "cluster", partitions=8)
     with Cluster(current, tmp_path / "cluster") as cluster:
@@ -73,6 +66,6 @@ def test_an_old_client_works_after_a_purge(current, released, tmp_path):
         with running(command, log, released.env()) as client:
             await_output(client, log, '"written"')
             dead = 2 * len(MODES)
-            wait_for("the purge", lambda: all(purged_records(cluster, n) >= dead for n in NODES))
+            wait_for("the purge", lambda: all(cluster.metric(n, PURGED) >= dead for n in NODES))
             signal.touch()
             assert client.wait(120) == 0, log.with_suffix(".err").read_text()

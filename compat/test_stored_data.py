@@ -9,21 +9,25 @@ import pytest
 from annulet import sync
 
 import stored
-from harness import NODES, Cluster, wait_for
-
-FIXTURES = [
-    *(pytest.param(path, id=path.name) for path in stored.CHECKED_IN),
-    pytest.param(None, id="fresh", marks=pytest.mark.long),
-]
+from harness import NODES, RELEASES, Build, Cluster, wait_for
 
 
-@pytest.fixture(scope="module", params=FIXTURES)
+def fixtures(versions):
+    """For each release, its checked-in fixture and one that it writes now."""
+    return [
+        *(pytest.param((v, False), id=v) for v in versions),
+        *(pytest.param((v, True), id=f"{v}-fresh", marks=pytest.mark.long) for v in versions),
+    ]
+
+
+@pytest.fixture(scope="module", params=fixtures(RELEASES))
 def fixture(request, tmp_path_factory):
-    if request.param:
-        return request.param
-    released = request.getfixturevalue("released")
-    destination = tmp_path_factory.mktemp("fresh") / "fixture"
-    released.script("generate.py", released.binary, destination)
+    version, is_fresh = request.param
+    if not is_fresh:
+        return stored.checked_in(version)
+    destination = tmp_path_factory.getbasetemp() / f"fresh-{version}"
+    if not destination.exists():
+        Build.released(version).script("generate.py", version, destination)
     return destination
 
 
@@ -66,8 +70,12 @@ def scanned(bucket):
     return dict(entries)
 
 
-def test_the_first_release_has_a_fixture():
-    assert "069ecba" in [path.name for path in stored.CHECKED_IN]
+def await_recovery(cluster):
+    """From feature level 2, crashed nodes need all their peers before they serve async buckets."""
+    wait_for(
+        "crash recovery",
+        lambda: all(cluster.request(n, "GET", "/readyz")[2].strip() == b"ready" for n in NODES),
+    )
 
 
 def test_every_node_has_sst_blob_and_wal_data_and_no_keys(fixture):
@@ -80,12 +88,21 @@ def test_every_node_has_sst_blob_and_wal_data_and_no_keys(fixture):
 
 
 def test_buckets_and_records_read_back_whole(private, manifest):
+    def check(names):
+        with stored.connect(private.profile) as client:
+            assert stored.policies(client) == manifest["policies"]
+            for name in names:
+                records = manifest["records"][name]
+                assert scanned(client.bucket(name)) == live(records), name
+                assert stored.read(client.bucket(name), records) == records, name
+
+    recovering = {"async"} if "settings" in manifest else set()
     private.start(1, 2)
-    with stored.connect(private.profile) as client:
-        assert stored.policies(client) == manifest["policies"]
-        for name, records in manifest["records"].items():
-            assert scanned(client.bucket(name)) == live(records), name
-            assert stored.read(client.bucket(name), records) == records, name
+    check(manifest["records"].keys() - recovering)
+    if recovering:
+        private.start(3)
+        await_recovery(private)
+        check(recovering)
 
 
 def test_hints_reach_their_replica(private, manifest):
@@ -93,7 +110,8 @@ def test_hints_reach_their_replica(private, manifest):
     wait_for("all hints to be listed", lambda: private.hints() == manifest["hints"] > 0)
     private.start(3)
     # Nothing is read while the other replicas are up, so read repair cannot deliver the data.
-    wait_for("hinted handoff", lambda: private.hints() == 0)
+    wait_for("hinted handoff", lambda: private.hints() == manifest.get("quarantined", 0))
+    await_recovery(private)
     private.kill(1, 2)
     with stored.connect(private.profile) as client:
         for name, records in manifest["records"].items():
@@ -170,3 +188,37 @@ def test_exports_import_whole(cluster, client, manifest, mode, suffix):
     client.create_bucket(name, mode=mode)
     cluster.cli("import", cluster.root / f"client/{mode}.{suffix}", "--bucket", name)
     assert content(scanned(client.bucket(name))) == content(manifest["records"][mode])
+
+
+@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[1:]), indirect=True)
+class TestFeatureLevel2:
+    def test_settings_are_kept(self, private, manifest):
+        private.start(1, 2)
+        assert stored.settings(private) == manifest["settings"]
+
+    def test_purge_marks_are_kept(self, client, manifest):
+        # Node 3 is down, so no new marks arise. Without marks, the session would reject replicas
+        # that lack the values it saw, and the operation would resolve as not applied.
+        session = client.session_from(bytes.fromhex(manifest["purged"]["session"]))
+        long_ago = "00112233445566778899aabbccddeeff-2-18bcfe56800-1"
+        for name in manifest["purged"]["buckets"]:
+            bucket = session.bucket(name)
+            assert bucket.get("live").value == b"live", name
+            assert [bucket.get("deleted"), bucket.get("expired")] == [None, None], name
+            bucket.put("expired", b"new")
+            assert bucket.get("expired").siblings == [b"new"], name
+        assert client.bucket("purged-strong").resolve("deleted", long_ago) == ("forgotten", None)
+
+    def test_quarantined_hints_are_kept_and_not_applied(self, private, manifest):
+        private.start(*NODES)
+        wait_for("hinted handoff", lambda: private.hints() == manifest["quarantined"] > 0)
+        members = private.cli("cluster", "hints")["members"]
+        assert sum(member["aside"] for member in members) == manifest["quarantined"]
+        with stored.connect(private.profile) as client:
+            assert scanned(client.bucket("late")) == {}
+
+    def test_counters_and_fencing_tokens_continue(self, client, manifest):
+        bucket = client.bucket("primitives")
+        assert bucket.increment("count", 1) == manifest["count"] + 1
+        with bucket.lock("lock", 60) as lock:
+            assert lock.token > manifest["fencing_token"]

@@ -1,4 +1,4 @@
-"""A node with a torn write-ahead log, among nodes of the release.
+"""A node with a torn write-ahead log, among nodes of 0.1.0.
 
 It recovers its metadata from them. They cannot list their Paxos promises, so its ranges wait until
 they are upgraded.
@@ -16,10 +16,10 @@ pytestmark = pytest.mark.long
 TORN_RECORD = b"\xde\xad\xbe\xef\x64\x00\x01" + bytes(100)
 
 
-def test_a_torn_node_votes_at_once_and_serves_after_the_upgrade(current, released, tmp_path):
+def test_a_torn_node_votes_at_once_and_serves_after_the_upgrade(current, first_release, tmp_path):
     root = tmp_path / "cluster"
-    lay_out(released, root, partitions=8)
-    with Cluster(released, root) as cluster:
+    lay_out(first_release, root, partitions=8)
+    with Cluster(first_release, root) as cluster:
         cluster.start(*NODES)
         cluster.cli("bucket", "create", "before", "--mode", "lww")
         cluster.kill(3)

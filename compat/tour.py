@@ -15,7 +15,6 @@ from typing import Any
 
 import stored
 from harness import (
-    HERE,
     NODES,
     Build,
     Cluster,
@@ -50,6 +49,9 @@ class Tour:
         self.profile: Path | None = None
         self.names: dict[str, set[str]] = {"json": set(), "metrics": set(), "routes": set()}
 
+    def are_at_least(self, version: str) -> bool:
+        return self.client.is_at_least(version) and self.server.is_at_least(version)
+
     def record(self, command: str, printed: Any) -> None:
         for path in (path for line in printed for path in fields(line)):
             # Other commands embed a plan, in which some arrays are empty by chance.
@@ -79,19 +81,20 @@ class Tour:
             self.names["statistics"] = set(counters.split())
             self.buckets()
             self.keys()
-            if self.client.is_current:
+            if self.client.is_at_least("0.2.0"):
                 self.counters()
                 self.gateway()
                 self.ui()
                 self.backups()
-            if self.client.is_current and self.server.is_current:
+            if self.are_at_least("0.2.0"):
                 self.setup(root / "certs")
             self.transfers()
             self.loads()
             self.outage(cluster)
         self.membership()
-        if self.client.is_current and self.server.is_current:
+        if self.are_at_least("0.2.0"):
             self.repair()
+            self.quarantine()
             self.auto_remove()
         return self.names
 
@@ -100,8 +103,8 @@ class Tour:
             self.cli(f"cert {line} --dir", self.work / "certs")
 
     def stored_cluster(self, routes: set[str]) -> None:
-        """Its hints are so old that the release quarantines them, and its feature level is 1."""
-        stored.unpack(HERE / "data/069ecba", self.work / "stored")
+        """Its hints are so old that 0.1.0 quarantines them, and its feature level is 1."""
+        stored.unpack(stored.checked_in("0.1.0"), self.work / "stored")
         with Cluster(self.server, self.work / "stored") as cluster:
             self.profile = cluster.profile
             # Node 1 rejects writes and closes idle connections, so that it has these metrics.
@@ -113,9 +116,9 @@ class Tour:
                 idle.connect()
                 for path in routes:
                     self.names["routes"] |= set(probe(cluster, path))
-                if not self.server.is_current:
+                if not self.server.is_at_least("0.2.0"):
                     wait_for("quarantine", lambda: self.hints("aside_listed"))
-                elif self.client.is_current:
+                elif self.client.is_at_least("0.2.0"):
                     assert self.cli("cluster status")["features"]["holdouts"]
                 wait_for("metrics with labels", lambda: self.scrape(cluster))
 
@@ -245,30 +248,27 @@ class Tour:
             assert summary["problems"]
 
     def repair(self) -> None:
-        """Ends with hints that arrive after their keys were deleted and purged."""
+        """Ends with a tombstone that cannot be purged, because a replica is down."""
         lay_out(self.server, self.work / "repair", partitions=8)
         with Cluster(self.server, self.work / "repair") as cluster:
             self.profile = cluster.profile
             for node in NODES:
                 substitute(cluster.config(node), r"\[limits\]", "[limits]\nrepair_ms = 200")
             cluster.start(*NODES)
-            self.cli("bucket create brief --mode lww --replicas 1 --grace 10s")
             assert self.cli("bucket set default --grace 10s")["grace_ms"] == 10_000
             assert self.cli("cluster repair --wait")["ranges"]
             assert self.cli("cluster status")["members"][0]["repair"]["lags"]
             self.cli("node compact", cluster.addresses[1])
-            keys = [f"late-{n}" for n in range(64)]
             cluster.stop(3)
-            self.cli("mput --bucket brief --level available", *(f"{key}=1" for key in keys))
-            cluster.stop(1, 2)
-            cluster.start(3)
-            with stored.connect(cluster.profile) as client:
-                client.bucket("brief").multi_delete(keys, level="available")
-                client.bucket("default").delete("delayed", level="one")
+            self.cli("delete delayed")
             wait_for("a purge delay", lambda: self.cli("cluster status")["purge_delays"])
-            unpurged = b"annulet_purged_records_total 0\n"
-            wait_for("a purge", lambda: unpurged not in cluster.request(3, "GET", "/metrics")[2])
-            cluster.start(1, 2)
+
+    def quarantine(self) -> None:
+        """The fixture has quarantined hints in bucket `late`, on nodes 1 and 2."""
+        stored.unpack(stored.checked_in("0.2.0"), self.work / "quarantine")
+        with Cluster(self.server, self.work / "quarantine") as cluster:
+            self.profile = cluster.profile
+            cluster.start(*NODES)
             wait_for("quarantine", lambda: self.hints("aside_listed"))
 
     def outage(self, cluster: Cluster) -> None:

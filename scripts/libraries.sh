@@ -4,6 +4,7 @@
 #
 #   scripts/libraries.sh restore   put them into target/, if they are kept and nothing is built yet
 #   scripts/libraries.sh keep      keep those of target/ in the cache folder, in place of older ones
+#   scripts/libraries.sh copy DIR  copy those of target/, if any, into the output of another build
 #
 # Nothing of this project's own crates is kept, so every clone compiles all of these. Cargo decides
 # as ever whether a library that it finds will do.
@@ -14,6 +15,15 @@ built=${CARGO_TARGET_DIR:-$root/target}/quick
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 hash=$(rustc -vV | cat - "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | cksum)
 archive=$cache/libraries-${hash%% *}.tar
+
+pack() (
+    cd "$built"
+    # Cargo compares the times of files, which only this format has to the nanosecond.
+    {
+        find .fingerprint build -mindepth 1 -maxdepth 1 ! -name '*annulet*'
+        find deps -type f \( -name 'lib*' -o -name '*.d' \) ! -name '*annulet*'
+    } | tar --format=posix -cf - -T -
+)
 
 restore() {
     [[ -f $archive && ! -e $built ]] || return 0
@@ -28,12 +38,7 @@ keep() {
     mkdir -p "$cache"
     part=$(mktemp "$cache/libraries.XXXXXX")
     trap 'rm -f "$part"' EXIT
-    cd "$built"
-    # Cargo compares the times of files, which only this format has to the nanosecond.
-    {
-        find .fingerprint build -mindepth 1 -maxdepth 1 ! -name '*annulet*'
-        find deps -type f \( -name 'lib*' -o -name '*.d' \) ! -name '*annulet*'
-    } | tar --format=posix -cf "$part" -T -
+    pack >"$part"
     rm -f "$cache"/libraries-*.tar
     mv "$part" "$archive"
 }
@@ -42,8 +47,12 @@ case "${1:-}" in
 restore | keep)
     "$1"
     ;;
+copy)
+    mkdir -p "$2"
+    [[ ! -d $built/deps ]] || pack | tar -C "$2" -xf -
+    ;;
 *)
-    sed -n '2,6s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

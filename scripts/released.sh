@@ -1,21 +1,20 @@
 #!/usr/bin/env bash
-# Builds the latest release once per machine and prints the directory that holds it.
+# Builds releases once per machine, and prints the directory of each.
 #
-#   scripts/released.sh           build it if it is missing, then print the directory
-#   scripts/released.sh --source  only unpack its source, then print the source directory
+#   scripts/released.sh [VERSION]           that release, or all those in compat/releases.txt
+#   scripts/released.sh --source [VERSION]  only unpack the source, and print its directory
 #
 # The directory holds the CLI (annulet), the Python package (python/) and the source (source/).
 set -euo pipefail
 
-commit=069ecba862a2209b8c5add253546d646fba9e819
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
-directory=$cache/released-${commit:0:7}-$(uname -s)-$(uname -m)
+target=${CARGO_TARGET_DIR:-$root/target}/released
 
-# The release has no `quick` profile. This is a copy of the one in Cargo.toml.
+# 0.1.0 has no `quick` profile. This is the one in Cargo.toml, without incremental compilation.
 profile=(
     'inherits="release"' opt-level=1 debug-assertions=true overflow-checks=true debug=false
-    incremental=true codegen-units=16 'lto="off"'
+    incremental=false codegen-units=16 'lto="off"'
 )
 
 unpack() { # destination
@@ -29,16 +28,19 @@ unpack() { # destination
 }
 
 build() {
-    local setting config=() output=$work/target/quick library=lib_annulet.so
+    local setting config=() output=$target/quick library=lib_annulet.so
     for setting in "${profile[@]}"; do
         config+=(--config "profile.quick.$setting")
     done
-    echo "released.sh: building ${commit:0:7} into $directory (several minutes, once)" >&2
+    echo "released.sh: building $version into $directory (several minutes, once)" >&2
+    # Releases share compiled third-party crates. Cargo cannot tell their own crates apart.
+    [[ -d $output ]] || "$root/scripts/libraries.sh" copy "$output"
+    rm -rf "$output"/.fingerprint/*annulet*
     # The release's own script finds the RocksDB version that the release was locked to.
     ROCKSDB_LIB_DIR=$("$directory/source/scripts/rocksdb.sh")
     (
         cd "$directory/source"
-        export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$work/target
+        export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target
         unset CARGO_BUILD_TARGET
         # As under maturin, the Python module must not link libpython.
         PYO3_BUILD_EXTENSION_MODULE=1 cargo build --locked --profile quick "${config[@]}" \
@@ -49,24 +51,16 @@ build() {
     cp -R "$directory/source/bindings/python/python" "$directory/python"
     cp "$output/$library" "$directory/python/annulet/_annulet.abi3.so"
     # The CLI marks the build as complete, so it is moved last.
-    mv "$output/annulet" "$directory/annulet"
+    cp "$output/annulet" "$work/annulet"
+    mv "$work/annulet" "$directory/annulet"
 }
 
-case ${1:-} in
-"") wanted=$directory/annulet printed=$directory ;;
---source) wanted=$directory/source printed=$directory/source ;;
-*)
-    sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
-    exit 2
-    ;;
-esac
-
-if [[ ! -e $wanted ]]; then
+provide() (
     mkdir -p "$directory"
     # A concurrent run waits for this one. The lock also makes it safe to remove the work
     # directory of a killed run.
     if command -v flock >/dev/null; then
-        exec 9>"$directory/lock"
+        exec 9>"$cache/released.lock"
         flock 9
         rm -rf "$directory"/build.*
     fi
@@ -76,6 +70,24 @@ if [[ ! -e $wanted ]]; then
         unpack "$work/source"
         mv "$work/source" "$directory/source"
     fi
-    [[ -e $wanted ]] || build
+    [[ -e $directory/$wanted ]] || build
+)
+
+wanted=annulet suffix=
+if [[ ${1:-} == --source ]]; then
+    wanted=source suffix=/source
+    shift
 fi
-echo "$printed"
+releases=$(awk -v only="${1:-}" '/^[0-9]/ && (only == "" || only == $1) { print $1 ":" $2 }' \
+    "$root/compat/releases.txt")
+if [[ -z $releases || $# -gt 1 ]]; then
+    sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
+    exit 2
+fi
+
+for release in $releases; do
+    version=${release%:*} commit=${release#*:}
+    directory=$cache/released-${commit:0:7}-$(uname -s)-$(uname -m)
+    [[ -e $directory/$wanted ]] || provide
+    echo "$directory$suffix"
+done

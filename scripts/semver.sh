@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks that crate `annulet` is a compatible minor release of the latest release.
+# Checks that crate `annulet` is a compatible successor of every release.
 #
 # cargo-semver-checks cannot see items that a crate re-exports from another crate. So this script
 # documents the client's workspace dependencies too, and compat/rustdoc.py merges them into one.
@@ -32,13 +32,16 @@ document() ( # source destination
     mv "$CARGO_TARGET_DIR"/doc/*.json "$2"
 )
 
-released=$("$root/scripts/released.sh" --source)
+sources=$("$root/scripts/released.sh" --source)
 # An unoptimised build compiles much sooner and is fast enough for one crate.
 [[ -x $tool/bin/cargo-semver-checks ]] || CARGO_PROFILE_DEV_DEBUG=false \
     cargo install --locked --debug --root "$tool" "cargo-semver-checks@$version"
 
-document "$released" "$work/released"
 document "$root" "$work/current"
-python3 "$root/compat/rustdoc.py" "$work/released" "$work/current"
-"$tool/bin/cargo-semver-checks" semver-checks --release-type minor \
-    --baseline-rustdoc "$work/released.json" --current-rustdoc "$work/current.json"
+while read -r -u 3 released; do
+    echo "semver.sh: comparing with $released" >&2
+    document "$released" "$work/released"
+    python3 "$root/compat/rustdoc.py" "$work/released" "$work/current"
+    "$tool/bin/cargo-semver-checks" semver-checks --release-type minor \
+        --baseline-rustdoc "$work/released.json" --current-rustdoc "$work/current.json"
+done 3<<<"$sources"

@@ -385,7 +385,7 @@ def test_fencing_tokens_keep_growing(new_cluster, tmp_path):
 def test_older_servers_can_be_restored_into_and_backed_up(
     current, s3, saved, expected, new_cluster, tmp_path
 ):
-    old = new_cluster("old", build=current.released())
+    old = new_cluster("old", build=current.released("0.1.0"))
     old.build = current
     run(old, "restore", "s3://backups/whole", endpoint=s3.endpoint)
     run(old, "backup", tmp_path / "backup")
