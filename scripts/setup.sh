@@ -49,6 +49,12 @@ missing_packages() {
         need shellcheck shellcheck
         return 0
     fi
+    # The long tier runs servers and clients with wrong clocks.
+    if [[ ${TIER:-} == long && $(uname -s) == Linux ]] &&
+        ! compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null &&
+        ! compgen -G '/usr/lib*/faketime/libfaketimeMT.so.1' >/dev/null; then
+        echo libfaketime
+    fi
     # Debian 12 has Node 18, which would be installed only to be refused below.
     if command -v node >/dev/null || [[ $(offered nodejs) != 1[0-9].* ]]; then
         need node nodejs
