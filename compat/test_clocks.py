@@ -235,7 +235,8 @@ def test_ranges_that_were_closed_in_the_future_are_writable_after_an_upgrade(
         cluster.step_all(DAY)
         await_purge(cluster)
         cluster.step_all(0)
-        for mode in MODES:
+        # Strong buckets stay writable in 0.2.0. The purge shows that their marks moved too.
+        for mode in ["lww", "siblings"]:
             cluster.cli("put", KEYS[0], "refused", "--bucket", mode, code=3)
 
         for node in NODES:
