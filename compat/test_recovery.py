@@ -12,8 +12,8 @@ from harness import NODES, Build, Cluster, lay_out, wait_for
 
 pytestmark = pytest.mark.long
 
-# For all changes together, from the end of the recovery.
-DEADLINE_S = 20
+# For all changes together, from the end of the recovery. Until then, `Unavailable` is retried.
+DEADLINE_S = 30
 
 
 def test_membership_changes_succeed_after_a_forced_recovery(current: Build, tmp_path: Path) -> None:
@@ -26,11 +26,11 @@ def test_membership_changes_succeed_after_a_forced_recovery(current: Build, tmp_
         cluster.cli("node", "leave", fourth)
         wait_for("a blocked rebalance", lambda: cluster.cli("cluster", "status")["held_up"])
         cluster.kill(2, 3)
-        recovered = cluster.cli("cluster", "recover", "--yes", "--accept-loss", fourth)
-        assert recovered["recovery"]["result"] == "done"
+        assert cluster.cli("cluster", "recover", "--yes")["result"] == "done"
 
         deadline = time.monotonic() + DEADLINE_S
         for change in [
+            ["cluster", "recover", "--yes", "--accept-loss", fourth],
             ["node", "capacity", first, 2],
             ["cluster", "apply", "--capacity", f"{second}=3"],
             ["cluster", "set", "--list-length", 4],
@@ -43,7 +43,7 @@ def test_membership_changes_succeed_after_a_forced_recovery(current: Build, tmp_
                     break
                 print(change, done.stderr)
                 error = json.loads(done.stderr.splitlines()[-1])["error"]
-                assert error["kind"].lower() == "unavailable", (change, error)
+                assert error["kind"] == "Unavailable", (change, error)
 
         members = {m["address"]: m for m in cluster.cli("cluster", "status")["members"]}
         assert members[first]["capacity"] == 2
