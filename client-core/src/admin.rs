@@ -56,6 +56,8 @@ mod features;
 mod members;
 mod metrics;
 mod plan;
+#[doc(hidden)]
+pub mod quarantine;
 mod recover;
 mod repair;
 mod revoke;

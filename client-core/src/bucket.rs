@@ -6,7 +6,7 @@
 //! - `route`: the path that every get, put and delete takes; `raw_entry`: the result of a get
 //! - `siblings`, `strong`, `update`, `increment`, `lock`: calls of one bucket mode
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
-//! - `text`, `json`: encodings of values
+//! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
 //! - this file: the steps that these share
 
@@ -18,6 +18,7 @@ mod lock;
 mod multi;
 mod pacing;
 mod raw_entry;
+mod reapply;
 mod remove;
 mod retry;
 pub(crate) mod route;

@@ -313,16 +313,16 @@ tests:
       - series: annulet_hints_aside{job="annulet",instance="kv-1"}
         values: 1x60
       - series: annulet_hints_aside{job="annulet",instance="kv-2"}
-        values: 1x30 0x29
+        values: 1x5 0x54
     alert_rule_test:
-      - { alertname: AnnuletHintsQuarantined, eval_time: 59m, exp_alerts: [] }
+      - { alertname: AnnuletHintsQuarantined, eval_time: 9m, exp_alerts: [] }
       - alertname: AnnuletHintsQuarantined
-        eval_time: 1h
+        eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
             exp_annotations:
-              summary: kv-1 holds quarantined hints.
-              runbook: docs/operations/repair.md#quarantined-hints
+              summary: kv-1 holds quarantined hints, which may be writes that no replica has.
+              runbook: docs/operations/hints.md#resolve-quarantined-hints
 
   - interval: 1m
     input_series:

@@ -138,11 +138,11 @@ groups:
 
       - alert: AnnuletHintsQuarantined
         expr: annulet_hints_aside > 0
-        for: 1h
+        for: 10m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $labels.instance }} holds quarantined hints.'
-          runbook: docs/operations/repair.md#quarantined-hints
+          summary: '{{ $labels.instance }} holds quarantined hints, which may be writes that no replica has.'
+          runbook: docs/operations/hints.md#resolve-quarantined-hints
 
       - alert: AnnuletHintsUndelivered
         expr: annulet_hints_waiting > 0

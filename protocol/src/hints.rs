@@ -1,5 +1,7 @@
 //! What a server keeps for owners that could not be reached, as it tells people.
 
+pub mod quarantine;
+
 use crate::ids::NodeId;
 use crate::record::Version;
 use bytes::Bytes;

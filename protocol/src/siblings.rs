@@ -287,9 +287,14 @@ impl Siblings {
     /// Each owner comes to the same, since a value's end never changes.
     #[must_use]
     pub fn without_expired(&self, now_ms: u64) -> Self {
+        self.filtered(|sibling| !sibling.write.is_expired(now_ms))
+    }
+
+    /// The record with only some of its siblings. The others count as overwritten.
+    #[must_use]
+    pub fn filtered(&self, keeps: impl Fn(&Sibling) -> bool) -> Self {
         let mut rest = self.clone();
-        rest.siblings
-            .retain(|_, sibling| !sibling.write.is_expired(now_ms));
+        rest.siblings.retain(|_, sibling| keeps(sibling));
         rest
     }
 

@@ -91,6 +91,9 @@ pub struct NodeHealth {
     pub reclaim_suspended: bool,
     /// The number of log lines that the node has dropped since it started.
     pub log_lines_dropped: u64,
+    /// The number of quarantined hints, each of which may be a write that no replica has.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub quarantined_hints: u64,
 }
 
 /// A node's progress in streaming one moving partition.

@@ -211,6 +211,8 @@ named! {
         MoveBlocked = "move_blocked",
         /// A problem that this version does not recognize.
         Other = "other",
+        /// It holds quarantined hints.
+        QuarantinedHints = "quarantined_hints",
     }
     else Other
 }

@@ -287,6 +287,9 @@ fn node_health(state: &State) -> NodeHealth {
     health.background_errors = store.background_errors;
     health.reclaim_suspended = store.reclaim_suspended;
     health.log_lines_dropped = log::DROPPED.get();
+    // Hint delivery logs the error if the counts are unreadable.
+    let tally = Tally::of(&Plain(state.pipeline.engine()));
+    health.quarantined_hints = tally.map_or(0, |tally| tally.aside);
     health
 }
 

@@ -10,6 +10,7 @@
 //! | `POST /v1/recover` | admin | what was found of the chain, and whether it was begun anew |
 //! | `POST /v1/compact` | admin | the space in use before and after a full compaction |
 //! | `GET /v1/hints` | client, admin, peer; anyone if data is open | what is kept for others |
+//! | `POST /v1/hints/quarantine` | admin | a page of quarantined hints, after discarding some |
 //! | `GET /v1/status` | the same | how much is held, and how far copies are |
 //! | `GET /v1/summary` | the same | the state of all nodes, from a survey |
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
@@ -26,7 +27,7 @@
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `survey`: how all nodes are
+//! - `survey`: how all nodes are; `quarantine`: quarantined hints
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
 
@@ -36,6 +37,7 @@ mod coalesce;
 mod handshake;
 mod metadata;
 mod ops;
+mod quarantine;
 mod repair;
 mod repoll;
 mod respond;
@@ -146,6 +148,7 @@ enum Endpoint {
     Ops,
     View,
     Hints,
+    Quarantine,
     Status,
     Summary,
     Stop,
@@ -170,6 +173,7 @@ impl Endpoint {
             "/v1/ops" => Self::Ops,
             "/v1/view" => Self::View,
             "/v1/hints" => Self::Hints,
+            "/v1/hints/quarantine" => Self::Quarantine,
             "/v1/status" => Self::Status,
             "/v1/summary" => Self::Summary,
             "/v1/safe-to-stop" => Self::Stop,
@@ -195,7 +199,7 @@ impl Endpoint {
             Self::Ops | Self::Hello | Self::Propose => Method::POST,
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
-            Self::StartRepair | Self::Survey => Method::POST,
+            Self::StartRepair | Self::Survey | Self::Quarantine => Method::POST,
             Self::Repair | Self::Summary => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
@@ -212,6 +216,7 @@ impl Endpoint {
             Self::Ops => "ops",
             Self::View => "view",
             Self::Hints => "hints",
+            Self::Quarantine => "hints_quarantine",
             Self::Status => "status",
             Self::Summary => "summary",
             Self::Survey => "peer_survey",
@@ -237,6 +242,7 @@ impl Endpoint {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
+            Self::Quarantine => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
         }
     }
@@ -249,9 +255,11 @@ impl Endpoint {
             Self::Hints | Self::Status | Self::Stop if open_data => None,
             Self::Ops | Self::View | Self::Chain | Self::Metrics => Some(ANY_ROLE),
             Self::Hints | Self::Status | Self::Stop => Some(UNSCOPED_ROLES),
-            Self::Buckets | Self::Recover | Self::Compact | Self::StartRepair => {
-                Some(&[Role::Admin])
-            }
+            Self::Buckets
+            | Self::Recover
+            | Self::Compact
+            | Self::StartRepair
+            | Self::Quarantine => Some(&[Role::Admin]),
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
@@ -344,6 +352,7 @@ async fn answer(
         Endpoint::Ops => ops::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
+        Endpoint::Quarantine => quarantine::answer(state, request).await,
         Endpoint::Status => status::status(state).await,
         Endpoint::Summary => survey::summary(state).await,
         Endpoint::Survey => survey::delegate(state, request).await,

@@ -60,6 +60,12 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("recover_request", Shape::Message, epochs::recover_request),
     Decoder::new("recover_reply", Shape::Message, epochs::recover_reply),
     Decoder::new("hints_report", Shape::Message, messages::hints_report),
+    Decoder::new(
+        "quarantine_request",
+        Shape::Message,
+        status::quarantine_request,
+    ),
+    Decoder::new("quarantine_reply", Shape::Message, status::quarantine_reply),
     Decoder::new("status_report", Shape::Message, status::report),
     Decoder::new("stop_reply", Shape::Message, status::stop_reply),
     Decoder::new("compact_reply", Shape::Message, status::compact_reply),

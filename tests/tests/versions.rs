@@ -8,6 +8,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 use annulet_protocol::codec::{self, DecodeError, encode};
+use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::metadata::EpochRecord;
 use annulet_protocol::repair::status::{FullRepair, RepairReport, RepairRequest};
 use annulet_protocol::session::Token;
@@ -57,6 +58,12 @@ const MESSAGES: &[(&str, Rewrite)] = &[
         again(codec::decode_recover_reply(bytes))
     }),
     ("hints_report", |bytes| again(codec::decode_hints(bytes))),
+    ("quarantine_request", |bytes| {
+        again(QuarantineRequest::decode(bytes))
+    }),
+    ("quarantine_reply", |bytes| {
+        again(QuarantineReply::decode(bytes))
+    }),
     ("status_report", |bytes| again(codec::decode_status(bytes))),
     ("stop_reply", |bytes| again(codec::decode_stop_reply(bytes))),
     ("compact_reply", |bytes| again(CompactReply::decode(bytes))),

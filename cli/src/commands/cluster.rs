@@ -28,9 +28,10 @@ pub(crate) enum ClusterCommand {
     /// Change the maximum replication factor, or configure the automatic removal of dead nodes
     /// (requires an admin certificate)
     Set(set::SetArgs),
-    /// Show each node's pending and quarantined hints
+    /// Show each node's pending and quarantined hints, or export, apply or discard the quarantined
+    /// ones (requires an admin certificate)
     #[command(after_help = hints::HELP)]
-    Hints,
+    Hints(hints::HintsArgs),
     /// Start a full repair on every node (requires an admin certificate)
     #[command(after_help = repair::HELP)]
     Repair(repair::RepairArgs),
@@ -61,7 +62,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
         ClusterCommand::Plan(args) => plan::run(&client, &args, common.json).await,
         ClusterCommand::Apply(args) => apply::run(&client, &args, common.json).await,
         ClusterCommand::Set(args) => set::run(&client, &args, common.json).await,
-        ClusterCommand::Hints => hints::run(&client, common.json).await,
+        ClusterCommand::Hints(args) => hints::run(&client, &args, common.json).await,
         ClusterCommand::Repair(args) => repair::run(&client, &args, common.json).await,
         ClusterCommand::Recover(args) => recover::run(&client, &args, common).await,
     };

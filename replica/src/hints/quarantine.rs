@@ -5,19 +5,26 @@
 //! offered again only while some replica holds the very same `lww` record. A `siblings` record is
 //! always offered again, because the replicas judge each of its values.
 //!
-//! A hint is dropped, and its space freed, once all replicas have its record or a newer one, or
-//! would have purged it. Any other hint stays until its key is written or deleted, or its bucket
-//! is deleted.
+//! A harmless hint is dropped:
+//! - All replicas have its record, or a majority has a newer version.
+//! - It is a delete or has expired, and no replica holds a live value that it would replace.
+//!   Expired siblings are left out of the offer, so the replicas accept the rest.
+//! - Its bucket was deleted.
+//!
+//! Any other hint stays until an [`operator`] applies or discards it.
 
-use crate::hints::store::{self, StoredHint};
+pub mod operator;
+
+use crate::hints::store::{self, HintRecord, StoredHint, Tally};
 use crate::rebalance::drain::digest::RecordDigest;
-use crate::rebalance::drain::{Entry, ROUND_VALUES_MAX, Round};
+use crate::rebalance::drain::{self, Entry, ROUND_VALUES_MAX, Round};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rules::Task;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
+use annulet_protocol::message::Answer;
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
@@ -32,11 +39,17 @@ pub struct QuarantineReview {
 
 impl QuarantineReview {
     /// The next records to compare with what all of their owners have, this server among them if
-    /// it is one. After the last record it begins anew.
+    /// it is one. After the last record it begins anew. A value counts as expired only if it had
+    /// expired by `safe_ms`.
     ///
     /// # Errors
     /// What the store says.
-    pub fn round(&mut self, store: &impl Store, view: &View) -> Result<Round, StoreError> {
+    pub fn round(
+        &mut self,
+        store: &impl Store,
+        view: &View,
+        safe_ms: u64,
+    ) -> Result<Round, StoreError> {
         let notes = store::set_aside_after(store, &self.after, ROUND_VALUES_MAX)?;
         let ends = notes.len() < ROUND_VALUES_MAX;
         let mut round = Round::default();
@@ -51,7 +64,7 @@ impl QuarantineReview {
                 if !round.has_room(kept.bytes(&key) as usize) {
                     return Ok(round);
                 }
-                round.review(view, key, kept);
+                round.review(view, key, kept, safe_ms);
             }
             self.after = note;
         }
@@ -62,9 +75,65 @@ impl QuarantineReview {
     }
 }
 
+/// Whether a decommissioning node has nothing left to lose. Its quarantined hints would leave the
+/// cluster with it, so it waits until they are resolved.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn may_leave(store: &impl Store) -> Result<bool, StoreError> {
+    Ok(drain::is_over(store)? && Tally::of(store)?.aside == 0)
+}
+
+/// The replicas' answers that show an `lww` hint to be harmless, although they lack its record.
+#[derive(Clone, Debug)]
+pub(crate) struct Evidence {
+    safe_ms: u64,
+    majority: Quorum,
+    /// The replicas that hold a newer version.
+    newer: Nodes,
+}
+
+impl Evidence {
+    /// Records an answer. Returns whether the key reads as absent on that replica both with and
+    /// without the hint.
+    pub(crate) fn handle_answer(
+        &mut self,
+        answer: &Answer,
+        replica: NodeId,
+        hint: &RecordDigest,
+    ) -> bool {
+        let RecordDigest::Record(hint) = hint else {
+            return false;
+        };
+        let mut is_dead = matches!(answer, Answer::Absent(_));
+        if let Answer::FoundHead(held) = answer {
+            is_dead = !held.is_live(self.safe_ms);
+            if held.version > hint.version {
+                self.newer.push(replica);
+            }
+        }
+        is_dead && !hint.is_live(self.safe_ms)
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.majority.is_met(|node| self.newer.contains(&node))
+    }
+}
+
+/// The tasks that drop a hint, unless another write joins it first.
+fn release(key: &Bytes, hint: &StoredHint) -> Vec<Task> {
+    let sent = hint.record.sent();
+    let delivered = |owner: &NodeId| Task::Delivered {
+        key: key.clone(),
+        owner: *owner,
+        sent,
+    };
+    hint.owners.iter().map(delivered).collect()
+}
+
 impl Round {
     /// Adds a record that was set aside; one of a bucket that is no more just goes.
-    fn review(&mut self, view: &View, key: Bytes, kept: StoredHint) {
+    fn review(&mut self, view: &View, key: Bytes, kept: StoredHint, safe_ms: u64) {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
             return;
         };
@@ -76,18 +145,18 @@ impl Round {
         };
         let name = key.slice(key.len() - name.len()..);
         let owners = ReplicaSet::of(view, bucket, hash);
-        let Ok(quorum) = Quorum::of(Level::All, Side::Write, &owners, None) else {
+        let quorum = |level| Quorum::of(level, Side::Write, &owners, None);
+        let (Ok(quorum), Ok(majority)) = (quorum(Level::All), quorum(Level::EachQuorum)) else {
             return;
         };
-        let sent = kept.record.sent();
-        let delivered = |owner: &NodeId| Task::Delivered {
-            key: key.clone(),
-            owner: *owner,
-            sent,
-        };
-        let done = kept.owners.iter().map(delivered).collect();
+        let done = release(&key, &kept);
         let bytes = kept.bytes(&key) as usize;
-        let brought = StreamedEntry::from(kept.record);
+        let brought = match kept.record {
+            HintRecord::Siblings { record, .. } => {
+                StreamedEntry::Siblings(record.without_expired(safe_ms))
+            }
+            record @ HintRecord::Lww(_) => StreamedEntry::from(record),
+        };
         self.add(Entry {
             bucket: number,
             name,
@@ -101,7 +170,11 @@ impl Round {
             owners: owners.all().collect(),
             has: Nodes::new(),
             lacks: Nodes::new(),
-            aside: true,
+            review: Some(Evidence {
+                safe_ms,
+                majority,
+                newer: Nodes::new(),
+            }),
             late: false,
             done,
         });

@@ -22,6 +22,7 @@ pub(crate) mod digest;
 use super::entry::StreamedEntry;
 use super::page::{apart_bytes, mode_of, stored};
 use super::stream::is_lost;
+use crate::hints::quarantine::Evidence;
 use crate::hints::store::Tally;
 use crate::rebalance::ownership::{OwnershipChange, RangeOwnership};
 use crate::repair::unreadable::{self, Gap, Part};
@@ -125,8 +126,8 @@ pub(crate) struct Entry {
     pub(crate) owners: Nodes,
     pub(crate) has: Nodes,
     pub(crate) lacks: Nodes,
-    /// Whether it was set aside: then it goes to those who lack it only once all have answered.
-    pub(crate) aside: bool,
+    /// Set for a quarantined hint, which is sent only after all replicas have answered.
+    pub(crate) review: Option<Evidence>,
     /// Whether nobody can have forgotten a delete of it.
     pub(crate) known: bool,
     /// A replica rejected it as older than its `closed` mark.
@@ -300,7 +301,7 @@ impl Drain {
             owners: asked.collect(),
             has: Nodes::new(),
             lacks: Nodes::new(),
-            aside: false,
+            review: None,
             known: true,
             late: false,
             done: vec![done],
@@ -425,7 +426,9 @@ impl Round {
                 entry.known |= head.version == own.version;
             }
             entry.late |= matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Closed);
-            let list = match entry.standing.is_held(answer) {
+            let review = entry.review.as_mut();
+            let is_moot = review.is_some_and(|it| it.handle_answer(answer, owner, &entry.standing));
+            let list = match entry.standing.is_held(answer).map(|held| held || is_moot) {
                 Some(true) => &mut entry.has,
                 Some(false) if self.sends.is_none() => &mut entry.lacks,
                 Some(false) | None => continue,
@@ -471,7 +474,8 @@ impl Round {
         let mut tasks = Vec::new();
         let mut stuck = self.stuck;
         for entry in self.entries.into_iter().filter(|e| !e.passed_over) {
-            match entry.quorum.is_met(|node| entry.has.contains(&node)) {
+            let is_superseded = entry.review.as_ref().is_some_and(Evidence::is_superseded);
+            match is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
                 true => tasks.extend(entry.done),
                 false => {
                     stuck = true;
@@ -583,6 +587,6 @@ impl Entry {
     /// Whether it may be brought to those who lack it.
     fn may_go(&self) -> bool {
         let answered = self.has.len() + self.lacks.len();
-        !self.aside || self.known && answered == self.owners.len()
+        self.review.is_none() || self.known && answered == self.owners.len()
     }
 }

@@ -69,12 +69,14 @@ impl Replica {
     /// Judges a `siblings` record against the stored one, whose base includes the floor.
     ///
     /// [`Lateness::Covered`] means that the merge goes ahead, but drops a value that this replica
-    /// may never have seen.
+    /// may never have seen. A dot with the `tenure` of the current replicas is no such value: one
+    /// of them stored it, and all merged it before the floor passed it, so it was overwritten since.
     pub(super) fn siblings_lateness(
         &self,
         standing: Standing,
         (source, brought): (Source, &Siblings),
         held: &Siblings,
+        tenure: Option<u64>,
     ) -> Lateness {
         // A future replica cannot tell which old values were purged. A sender whose base has
         // reached the floor can.
@@ -88,6 +90,7 @@ impl Replica {
             }
             match dots().all(|dot| held.knows(&dot)) {
                 false => Lateness::Late,
+                true if dots().any(|dot| Some(dot.actor.tenure) == tenure) => Lateness::InTime,
                 true if dots().all(|dot| dot.stamp <= held.base()) => Lateness::Covered,
                 true => Lateness::InTime,
             }

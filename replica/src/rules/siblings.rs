@@ -173,7 +173,10 @@ impl Replica {
             }
             Mutation::Merge(merge) => {
                 let brought = (merge.source, brought);
-                match self.absorb(moment, standing, brought, &mut after.record) {
+                // In an `async` bucket, a crash can make a replica lose a value that it minted.
+                let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
+                let tenure = is_durable.then(|| lists_epoch(moment, admitted));
+                match self.absorb(moment, standing, brought, &mut after.record, tenure) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(answer) => answer,
                 }
@@ -203,6 +206,7 @@ impl Replica {
         standing: Standing,
         (source, record): (Source, &Siblings),
         held: &mut Siblings,
+        tenure: Option<u64>,
     ) -> Result<Answer, Refusal> {
         let brought = Brought {
             record,
@@ -213,7 +217,7 @@ impl Replica {
         if let Some(refusal) = self.refuse_brought(moment, brought, held) {
             return Err(refusal);
         }
-        let answer = match self.siblings_lateness(standing, (source, record), held) {
+        let answer = match self.siblings_lateness(standing, (source, record), held, tenure) {
             Lateness::Late => return Err(late::refuse(moment, standing, source)),
             // The newer values are merged, and the sender quarantines the record for the old one.
             Lateness::Covered if source == Source::Handoff => {

@@ -47,7 +47,7 @@ fn message(status: StatusCode, message: &impl Serialize) -> Response {
     respond::of(status, codec::CONTENT_TYPE, codec::encode(message).into())
 }
 
-fn unread(what: &str, error: &StoreError) -> Refused {
+pub(super) fn unread(what: &str, error: &StoreError) -> Refused {
     let why = format!("cannot read {what}: {error}; see the node's log");
     refusal(
         StatusCode::INTERNAL_SERVER_ERROR,

@@ -2,6 +2,7 @@
 
 use super::messages::round_trip;
 use annulet_protocol::codec::{decode_status, decode_stop_reply};
+use annulet_protocol::hints::quarantine::{HINTS_MAX, QuarantineReply, QuarantineRequest};
 use annulet_protocol::limits::JOINT_MAX;
 use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairReport, RepairRequest};
 use annulet_protocol::status::{CompactReply, DAMAGED_MAX, STOP_REASONS_MAX};
@@ -26,6 +27,18 @@ pub(super) fn stop_reply(bytes: &[u8]) -> bool {
     let content: usize = reply.reasons.iter().map(|one| one.message.len()).sum();
     assert!(content <= bytes.len(), "{content} bytes out of nothing");
     true
+}
+
+pub(super) fn quarantine_request(bytes: &[u8]) -> bool {
+    round_trip(bytes, QuarantineRequest::decode)
+        .inspect(|request| assert!(request.discard.len() <= HINTS_MAX))
+        .is_some()
+}
+
+pub(super) fn quarantine_reply(bytes: &[u8]) -> bool {
+    round_trip(bytes, QuarantineReply::decode)
+        .inspect(|reply| assert!(reply.hints.len() <= HINTS_MAX))
+        .is_some()
 }
 
 pub(super) fn compact_reply(bytes: &[u8]) -> bool {

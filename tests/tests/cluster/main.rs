@@ -25,6 +25,7 @@ mod plan;
 mod primitives;
 mod promises;
 mod purge;
+mod quarantine;
 mod recover;
 #[cfg(target_os = "linux")]
 mod regions;

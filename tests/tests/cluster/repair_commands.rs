@@ -242,7 +242,7 @@ async fn a_quarantined_hint_goes_when_its_key_is_deleted() {
     plant_hint(&cluster, &storage_key(hash, 1, b"k"), b"k");
     cluster.restart(0).await;
     until_shown(&cluster, "cluster hints", "bucket default, key k,").await;
-    expect(&run(&cluster, "cluster hints", 0), "or delete the key");
+    expect(&run(&cluster, "cluster hints", 0), "--export FILE");
     run(&cluster, "delete k", 0);
     until_within(PATIENCE, "the hint is dropped", async || {
         run_json(&cluster, "cluster hints", 0)["members"][0]["aside"] == 0

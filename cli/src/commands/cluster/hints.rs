@@ -1,5 +1,10 @@
 //! `annulet cluster hints`: what servers keep for others that are away.
 
+mod export;
+mod resolve;
+
+pub(super) use resolve::HintsArgs;
+
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
@@ -17,7 +22,12 @@ struct Member {
     report: Result<HintsReport, String>,
 }
 
-pub(super) async fn run(client: &Client, json: bool) -> Result<Exit, Failure> {
+pub(super) async fn run(client: &Client, args: &HintsArgs, json: bool) -> Result<Exit, Failure> {
+    if args.has_action() {
+        return resolve::run(client, args, json)
+            .await
+            .map_err(Failure::cut_off);
+    }
     let members = client.hints().await.into_iter().map(|member| Member {
         id: member.id,
         address: member.address,
@@ -149,11 +159,15 @@ fn remarks(view: &View, members: &[Member]) -> Vec<String> {
     remarks
 }
 
-fn described(view: &View, record: &HintAside) -> String {
-    let bucket = match view.bucket(record.bucket) {
+fn bucket_name(view: &View, number: u32) -> String {
+    match view.bucket(number) {
         Some(bucket) => bucket.name.clone(),
-        None => format!("number {} (deleted)", record.bucket),
-    };
+        None => format!("number {number} (deleted)"),
+    }
+}
+
+fn described(view: &View, record: &HintAside) -> String {
+    let bucket = bucket_name(view, record.bucket);
     let owners = record.owners.iter().map(|owner| place(view, *owner));
     let owners: Vec<String> = owners.collect();
     format!(
@@ -183,15 +197,15 @@ fn date(since_epoch_ms: u64) -> String {
 /// Years of five digits cannot be written as a date.
 const YEAR_10_000_MS: u64 = 253_402_300_800_000;
 
-pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST is its limit. SET \
-    ASIDE counts quarantined hints, which a replica rejected as corrupt or because it has closed \
-    their time for purging. WAITING counts pending hints by target node.";
+pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST is its limit. \
+    QUARANTINED counts the hints that a replica rejected as corrupt or too old. WAITING counts \
+    pending hints by target node. An interrupted --export, --apply or --discard leaves the \
+    remaining hints on their nodes: run it again.";
 
-const QUARANTINE_ADVICE: &str = "to do: these hints are quarantined because a replica \
-    rejected them: they are corrupt, or could resurrect data that was deleted and purged. Restart \
-    or replace the nodes that are down. A hint is dropped once all replicas of its key have that \
-    write or a newer one. If a hint remains while they are all up, no replica has that write: put \
-    the value that you want, or delete the key.";
+const QUARANTINE_ADVICE: &str = "to do: restart or replace the nodes that are down; harmless \
+    hints are then dropped automatically. A hint that remains is a write that no replica has: it \
+    never arrived, or its key was deleted and purged. Inspect these hints with `annulet cluster \
+    hints --export FILE`, then use --apply, which may undo a delete, or --discard.";
 
 #[cfg(test)]
 mod tests;

@@ -97,6 +97,11 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
     let node = |member: &MemberStatus| {
         let metrics = traffic.metrics.get(&member.id);
         let mut problems = problems::of_node(member);
+        // Nodes before 0.3.0 report this count only as a metric.
+        if member.health.iter().all(|it| it.quarantined_hints == 0) {
+            let count = metrics.map_or(0, |metrics| metrics.quarantined_hints);
+            problems.extend(problems::quarantined_hints(count));
+        }
         problems.extend(metrics.iter().flat_map(|one| alerts(one, poll.time_ms)));
         json!({
             "id": member.id.to_string(),
@@ -130,11 +135,6 @@ fn alerts(metrics: &Metrics, time_ms: u64) -> Vec<String> {
     if let count @ 1.. = metrics.corrupt_records {
         lines.push(format!(
             "corrupt records waiting for repair: {count}; check its disk"
-        ));
-    }
-    if let count @ 1.. = metrics.quarantined_hints {
-        lines.push(format!(
-            "quarantined hints: {count}; run `annulet cluster hints`"
         ));
     }
     let expiry_s = metrics.certificate_expiry_s.unwrap_or(u64::MAX);

@@ -1,12 +1,16 @@
-//! Reviews quarantined hints, and drops those that are no longer needed.
+//! Reviews quarantined hints, and drops those that are harmless or that an operator discards.
 
 use crate::background::rebalance::compare;
 use crate::background::{in_store, note};
+use crate::clock;
 use crate::http::State;
 use crate::storage::wrap::Plain;
-use annulet_replica::hints::quarantine::QuarantineReview;
+use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
+use annulet_protocol::message::Answer;
+use annulet_replica::hints::quarantine::{QuarantineReview, operator};
 use annulet_replica::rebalance::drain::Ended;
 use annulet_replica::rules::Mutation;
+use annulet_replica::storage::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +27,12 @@ pub(crate) async fn run(state: &Arc<State>) {
         tokio::time::sleep(pause).await;
         pause = every * PAUSES;
         let looked = in_store(state, move |state| {
-            let round = review.round(&Plain(state.pipeline.engine()), &state.view());
+            let safe_ms = if state.peers.clock_holds() {
+                clock::now_ms()
+            } else {
+                0
+            };
+            let round = review.round(&Plain(state.pipeline.engine()), &state.view(), safe_ms);
             (review, round)
         });
         let round;
@@ -44,4 +53,52 @@ pub(crate) async fn run(state: &Arc<State>) {
             Err(error) => tracing::error!(%error, "failed to read quarantined hints"),
         }
     }
+}
+
+/// Carries out an operator's request. A crash may undo a discard, which loses nothing.
+pub(crate) async fn answer(
+    state: &Arc<State>,
+    request: QuarantineRequest,
+) -> Result<QuarantineReply, StoreError> {
+    let QuarantineRequest {
+        discard,
+        list_after,
+        ..
+    } = request;
+    let requested = discard.len();
+    let (tasks, changed) = read(state, move |store| operator::discard(store, &discard)).await?;
+    if !tasks.is_empty() {
+        let mutations = tasks.into_iter().map(Mutation::Task).collect();
+        let answers = state.pipeline.note(mutations).await.ok().flatten();
+        let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
+        if !answers.is_some_and(|answers| answers.iter().all(is_written)) {
+            return Err(StoreError::Busy(
+                "this node cannot discard hints now".into(),
+            ));
+        }
+        tracing::warn!(
+            requested,
+            changed,
+            "dropped quarantined hints for an operator"
+        );
+    }
+    let page = match list_after {
+        Some(after) => read(state, |store| operator::page(store, after)).await?,
+        None => QuarantineReply::default(),
+    };
+    Ok(QuarantineReply { changed, ..page })
+}
+
+/// Reads hints for one request at a time, because a single hint can be large.
+async fn read<T: Send + 'static>(
+    state: &Arc<State>,
+    work: impl FnOnce(&Plain<'_>) -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let turn = Arc::clone(&state.upkeep.listing).lock_owned().await;
+    let done = in_store(state, move |state| {
+        let _turn = turn;
+        work(&Plain(state.pipeline.engine()))
+    });
+    let stopping = || Err(StoreError::Busy("this node is shutting down".into()));
+    done.await.unwrap_or_else(stopping)
 }

@@ -3,7 +3,11 @@
 use super::Seeds;
 use super::messages::{changed, crowded, without_names};
 use annulet_protocol::codec::encode;
-use annulet_protocol::ids::NodeId;
+use annulet_protocol::hints::quarantine::{
+    HintId, QuarantineReply, QuarantineRequest, QuarantinedHint,
+};
+use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::record::Version;
 use annulet_protocol::status::{
     CompactReply, CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
 };
@@ -68,6 +72,35 @@ pub(super) fn add(seeds: &mut Seeds) {
     let compacted = encode(&CompactReply::default());
     seeds.add("compact_reply", "whole", &compacted[..]);
     seeds.add("compact_reply", "cut_short", &compacted[..5]);
+    add_quarantine(seeds);
+}
+
+fn add_quarantine(seeds: &mut Seeds) {
+    let id = HintId {
+        key: "key".into(),
+        version: Version::default(),
+    };
+    let request = encode(&QuarantineRequest {
+        cluster: ClusterId([1; 16]),
+        to: NodeId(2),
+        discard: vec![id.clone()],
+        list_after: Some("a".into()),
+    });
+    let hint = QuarantinedHint {
+        id,
+        record: None,
+        siblings: "sealed".into(),
+    };
+    let reply = encode(&QuarantineReply {
+        changed: 1,
+        hints: vec![hint],
+        unreadable: 2,
+        next: Some("key".into()),
+    });
+    for (decoder, bytes) in [("quarantine_request", request), ("quarantine_reply", reply)] {
+        seeds.add(decoder, "whole", &bytes[..]);
+        seeds.add(decoder, "cut_short", &bytes[..5]);
+    }
 }
 
 pub(super) fn add_crowded(seeds: &mut Seeds) {

@@ -53,6 +53,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("GET", "/v1/repair", UNSCOPED),
         ("GET", "/metrics", ANY),
         ("POST", "/v1/repair/start", "admin"),
+        ("POST", "/v1/hints/quarantine", "admin"),
         ("POST", "/v1/buckets", "admin"),
         ("POST", "/v1/recover", "admin"),
         ("POST", "/v1/compact", "admin"),

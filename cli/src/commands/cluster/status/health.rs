@@ -10,6 +10,7 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "background_errors": health.background_errors,
         "reclaim_suspended": health.reclaim_suspended,
         "log_lines_dropped": health.log_lines_dropped,
+        "quarantined_hints": health.quarantined_hints,
     })
 }
 
@@ -44,7 +45,17 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
             health.log_lines_dropped
         ));
     }
+    lines.extend(quarantined_hints(health.quarantined_hints));
     lines
+}
+
+pub(in crate::commands) fn quarantined_hints(count: u64) -> Option<String> {
+    (count > 0).then(|| {
+        format!(
+            "quarantined hints: {count}; they may be writes that no replica has, and they block \
+             its decommission; run `annulet cluster hints`"
+        )
+    })
 }
 
 #[cfg(test)]

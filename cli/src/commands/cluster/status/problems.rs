@@ -7,6 +7,8 @@ use crate::failure::Failure;
 use annulet::Client;
 use annulet::admin::{MemberStatus, Progress, RepairStatus, View};
 
+pub(in crate::commands) use health::quarantined_hints;
+
 /// The operations that fail, and the decommissions that are blocked, while nodes are down.
 pub(in crate::commands) async fn outages(
     client: &Client,

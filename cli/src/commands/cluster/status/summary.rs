@@ -139,6 +139,7 @@ fn described(problem: Problem) -> &'static str {
         Problem::Recovering => "recovering after a crash",
         Problem::RepairLag => "long repair lag behind a peer",
         Problem::MoveBlocked => "waiting for data that is corrupt",
+        Problem::QuarantinedHints => "quarantined hints (run `annulet cluster hints`)",
         _ => "a problem that this version does not know",
     }
 }

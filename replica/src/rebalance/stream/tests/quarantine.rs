@@ -2,7 +2,7 @@
 
 use super::drain::carry_out;
 use super::*;
-use crate::hints::quarantine::QuarantineReview;
+use crate::hints::quarantine::{QuarantineReview, may_leave, operator};
 use crate::hints::store::Tally;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::message::Hint;
@@ -60,7 +60,9 @@ fn tally(cluster: &Cluster) -> Tally {
 
 /// Server 4 looks at what it has set aside, and does what comes of it.
 fn look(cluster: &Cluster, review: &mut QuarantineReview, silent: Option<NodeId>) {
-    let round = review.round(&cluster.servers[3].1, &cluster.view).unwrap();
+    let round = review
+        .round(&cluster.servers[3].1, &cluster.view, NOW_MS)
+        .unwrap();
     let tasks = carry_out(cluster, round, silent).tasks.into_iter();
     let tasks: Vec<_> = tasks.map(Mutation::Task).collect();
     cluster.decide(4, &tasks);
@@ -132,4 +134,82 @@ fn what_was_set_aside_goes_with_its_bucket() {
     cluster.view.buckets.retain(|bucket| bucket.number != LWW);
     look(&cluster, &mut QuarantineReview::default(), None);
     assert_eq!(tally(&cluster), Tally::default());
+}
+
+fn sealed(ms: u64, value: Option<&'static str>, expires_at_ms: Option<u64>) -> Record {
+    let origin = Origin {
+        stamp: Stamp::at(ms),
+        op: op(ms),
+    };
+    Record::seal(LWW, &KEY, origin, value.map(Bytes::from), expires_at_ms)
+}
+
+/// Whether a review drops `late`, when the first replicas hold `held` and the others nothing.
+fn is_dropped(late: &Record, held: &[&Record], silent: Option<NodeId>) -> bool {
+    let cluster = Cluster::new();
+    for (server, record) in (1..).zip(held) {
+        write(&cluster, server, record);
+    }
+    set_aside(&cluster, LWW, hint(&[3], late));
+    look(&cluster, &mut QuarantineReview::default(), silent);
+    tally(&cluster) == Tally::default()
+}
+
+#[test]
+fn a_delete_or_an_expired_hint_is_dropped_unless_it_would_replace_a_live_value() {
+    let expired = |ms| sealed(ms, Some("v"), Some(NOW_MS));
+    for late in [sealed(50, None, None), expired(50)] {
+        assert!(is_dropped(&late, &[], None));
+        assert!(is_dropped(
+            &late,
+            &[&sealed(40, None, None), &expired(40)],
+            None
+        ));
+        assert!(is_dropped(&late, &[&record(60)], None));
+        assert!(!is_dropped(&late, &[&record(40)], None));
+        assert!(!is_dropped(&late, &[], Some(NodeId(3))));
+    }
+    assert!(!is_dropped(
+        &sealed(50, Some("v"), Some(NOW_MS + 1)),
+        &[],
+        None
+    ));
+    assert!(!is_dropped(
+        &record(50),
+        &[&sealed(40, None, None); 3],
+        None
+    ));
+}
+
+#[test]
+fn a_hint_that_a_majority_supersedes_is_dropped_while_a_replica_is_down() {
+    let (late, newer, down) = (record(50), record(60), Some(NodeId(3)));
+    assert!(is_dropped(&late, &[&newer, &newer], down));
+    assert!(!is_dropped(&late, &[&newer], down));
+}
+
+#[test]
+fn a_discard_spares_a_write_that_arrived_after_the_listing() {
+    let cluster = Cluster::new();
+    let store = &cluster.servers[3].1;
+    let listed = || {
+        let hints = operator::page(store, Bytes::new()).unwrap().hints;
+        Vec::from_iter(hints.into_iter().map(|hint| hint.id))
+    };
+    let run = |tasks: Vec<Task>| {
+        cluster.decide(4, &Vec::from_iter(tasks.into_iter().map(Mutation::Task)))
+    };
+    cluster.decide(4, &[hint(&[2, 3], &record(40))]);
+    assert_eq!(listed(), [], "a pending hint is not listed");
+    set_aside(&cluster, LWW, hint(&[3], &record(50)));
+    let first = listed();
+    let (overtaken, _) = operator::discard(store, &first).unwrap();
+    set_aside(&cluster, LWW, hint(&[3], &record(60)));
+    assert_eq!(operator::discard(store, &first), Ok((Vec::new(), 1)));
+    run(overtaken);
+    assert_eq!(may_leave(store), Ok(false));
+
+    run(operator::discard(store, &listed()).unwrap().0);
+    assert_eq!(tally(&cluster), Tally::default());
+    assert_eq!(may_leave(store), Ok(true));
 }
