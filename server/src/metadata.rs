@@ -38,9 +38,9 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::message::DiskState;
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, CopiesOver, Deltas, EpochId, Offer};
+use annulet_replica::hints::quarantine;
 use annulet_replica::metadata::incarnation::Objection;
 use annulet_replica::metadata::{MetadataLog, Step};
-use annulet_replica::rebalance::drain;
 use annulet_replica::storage::{Change, StoreError};
 use features::Levels;
 use follow::LookUps;
@@ -260,7 +260,7 @@ async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
         // What a later view takes from it may be among the notes already: it says rather too much.
         let view = state.view();
         let over = state.upkeep.copier().done(&view, state.node);
-        let handed = drain::is_over(&Plain(state.pipeline.engine()));
+        let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
         ChainAnswer::Copied(CopiesOver {
             over,
             epoch: view.ordinal(),
@@ -303,6 +303,7 @@ async fn apply(
     if let Some(served) = &served {
         tracing::info!(epoch = served.view.epoch, "applied a new epoch");
     }
+    let was_member = state.view().member(state.node).is_some();
     if !batch.is_empty() || served.is_some() {
         let installing = state.pipeline.install(batch, served, changed.unready);
         if let Err(failed) = installing.await {
@@ -310,6 +311,9 @@ async fn apply(
             state.epochs.torn.store(true, Ordering::Relaxed);
             return Err(failed);
         }
+    }
+    if was_member && state.view().member(state.node).is_none() {
+        membership::handle_removal(state).await;
     }
     let recovering = chain.is_recovering();
     state.epochs.recovering.store(recovering, Ordering::Release);

@@ -263,6 +263,10 @@ pub(super) async fn hand_over(state: &Arc<State>) {
         let looked = in_store(state, move |state| {
             let store = Plain(state.pipeline.engine());
             let view = &state.view();
+            // A removed node keeps its data for the operator.
+            if view.member(state.node).is_none() {
+                return (handover, Ok(None));
+            }
             let round = RangeOwnership::load(&store).and_then(|noted| {
                 handover.round(&store, view, state.node, &noted, clock::now_ms())
             });

@@ -10,9 +10,11 @@ use super::{Ended, State};
 use crate::config::Config;
 use crate::random;
 use crate::storage::identity::Identity;
+use crate::storage::wrap::Plain;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, SetMember};
 use annulet_protocol::view::{Member, MemberState, View};
+use annulet_replica::hints::quarantine;
 use annulet_ring::metadata::{self, Rejection};
 use std::sync::Arc;
 use std::time::Duration;
@@ -272,6 +274,31 @@ fn advice(view: &View, wish: &JoinRequest) -> String {
         false => format!("start this node with `--replace {id}`"),
     };
     format!("; if that node's data is lost or the node is being retired, {to_do}")
+}
+
+/// Ends a node that the cluster removed automatically, or without waiting for its data.
+///
+/// After an orderly decommission, the node runs until the operator stops it, because a supervisor
+/// would restart it in a loop.
+pub(super) async fn handle_removal(state: &Arc<State>) {
+    let within = Arc::clone(state);
+    let is_drained = move || quarantine::may_leave(&Plain(within.pipeline.engine()));
+    let is_drained = matches!(tokio::task::spawn_blocking(is_drained).await, Ok(Ok(true)));
+    let view = state.view();
+    let is_automatic = view
+        .auto_remove()
+        .removals
+        .iter()
+        .any(|one| one.node == state.node);
+    if !is_drained {
+        tracing::error!(
+            "this node was removed before it had handed over its data, so the cluster lacks any \
+             write that only this node holds; its data directory is kept"
+        );
+    }
+    if is_automatic || !is_drained {
+        has_left(state);
+    }
 }
 
 fn has_left(state: &State) {

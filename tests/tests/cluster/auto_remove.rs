@@ -2,7 +2,9 @@
 
 use annulet::Level;
 use annulet::admin::{MemberState, NodeId};
-use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within};
+use annulet_replica::storage::{Family, Span, Store};
+use annulet_server::storage::rocks::{RocksStore, Sizes};
+use annulet_tests::cluster::calls::{MOVES, owners, read_at, until, until_within, write_at};
 use annulet_tests::cluster::{Cluster, Options, Place, binary};
 use serde_json::Value;
 use std::process::Command;
@@ -82,4 +84,40 @@ async fn a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_do
         let entry = bucket.get_with(&key, &read_at(Level::All)).await.unwrap();
         assert_eq!(entry.unwrap().value, key);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_returns_after_its_removal_exits_and_keeps_its_data() {
+    let mut cluster = Cluster::start(4).await;
+    let admin = cluster.admin().await;
+    admin.delete_bucket("single").await.unwrap();
+    let (bucket, mut held) = (admin.bucket("default"), 0);
+    for key in (0..200).map(|n| n.to_string()) {
+        bucket
+            .put_with(&key, "v", &write_at(Level::All))
+            .await
+            .unwrap();
+        held += usize::from(owners(&admin.view(), &bucket, &key).contains(&3));
+    }
+    cluster.signal(3, "STOP");
+    admin.remove_member(NodeId(4)).await.unwrap();
+    let has_left = async || admin.newest_view().await.unwrap().members.len() == 3;
+    until_within(MOVES, "the node has left", has_left).await;
+    cluster.signal(3, "CONT");
+
+    assert_eq!(cluster.ended(3).await.code(), Some(3));
+    assert!(cluster.log(3).contains("its data directory is kept"));
+    let sizes = Sizes {
+        cache: 8 << 20,
+        write_buffer: 8 << 20,
+        open_files: 64,
+        background_jobs: 2,
+    };
+    let store = RocksStore::open(&cluster.data(3).join("store"), sizes, false).unwrap();
+    let all = Span::prefix(&[], usize::MAX, usize::MAX).in_bucket(1);
+    assert_eq!(
+        store.range(Family::Records, &all).unwrap().entries.len(),
+        held
+    );
+    assert!(cli(&cluster, "cluster set --help").contains("gives up the writes"));
 }

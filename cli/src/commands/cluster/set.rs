@@ -25,7 +25,8 @@ pub(crate) struct SetArgs {
     #[arg(long, conflicts_with_all = ["auto_remove_after", "auto_remove_max_unreachable"])]
     wait: bool,
     /// Decommission a node automatically once its neighbors have not reached it for this long, from
-    /// 10s to 30d, or `off`. It is off in a new cluster
+    /// 10s to 30d, or `off`. It is off in a new cluster. Removal gives up the writes that only that
+    /// node holds, such as those at level `one` or `available`
     #[arg(long, value_name = "D", value_parser = delay, group = "setting")]
     auto_remove_after: Option<Delay>,
     /// Remove no node automatically while more than this percentage of all nodes is unreachable,
