@@ -56,6 +56,7 @@ struct Source {
 
 impl Listing {
     /// Starts before the first key.
+    #[doc(hidden)]
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let source = |node| Source {
             node,
@@ -73,6 +74,7 @@ impl Listing {
     ///
     /// # Errors
     /// If a node refuses the request or does not answer.
+    #[doc(hidden)]
     pub async fn next_key(&mut self, client: &Client) -> Result<Option<Vec<Hint>>> {
         for source in &mut self.sources {
             while source.page.is_empty() && source.next.is_some() {
@@ -106,6 +108,7 @@ impl Listing {
 
 impl Hint {
     /// Whether the content matches its writers' checksums.
+    #[doc(hidden)]
     pub fn is_intact(&self) -> bool {
         let (bucket, key) = (self.bucket, &self.key);
         match &self.content {
@@ -119,6 +122,7 @@ impl Hint {
     ///
     /// # Errors
     /// As a write at level `all`, and `InvalidInput` if the hint is corrupt or its bucket is gone.
+    #[doc(hidden)]
     pub async fn apply(&self, client: &Client) -> Result<bool> {
         let refused = |why: &str| Error::new(ErrorKind::InvalidInput, why);
         if !self.is_intact() {

@@ -70,7 +70,7 @@ impl Replica {
     ///
     /// [`Lateness::Covered`] means that the merge goes ahead, but drops a value that this replica
     /// may never have seen. A dot with the `tenure` of the current replicas is no such value: one
-    /// of them stored it, and all merged it before the floor passed it, so it was overwritten since.
+    /// of them stored it, and all merged it before the floor passed it, so it was overwritten.
     pub(super) fn siblings_lateness(
         &self,
         standing: Standing,
