@@ -2,12 +2,14 @@
 //!
 //! A replica pulls from each of its peers. It asks for the state of their shared ranges, narrows a
 //! difference down with [`Parts`], finds the keys with [`List`], and gets them with [`Fetch`].
+//! Before it closes a range, it asks other members for their [`Pending`] writes.
 
 pub mod status;
 
 use crate::bounded;
 use crate::clock::Stamp;
 use crate::hash::KeyHash;
+use crate::ids::NodeId;
 use crate::limits::PAGE_ENTRIES_MAX;
 use crate::message::is_false;
 use crate::names::tagged;
@@ -17,6 +19,8 @@ use serde::{Deserialize, Serialize};
 
 /// The most ranges in one [`Ranges`] question.
 pub const RANGES_MAX: usize = 2_048;
+/// The most former replicas in one [`States`] answer.
+pub const FORMERS_MAX: usize = 8_192;
 /// The most keys in one [`Listed`] answer or [`Fetch`] question.
 pub const KEYS_MAX: usize = PAGE_ENTRIES_MAX as usize;
 /// The number of equal parts into which [`Parts`] divides a token range.
@@ -55,6 +59,8 @@ tagged! {
         List(List) = "list",
         /// Send stored records.
         Fetch(Fetch) = "fetch",
+        /// Report the writes that the node has yet to hand off. Any member answers.
+        Pending(Ranges) = "pending",
     }
 }
 
@@ -69,6 +75,8 @@ tagged! {
         Listed(Listed) = "listed",
         /// Answers [`Fetch`].
         Fetched(Fetched) = "fetched",
+        /// Answers [`RepairQuestion::Pending`].
+        Pending(Pending) = "pending",
     }
 }
 
@@ -90,6 +98,55 @@ pub struct States {
     /// One per range. `None`: the node is not a current replica under the request's epoch.
     #[serde(deserialize_with = "bounded::list::<RANGES_MAX, _, _>")]
     pub states: Vec<Option<RangeState>>,
+    /// The former replicas of those ranges that are moving, for a future replica to inherit.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<FORMERS_MAX, _, _>"
+    )]
+    pub formers: Vec<FormerReplica>,
+}
+
+/// A node that has lost a token range, and may not have drained it yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FormerReplica {
+    /// The node.
+    pub node: NodeId,
+    /// The first position.
+    pub from: KeyHash,
+    /// The last position.
+    pub until: KeyHash,
+    /// The epoch in which it lost the range, as requests state it.
+    pub epoch: u64,
+}
+
+impl FormerReplica {
+    /// Whether it lost a part of this token range.
+    pub fn meets(&self, (from, until): (KeyHash, KeyHash)) -> bool {
+        self.from <= until && from <= self.until
+    }
+}
+
+/// The writes that a node has yet to hand to their replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pending {
+    /// The node's clock, in milliseconds since the Unix epoch.
+    pub time_ms: u64,
+    /// For each requested range, the oldest timestamp among its hints that are not quarantined.
+    /// `None`: there are none. Zero: the node cannot tell.
+    #[serde(deserialize_with = "bounded::list::<RANGES_MAX, _, _>")]
+    pub hints: Vec<Option<Stamp>>,
+    /// The first and last position of every token range that the node has yet to drain.
+    #[serde(deserialize_with = "bounded::list::<RANGES_MAX, _, _>")]
+    pub draining: Vec<(KeyHash, KeyHash)>,
+}
+
+impl Pending {
+    /// Whether the node has yet to drain a part of this token range.
+    pub fn drains(&self, (from, until): (KeyHash, KeyHash)) -> bool {
+        let mut draining = self.draining.iter();
+        draining.any(|(first, last)| *first <= until && from <= *last)
+    }
 }
 
 /// One replica's state of one range. The marks are durable, and the fingerprint is at least as
@@ -227,7 +284,10 @@ impl RepairAnswer {
         const STATE_BYTES: usize = 24;
         const NAMES_BYTES: usize = 48;
         match self {
-            Self::States(states) => STATE_BYTES * states.states.len(),
+            Self::States(states) => {
+                STATE_BYTES * states.states.len() + 2 * NAMES_BYTES * states.formers.len()
+            }
+            Self::Pending(pending) => 9 * pending.hints.len() + 19 * pending.draining.len(),
             Self::Fingerprints(_) => 9 * FANOUT,
             Self::Listed(listed) => listed.keys.iter().map(|k| NAMES_BYTES + k.key.len()).sum(),
             Self::Fetched(fetched) => fetched.entries.iter().map(CopiedEntry::bytes).sum(),
@@ -243,7 +303,7 @@ impl RepairQuestion {
         match self {
             Self::List(_) => LIST_BYTES,
             Self::Fetch(fetch) => fetch.bytes_max.min(crate::limits::PAGE_BYTES_MAX) as usize,
-            Self::Ranges(_) | Self::Parts(_) | Self::Unknown => 0,
+            Self::Ranges(_) | Self::Parts(_) | Self::Pending(_) | Self::Unknown => 0,
         }
     }
 }

@@ -34,6 +34,7 @@ mod tests;
 
 use crate::acceptor::{Accepted, Acceptor, Rejection};
 use crate::rebalance::ownership::{self, RangeOwnership};
+use crate::repair::former;
 use crate::storage::{Batch, Change, Family, Span, Store, StoreError};
 use annulet_protocol::features;
 use annulet_protocol::ids::{ChangeId, EpochHash, NodeId};
@@ -401,6 +402,8 @@ impl MetadataLog {
             let mut changed = RangeOwnership::between(&self.view, &view, self.node);
             changed.keep(&[&noted, &step.changed], &damaged);
             step.batch.extend(changed.notes());
+            step.batch
+                .extend(former::notes(&self.view, &view, self.node));
             step.changed.join(changed);
             self.view = view;
             step.installed = Some(Arc::clone(&self.view));

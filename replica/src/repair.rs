@@ -4,6 +4,7 @@
 //! - [`anti_entropy`]: compares ranges with the other replicas, and recovers them after a crash
 //! - [`fingerprints`]: the incremental summaries that it compares; [`digest`]: one record's part
 //! - [`marks`]: the bounds of purging; [`proof`]: raises them; [`inheritance`]: passes them on
+//! - [`former`]: the former replicas that purging waits for
 //! - [`maintenance`]: applies marks, and scans ranges to purge and index them
 //! - [`siblings`]: replicates the `siblings` writes that this node coordinated
 //! - [`corruption`]: restores corrupt records from the other replicas
@@ -16,6 +17,7 @@ pub mod corruption;
 pub mod deleted;
 pub mod digest;
 pub mod fingerprints;
+pub mod former;
 pub mod inheritance;
 pub mod maintenance;
 pub mod marks;

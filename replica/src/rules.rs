@@ -12,6 +12,7 @@
 //! | an arc is copied to those who are to own it | `rebalance` |
 //! | what is owned no more, or not yet, goes | `drop_range` |
 //! | a write at or below the `closed` mark is not stored | `late` |
+//! | writes that are not handed off yet are reported to the replicas | `pending` |
 //! | replicas compare ranges and exchange records | `anti_entropy` |
 //! | promises and what is accepted of a strong bucket's keys | `strong` |
 //!
@@ -26,6 +27,7 @@ mod late;
 mod merge;
 mod mutation;
 mod page;
+mod pending;
 mod place;
 mod rebalance;
 mod siblings;
@@ -62,6 +64,7 @@ use draft::Draft;
 pub use faults::Fault;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
+pub(crate) use pending::Rescued;
 use place::Place;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;

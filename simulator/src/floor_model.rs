@@ -14,8 +14,10 @@
 //! properties, which are checked in every state.
 //!
 //! The model leaves out rebalancing, crashes and the interleavings within one read or one pull.
+//! [`handoff`] adds hints and moves, for a write that only one node holds.
 
 pub(crate) mod cluster;
+pub mod handoff;
 pub(crate) mod replicas;
 pub(crate) mod search;
 mod space;

@@ -107,6 +107,14 @@ named! {
         Settling = "settling",
         /// A cause that this version does not recognize.
         Other = "other",
+        /// A member that may hold hints or undrained records does not answer.
+        MemberUnreachable = "member_unreachable",
+        /// A member's version cannot report its hints and undrained records.
+        Outdated = "outdated",
+        /// A former replica has not drained its records.
+        Draining = "draining",
+        /// A member has older hints to deliver.
+        Hints = "hints",
     }
     else Other
 }

@@ -9,8 +9,8 @@ use annulet_protocol::repair::status::{
     RepairRequest,
 };
 use annulet_protocol::repair::{
-    FANOUT, Fetch, Fetched, List, Listed, ListedKey, Parts, RangeId, RangeState, Ranges,
-    RepairAnswer, RepairQuestion, States,
+    FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending, RangeId,
+    RangeState, Ranges, RepairAnswer, RepairQuestion, States,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -66,6 +66,43 @@ fn questions_never_change() {
 }
 
 #[test]
+fn messages_about_pending_writes_never_change() {
+    let ranges = Ranges {
+        partitions: 8,
+        ranges: vec![RangeId::from((1, 5))],
+    };
+    check(
+        RepairQuestion::Pending(ranges),
+        "81a770656e64696e6782aa706172746974696f6e7308a672616e67657391920105",
+    );
+    let pending = Pending {
+        time_ms: 40,
+        hints: vec![Some(Stamp(5)), None],
+        draining: vec![(KeyHash(2), KeyHash(3))],
+    };
+    check(
+        RepairAnswer::Pending(pending),
+        "81a770656e64696e6783a774696d655f6d7328a568696e74739205c0a8647261696e696e67919202\
+         03",
+    );
+    let states = States {
+        time_ms: 40,
+        states: Vec::new(),
+        formers: vec![FormerReplica {
+            node: NodeId(1),
+            from: KeyHash(2),
+            until: KeyHash(3),
+            epoch: 4,
+        }],
+    };
+    check(
+        states,
+        "83a774696d655f6d7328a673746174657390a7666f726d6572739184a46e6f646501a466726f6d02\
+         a5756e74696c03a565706f636804",
+    );
+}
+
+#[test]
 fn answers_never_change() {
     let state = RangeState {
         fingerprint: Some(7),
@@ -78,6 +115,7 @@ fn answers_never_change() {
     let states = States {
         time_ms: 40,
         states: vec![Some(state), None],
+        formers: Vec::new(),
     };
     check(
         RepairAnswer::States(states),

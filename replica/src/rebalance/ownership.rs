@@ -165,7 +165,7 @@ impl RangeOwnership {
         };
         let (was, is) = (own(before), own(after));
         let doublings = after.table.partitions.max(1) / before.table.partitions.max(1);
-        let mut compare = |partition: u32| {
+        let compare = |partition: u32| {
             let then = first(&before.table, was, partition / doublings.max(1));
             let now = first(&after.table, is, partition);
             let (from, until) = KeyHash::arc(partition, after.table.partitions);
@@ -182,13 +182,7 @@ impl RangeOwnership {
                 std::cmp::Ordering::Equal => {}
             }
         };
-        let table = &after.table;
-        if table.epoch == after.epoch {
-            (0..table.partitions).for_each(compare);
-        } else {
-            let changed = table.changed.iter().filter(|c| c.epoch == after.epoch);
-            changed.for_each(|changed| compare(changed.partition));
-        }
+        changed_partitions(after).for_each(compare);
         changed
     }
 
@@ -251,9 +245,23 @@ fn read(store: &impl Store, tag: [u8; 2]) -> Result<Vec<OwnershipChange>, StoreE
         .collect()
 }
 
+/// The partitions whose preference lists the view's own epoch has set.
+pub(crate) fn changed_partitions(view: &View) -> impl Iterator<Item = u32> {
+    let (table, sets_all) = (&view.table, view.table.epoch == view.epoch);
+    let all = sets_all
+        .then_some(0..table.partitions)
+        .into_iter()
+        .flatten();
+    let some = table
+        .changed
+        .iter()
+        .filter(move |changed| !sets_all && changed.epoch == view.epoch);
+    all.chain(some.map(|changed| changed.partition))
+}
+
 /// The least replicas of the buckets in which a server owns a partition, be it now or when its next
 /// list is closed.
-fn first(table: &Table, own: Option<usize>, partition: u32) -> u16 {
+pub(crate) fn first(table: &Table, own: Option<usize>, partition: u32) -> u16 {
     let Some(own) = own else { return NEVER };
     let current = table.regions.iter();
     let current = current.filter_map(|region| region.list(partition).position(|o| o == own));

@@ -12,7 +12,9 @@
 //! - this file: scheduling passes and scans
 //! - `pass`: one pass over a group of ranges; `pull`: finds the differences from one replica
 //! - `outcome`: the marks that follow from a pass; `lag`: the state of each peer
+//! - `holders`: asks other members for their hints and undrained records before a range is closed
 
+mod holders;
 mod lag;
 mod outcome;
 mod pass;
@@ -30,6 +32,7 @@ use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::repair::status::{BucketShare, FullRepair, LISTED_MAX};
 use annulet_protocol::repair::status::{PurgeDelay, RepairReport};
 use annulet_protocol::repair::{RANGES_MAX, RangeId};
+use holders::{Holders, Waiting};
 use lag::Peers;
 use pass::Pass;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -135,6 +138,7 @@ pub enum Action {
 pub struct AntiEntropy {
     timing: Timing,
     peers: Peers,
+    holders: Holders,
     cycle: Option<Cycle>,
     /// When the last cycle ended. `None`: before the first one.
     ended_ms: Option<u64>,
@@ -171,6 +175,7 @@ struct Findings {
     /// Peers whose version has no anti-entropy.
     outdated: BTreeSet<NodeId>,
     delays: BTreeSet<PurgeDelay>,
+    waiting: Waiting,
     /// Something is under way that the next cycle can complete.
     hurry: bool,
 }
@@ -237,6 +242,7 @@ impl AntiEntropy {
                     return action;
                 }
                 let policy = outcome::Policy {
+                    holders: &self.holders,
                     timing: self.timing,
                     peers: &self.peers,
                     steady_ms,
@@ -274,6 +280,8 @@ impl AntiEntropy {
         }) = &mut self.cycle
         {
             pass.handle_answers(local, findings, peer, answers);
+        } else if let Some(cycle) = &self.cycle {
+            self.holders.handle_answers(peer, cycle.partitions, answers);
         }
     }
 
@@ -412,7 +420,7 @@ impl AntiEntropy {
                 ..Findings::default()
             },
         });
-        None
+        self.holders.ask(local, self.peers.count())
     }
 
     /// Lists the ranges without fingerprints, those to recover first, and then those to purge.
@@ -459,6 +467,8 @@ impl AntiEntropy {
         }
         self.peers.end_cycle(&findings);
         self.delays = findings.delays;
+        let drained = self.holders.end_cycle(findings.waiting, local.partitions());
+        self.maintenance.extend(drained);
         self.list_scans(local);
         self.maintenance.push_back(Maintenance::Tidy);
         self.ended_ms = Some(local.mono_ms);

@@ -6,8 +6,12 @@
 //! tombstone that the stream lacks.
 //!
 //! Records that it kept from an earlier assignment may have been deleted and purged since, so it
-//! first discards those at or below `closed`. The stream brings back the ones that are live.
+//! first discards those at or below `closed`. The stream brings back the ones that are live. A
+//! discarded record that the others may not have seen becomes a hint for them.
+//!
+//! It also inherits the [`former`] replicas that purging waits for.
 
+use super::former;
 use super::maintenance::{Maintenance, MarkChange, standing_in};
 use super::marks::{Marks, RangeMarks};
 use crate::rebalance::ownership::OwnershipChange;
@@ -17,18 +21,19 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
+use annulet_protocol::repair::{FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges};
-use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::is_enough_to_copy;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One attempt to inherit the marks of all ranges that lack them.
 #[derive(Clone, Debug)]
 pub struct Inheritance {
     partitions: u32,
     ranges: Vec<Heir>,
+    formers: BTreeSet<FormerReplica>,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +78,11 @@ impl Inheritance {
         };
         let ranges: Vec<_> = ranges.filter_map(heir).collect();
         let partitions = view.table.partitions;
-        (!ranges.is_empty()).then_some(Self { partitions, ranges })
+        (!ranges.is_empty()).then_some(Self {
+            partitions,
+            ranges,
+            formers: BTreeSet::new(),
+        })
     }
 
     /// The token ranges that must not be streamed yet.
@@ -119,7 +128,10 @@ impl Inheritance {
         for answer in answers {
             let asked = heirs.by_ref().take(RANGES_MAX);
             let states = match answer {
-                Answer::Repair(RepairAnswer::States(states)) => &states.states[..],
+                Answer::Repair(RepairAnswer::States(states)) => {
+                    self.formers.extend(&states.formers);
+                    &states.states[..]
+                }
                 _ => &[],
             };
             for (at, heir) in asked.enumerate() {
@@ -141,27 +153,42 @@ impl Inheritance {
         let answered = self.ranges.iter();
         let answered = answered.filter(|heir| heir.is_answered(|node| is_lost(view, node)));
         let change = |heir: &Heir| {
-            let of = |mark: fn(&RangeState) -> Stamp| heir.states.values().map(mark);
-            let closed = of(|state| state.closed).max().unwrap_or_default();
-            let floor = of(|state| state.floor).max().unwrap_or_default();
-            let merged = of(|state| state.merged).min().unwrap_or_default();
+            let marks @ Marks { closed, .. } = inherited_marks(heir.states.values());
             let discards = closed > heir.floor && !replica.keeps_old_records();
             MarkChange {
                 range: heir.range,
                 since: heir.owners.epoch,
                 discard: discards.then_some(closed),
                 marks: Marks {
-                    closed,
-                    merged: merged.max(floor),
-                    floor,
                     inherited: heir.owners.epoch,
-                    stale: false,
                     // The stream, which starts now, brings anything that a crash lost.
                     recovered: true,
+                    ..marks
                 },
             }
         };
         let changes: Vec<_> = answered.map(change).collect();
-        (!changes.is_empty()).then(|| Maintenance::mark(self.partitions, changes))
+        let notes = self.formers.iter().map(former::put).collect();
+        (!changes.is_empty()).then(|| Maintenance::note_and_mark(self.partitions, notes, changes))
+    }
+}
+
+/// The marks that follow from the states of a majority of the current replicas.
+///
+/// `closed` is their lowest. Each of them has the writes up to there, so the stream brings them. A
+/// higher mark could shut out a write that only a former replica has. The lowest suffices, because
+/// no replica has merged a timestamp that another has not closed.
+pub fn inherited_marks<'a>(states: impl Iterator<Item = &'a RangeState> + Clone) -> Marks {
+    let of = |mark: fn(&RangeState) -> Stamp| states.clone().map(mark);
+    let floor = of(|state| state.floor).max().unwrap_or_default();
+    let closed = of(|state| state.closed).min().unwrap_or_default();
+    Marks {
+        closed: of(|state| state.merged).fold(closed, Stamp::max),
+        merged: of(|state| state.merged)
+            .min()
+            .unwrap_or_default()
+            .max(floor),
+        floor,
+        ..Marks::default()
     }
 }

@@ -6,7 +6,7 @@
 use super::digest::Digest;
 use super::fingerprints::{Fingerprints, Replaced};
 use super::marks::{Marks, RangeMarks, Standing};
-use crate::rules::{Moment, Replica, load_siblings};
+use crate::rules::{Moment, Replica, Rescued, load_siblings};
 use crate::storage::layout::{self, register, siblings};
 use crate::storage::{Batch, Change, Family, Slice, Span, Store, StoreError};
 use annulet_protocol::clock::Stamp;
@@ -23,6 +23,8 @@ const STEP: usize = 1_024;
 const SEEK: usize = 8;
 /// The most bytes that one step reads from one range.
 pub const STEP_BYTES: usize = 256 << 10;
+/// A step that discards records also reads their values, and ends after this many bytes.
+const DISCARD_BYTES: usize = 4 << 20;
 
 /// Work that [`Replica::maintain`] does in steps.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +40,8 @@ pub enum Maintenance {
     Mark {
         /// The partition count that the ranges refer to.
         partitions: u32,
+        /// Changes to the [former replicas](super::former), which are written first.
+        notes: Batch,
         /// The changes.
         changes: VecDeque<MarkChange>,
         /// The storage key up to which the first change has discarded records.
@@ -55,7 +59,8 @@ pub struct MarkChange {
     /// The epoch that set the range's preference lists. The change is void under other lists.
     pub since: u64,
     /// If set, records with writes at or below this timestamp are removed first. Other replicas may
-    /// have purged the tombstones that supersede them.
+    /// have purged the tombstones that supersede them. A record that they may not have seen
+    /// becomes a hint.
     pub discard: Option<Stamp>,
     /// The marks.
     pub marks: Marks,
@@ -90,8 +95,18 @@ pub struct Progress {
 impl Maintenance {
     /// A change of marks.
     pub(crate) fn mark(partitions: u32, changes: impl IntoIterator<Item = MarkChange>) -> Self {
+        Self::note_and_mark(partitions, Batch::new(), changes)
+    }
+
+    /// A change of the former replicas, and then of marks.
+    pub(crate) fn note_and_mark(
+        partitions: u32,
+        notes: Batch,
+        changes: impl IntoIterator<Item = MarkChange>,
+    ) -> Self {
         Self::Mark {
             partitions,
+            notes,
             changes: changes.into_iter().collect(),
             after: Bytes::new(),
         }
@@ -168,6 +183,7 @@ impl Replica {
             moment,
             fingerprints,
             left: STEP,
+            rescued: Rescued::new(),
             done: Maintained::default(),
         };
         let current = moment.view.table.partitions;
@@ -179,10 +195,15 @@ impl Replica {
                 partitions,
                 changes,
                 after,
-            } if partitions == current => step.mark(changes, after)?,
+                notes,
+            } if partitions == current => {
+                step.done.batch = notes;
+                step.mark(changes, after)?;
+            }
             Maintenance::Tidy => step.tidy(),
             Maintenance::Scan { .. } | Maintenance::Mark { .. } => {}
         }
+        step.done.batch.extend(step.rescued.into_batch());
         Ok(step.done)
     }
 }
@@ -194,6 +215,7 @@ struct Step<'a, S> {
     fingerprints: &'a Fingerprints,
     /// The records that the step may still read.
     left: usize,
+    rescued: Rescued,
     done: Maintained,
 }
 
@@ -364,6 +386,7 @@ impl<S: Store> Step<'_, S> {
         self.done.marks = (marks != *self.moment.marks).then_some(marks);
         self.done.progress.rest = (!changes.is_empty()).then_some(Maintenance::Mark {
             partitions,
+            notes: Batch::new(),
             changes,
             after,
         });
@@ -381,11 +404,15 @@ impl<S: Store> Step<'_, S> {
         let Some((entries, reached)) = self.page(range, after)? else {
             return Ok(None);
         };
-        let mut replaced = Vec::new();
+        let (mut replaced, mut next) = (Vec::new(), Some(reached));
         for (key, entry) in entries {
             let after = match newer_part(&entry, until) {
                 Newer::All => continue,
-                Newer::Nothing => self.remove(&key, &entry),
+                Newer::Nothing if self.rescue(&key, range)? => self.remove(&key, &entry),
+                Newer::Nothing => {
+                    next = None;
+                    break;
+                }
                 Newer::Promise(promise) => {
                     self.remove(&key, &entry);
                     let put = Change::Put(Family::Records, key.clone(), promise.clone());
@@ -394,10 +421,36 @@ impl<S: Store> Step<'_, S> {
                 }
             };
             let before = Ok(Some(entry));
-            replaced.push(Replaced { key, before, after });
+            replaced.push(Replaced {
+                key: key.clone(),
+                before,
+                after,
+            });
+            if self.done.progress.bytes > DISCARD_BYTES {
+                (self.left, next) = (0, Some(Some(key)));
+                break;
+            }
         }
         self.fingerprints.apply(&replaced);
-        Ok(Some(reached))
+        Ok(next)
+    }
+
+    /// Keeps a record as a hint if necessary, and returns whether it may be discarded.
+    fn rescue(&mut self, key: &Bytes, range: RangeId) -> Result<bool, StoreError> {
+        match self
+            .replica
+            .rescue(self.store, self.moment, key, &mut self.rescued)
+        {
+            Ok(bytes) => self.done.progress.bytes += bytes,
+            // Corrupt data cannot be handed off.
+            Err(StoreError::Damaged(_)) => {}
+            Err(failed @ StoreError::Failed(_)) => return Err(failed),
+            Err(error) => {
+                self.done.progress.unreadable.push((range, error));
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn tidy(&mut self) {

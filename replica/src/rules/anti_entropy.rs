@@ -11,6 +11,7 @@ use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
 use crate::repair::digest::{Digest, register_dead_at};
 use crate::repair::fingerprints::Fingerprints;
+use crate::repair::former;
 use crate::repair::maintenance::standing_in;
 use crate::storage::layout::register;
 use crate::storage::{Family, Span, Store, StoreError};
@@ -20,12 +21,14 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Refusal, RefusalKind, Written};
 use annulet_protocol::rebalance::CopiedEntry;
+use annulet_protocol::repair::{FORMERS_MAX, FormerReplica, RepairAnswer, RepairQuestion};
 use annulet_protocol::repair::{Fetch, Fetched, KEYS_MAX, List, Listed, ListedKey, Parts};
 use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges, States};
-use annulet_protocol::repair::{RepairAnswer, RepairQuestion};
 use annulet_protocol::siblings::Siblings;
+use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 impl Replica {
     /// Answers anti-entropy questions, each with the epoch of its request.
@@ -40,10 +43,13 @@ impl Replica {
         let answer = |(epoch, question): (u64, &RepairQuestion)| {
             let at = (moment, epoch);
             let answer = match question {
-                RepairQuestion::Ranges(ranges) => self.states(at, fingerprints, ranges),
+                RepairQuestion::Ranges(ranges) => self.states(store, at, fingerprints, ranges),
                 RepairQuestion::Parts(parts) => self.parts(at, fingerprints, parts),
                 RepairQuestion::List(list) => self.list(store, at, list),
                 RepairQuestion::Fetch(fetch) => self.fetch(store, at, fetch, &mut damaged),
+                RepairQuestion::Pending(ranges) => {
+                    self.pending(store, at, ranges).map(RepairAnswer::Pending)
+                }
                 RepairQuestion::Unknown => {
                     let why = "this node's version does not support the question";
                     Err(Refusal::new(RefusalKind::Unsupported, why))
@@ -78,15 +84,12 @@ impl Replica {
 
     fn states(
         &self,
+        store: &impl Store,
         at: (Moment<'_>, u64),
         fingerprints: &Fingerprints,
-        Ranges { partitions, ranges }: &Ranges,
+        asked @ Ranges { partitions, ranges }: &Ranges,
     ) -> Result<RepairAnswer, Refusal> {
-        check_count(ranges.len(), RANGES_MAX)?;
-        if *partitions != at.0.view.table.partitions {
-            let why = "the partition count has changed";
-            return Err(Refusal::new(RefusalKind::StaleEpoch, why));
-        }
+        check_ranges(at.0.view, asked)?;
         let state = |range: &RangeId| {
             let is_valid = range.partition < *partitions;
             let arc = is_valid.then(|| KeyHash::arc(range.partition, *partitions))?;
@@ -105,6 +108,7 @@ impl Replica {
         Ok(RepairAnswer::States(States {
             time_ms: at.0.now_ms,
             states: ranges.iter().map(state).collect(),
+            formers: formers_of_moving(store, at.0.view, ranges).map_err(refusal)?,
         }))
     }
 
@@ -257,6 +261,36 @@ impl Replica {
             }
         }
     }
+}
+
+/// The former replicas of those ranges that are in a joint configuration.
+fn formers_of_moving(
+    store: &impl Store,
+    view: &View,
+    ranges: &[RangeId],
+) -> Result<Vec<FormerReplica>, StoreError> {
+    let moving = ranges
+        .iter()
+        .filter_map(|range| view.table.joint(range.partition));
+    let arcs: BTreeSet<_> = moving
+        .map(|joint| KeyHash::arc(joint.partition, view.table.partitions))
+        .collect();
+    if arcs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut formers = former::load(store)?;
+    formers.retain(|former| arcs.iter().any(|arc| former.meets(*arc)));
+    formers.truncate(FORMERS_MAX);
+    Ok(formers)
+}
+
+pub(super) fn check_ranges(view: &View, asked: &Ranges) -> Result<(), Refusal> {
+    check_count(asked.ranges.len(), RANGES_MAX)?;
+    if asked.partitions != view.table.partitions {
+        let why = "the partition count has changed";
+        return Err(Refusal::new(RefusalKind::StaleEpoch, why));
+    }
+    Ok(())
 }
 
 fn check_count(count: usize, most: usize) -> Result<(), Refusal> {

@@ -66,6 +66,12 @@ pub enum Fault {
     MarksNotInherited,
     /// A replica keeps records whose tombstones the others may have purged.
     OldRecordsKept,
+    /// Purging does not wait for hints.
+    HintsNotAwaited,
+    /// Purging does not wait for former replicas to drain.
+    DrainsNotAwaited,
+    /// A node that regains a range discards old records with writes that only it holds.
+    UnseenWritesDiscarded,
     /// A corrupt record at or below the floor is not restored.
     RestoredAboveFloor,
     /// A purged `strong` key looks as if it had never been written.
@@ -169,6 +175,15 @@ impl Replica {
     }
     pub(crate) fn keeps_old_records(&self) -> bool {
         breaks!(self, OldRecordsKept)
+    }
+    pub(super) fn hides_hints(&self) -> bool {
+        breaks!(self, HintsNotAwaited)
+    }
+    pub(super) fn hides_drains(&self) -> bool {
+        breaks!(self, DrainsNotAwaited)
+    }
+    pub(super) fn discards_unseen_writes(&self) -> bool {
+        breaks!(self, UnseenWritesDiscarded)
     }
     pub(crate) fn restores_above_floor(&self) -> bool {
         breaks!(self, RestoredAboveFloor)

@@ -108,6 +108,9 @@ impl Replica {
         current: Option<StoredHint>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
+        if let Some(refusal) = super::pending::refuse_overdue(moment, admitted.mutation) {
+            return Ok(Answer::Refused(refusal));
+        }
         let key = &admitted.storage_key;
         let freed = current.as_ref().map_or(0, |kept| kept.bytes(key));
         draft.take_found(freed as usize)?;

@@ -79,7 +79,11 @@ fn comparison_bytes(view: &View, count: usize) -> u64 {
         budget_ms: 5_000,
         operations: vec![Operation::Repair(question)],
     };
-    let answer = RepairAnswer::States(States { time_ms, states });
+    let answer = RepairAnswer::States(States {
+        time_ms,
+        states,
+        formers: Vec::new(),
+    });
     let reply = Reply {
         cluster,
         node: id(0),

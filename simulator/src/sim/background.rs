@@ -140,7 +140,7 @@ impl World {
             return;
         }
         let holds_hints = self.scenario.repair.is_some_and(|r| r.holds_hints);
-        if !holds_hints || self.settling.over_ms.is_some() {
+        if !holds_hints || self.settling.has_converged {
             self.deliver(server);
         }
         self.check_purged(server);

@@ -263,7 +263,7 @@ impl World {
                     .iter()
                     .filter_map(|copy| copy.as_ref())
                     .map(|copy| copy.head);
-                let newest = newest.chain(self.quarantined(&storage_key));
+                let newest = newest.chain(self.quarantined_overdue(&storage_key));
                 let newest = newest.max_by(Head::freshness);
                 if !all.is_empty() {
                     self.oracle.held(id, newest.as_ref(), now_ms);

@@ -11,6 +11,7 @@ use annulet_protocol::metadata::{CopiesOver, ListPlace};
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::rebalance::ownership::{self, RangeOwnership};
+use annulet_replica::repair::former;
 use annulet_replica::storage::Store;
 use annulet_ring::placement::planner::zone_limit;
 use annulet_ring::placement::replicas::next_lists;
@@ -205,9 +206,11 @@ impl World {
         if fault.keeps_arcs() {
             changed.unready.clear();
         }
+        let mut notes = changed.notes();
+        notes.extend(former::notes(&at.view, view, at.replica.node));
         at.view_before = std::mem::replace(&mut at.view, Arc::clone(view));
         at.store
-            .write(changed.notes())
+            .write(notes)
             .expect("a store in memory does not fail");
         at.store.sync().expect("a store in memory does not fail");
         // The view is not in the store, so it must not outlive a tear of these notes.

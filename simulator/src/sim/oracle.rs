@@ -241,6 +241,12 @@ impl Oracle {
         key.promise = key.promise.max(promise);
     }
 
+    /// The same for a write that a script makes without a client.
+    pub(crate) fn promise(&mut self, key: KeyId, head: &Head) {
+        let key = self.keys.get_mut(&key).expect("a key of the workload");
+        key.promise = Some((freshness(head), head.op.sequence));
+    }
+
     /// Whether a write was acknowledged by servers that keep it for the owners.
     pub(crate) fn is_kept(&self, version: Version) -> bool {
         self.kept.contains(&version)
@@ -251,7 +257,7 @@ impl Oracle {
         self.keys.values_mut().for_each(|key| key.promise = None);
     }
 
-    /// In the end the owners of a key hold this, or a node has quarantined it.
+    /// In the end the owners of a key hold this, or it was overdue and is quarantined.
     pub(crate) fn held(&mut self, key: KeyId, head: Option<&Head>, at_ms: u64) {
         let promise = self.keys.get(&key).and_then(|key| key.promise);
         if let Some((fresh, op)) = promise

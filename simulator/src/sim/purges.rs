@@ -10,14 +10,16 @@ use super::world::{Event, World, key_bytes};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
-use annulet_protocol::message::{Answer, Read};
-use annulet_protocol::record::{Head, Kind};
+use annulet_protocol::message::{Answer, Read, Source};
+use annulet_protocol::record::{Head, Kind, Version};
 use annulet_replica::hints;
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::repair::maintenance::{Maintained, Maintenance};
 use annulet_replica::repair::marks::Loss;
+use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Change, Family};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// The time between two checks whether the replicas have settled, and the most checks.
 const LOOK_US: Micros = 500_000;
@@ -27,6 +29,10 @@ const LOOKS_MAX: u32 = 30;
 #[derive(Debug, Default)]
 pub(crate) struct Settling {
     looks: u32,
+    /// Anti-entropy has made the replicas converge, so held hints may go. Purging waits for them.
+    pub(crate) has_converged: bool,
+    /// The versions whose write or touch a node accepted when it was older than the grace period.
+    overdue: BTreeSet<Version>,
     /// When the replicas had converged and purged, by the true clock.
     pub(crate) over_ms: Option<u64>,
 }
@@ -129,13 +135,10 @@ impl World {
         Some((bucket, key))
     }
 
-    /// A node discards an old record of a range that it regains. It cannot drain that any more.
+    /// A node discards an old record of a range that it regains. It may keep it as a hint.
     fn note_discard(&mut self, server: usize, key: &Bytes) {
         self.coverage.hit("purge", "old_record_discarded");
         self.log(|| format!("s{server} discards {key:?}"));
-        if let Some(id) = self.key_of(key) {
-            self.carried.forgive_key(server, id);
-        }
         self.oracle.moved();
     }
 
@@ -208,12 +211,41 @@ impl World {
         }
     }
 
-    /// The newest record of a key that any node has quarantined.
-    pub(crate) fn quarantined(&self, key: &Bytes) -> Option<Head> {
+    /// Notes a client's write that is older than the simulated grace period on arrival. The rules
+    /// see only the bucket's real grace period, so they do not refuse it as a hint.
+    pub(crate) fn note_overdue(&mut self, mutation: &Mutation) {
+        let (version, renewed) = match mutation {
+            Mutation::Hint(hint) if hint.source == Source::FirstHand => {
+                (hint.record.head.version, None)
+            }
+            Mutation::Write(write) if write.source == Source::FirstHand => {
+                (write.record.head.version, None)
+            }
+            Mutation::Touch(touch) => (touch.version, Some(touch.expiry.stamp)),
+            _ => return,
+        };
+        let latest_ms = self.true_ms() + self.scenario.server_skew_ms_max.unsigned_abs();
+        let age_ms = latest_ms.saturating_sub(renewed.unwrap_or(version.stamp).millis());
+        if self
+            .scenario
+            .repair
+            .is_some_and(|repair| age_ms >= repair.timing.grace_ms_max)
+        {
+            self.settling.overdue.insert(version);
+        }
+    }
+
+    /// The newest overdue record of a key that any node has quarantined. Purging must have waited
+    /// for any other record.
+    pub(crate) fn quarantined_overdue(&self, key: &Bytes) -> Option<Head> {
         let of = |at: &Server| {
             let hint = hints::store::read(&at.store, std::slice::from_ref(key)).pop()?;
             let hint = hint.ok()?.filter(|hint| hint.aside)?;
-            hint.record.lww().map(|record| record.head)
+            let head = hint.record.lww()?.head;
+            self.settling
+                .overdue
+                .contains(&head.version)
+                .then_some(head)
         };
         self.servers.iter().filter_map(of).max_by(Head::freshness)
     }
@@ -225,8 +257,10 @@ impl World {
         }
         // A replica that is gone or damaged holds up purging and recoveries.
         let is_impaired = self.is_impaired();
+        let divergence = self.divergence();
+        self.settling.has_converged |= divergence.is_none();
         let leftover = || (!is_impaired).then(|| self.leftover()).flatten();
-        let Some((oracle, why)) = self.divergence().or_else(leftover) else {
+        let Some((oracle, why)) = divergence.or_else(leftover) else {
             self.settling.over_ms = Some(self.true_ms());
             return true;
         };

@@ -280,8 +280,7 @@ impl World {
         };
         let until_ms = self.true_ms() + self.oracle.expiry_margin_ms();
         let causal = &self.oracle.causal;
-        let left = self.puts_left_behind(&floor, id);
-        let is_over = |put| causal.may_be_gone(put, until_ms) || left.contains(&put);
+        let is_over = |put| causal.may_be_gone(put, until_ms);
         let (nothing, purged) = (BTreeSet::new(), self.oracle.floor(id.0));
         let checked = match errand.bucket.mode {
             Mode::Lww => floor.check(op, version, purged),

@@ -492,6 +492,7 @@ impl World {
         }
         if let Answer::Written(_) = answer {
             self.note_end_taken(mutation);
+            self.note_overdue(mutation);
         }
         if let (Mutation::Hint(hint), Answer::Written(_)) = (mutation, answer) {
             self.oracle.stored(hint.record.head.version);

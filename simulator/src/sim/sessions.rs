@@ -8,12 +8,10 @@ use annulet_coordinator::session::Session;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::record::Version;
 use annulet_protocol::session::{Known, Token};
-use annulet_protocol::siblings::{Minting, Siblings, Write};
-use annulet_ring::placement::replicas::ReplicaSet;
+use annulet_protocol::siblings::Siblings;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What an application has seen, by its own account and by the client's.
@@ -94,20 +92,6 @@ impl World {
             gone: of(&steps.gone).unwrap_or_default(),
             register: steps.registers.get(&key).copied().unwrap_or_default(),
         }
-    }
-
-    /// The puts of [`Floor::left_behind`], which a read in the session may lack.
-    pub(crate) fn puts_left_behind(&self, floor: &Floor, (bucket, key): KeyId) -> BTreeSet<u64> {
-        let view = &self.operator.view;
-        let Some(of) = view.bucket(bucket) else {
-            return BTreeSet::new();
-        };
-        let replicas = ReplicaSet::of(view, of, view.hash(bucket, &key_bytes(key)));
-        let replicas: Vec<_> = replicas.all().collect();
-        let left = floor.left_behind(&replicas, self.oracle.floor(bucket));
-        let causal = &self.oracle.causal;
-        let values: Vec<_> = left.into_iter().map(|write| causal.value(write)).collect();
-        causal.numbers(&values)
     }
 
     /// A session has seen or written this version.
@@ -198,19 +182,6 @@ impl World {
 }
 
 impl Floor {
-    /// The siblings that the session has seen and that may have been left behind in a move: only
-    /// former replicas coordinated them, and the purge floor has passed them, so the new replicas
-    /// reject them. The `lost` oracle still requires those that a quorum acknowledged.
-    pub(crate) fn left_behind(&self, replicas: &[NodeId], purged: Stamp) -> Vec<&Write> {
-        let Some(Known::Siblings(seen)) = &self.known else {
-            return Vec::new();
-        };
-        let is_left =
-            |one: &Minting| one.dot.stamp <= purged && !replicas.contains(&one.dot.actor.node);
-        let left = seen.iter().filter(|one| one.minted.iter().all(is_left));
-        left.map(|one| &one.write).collect()
-    }
-
     /// What a read has shown, against what its session had seen when it began.
     /// An absent key counts as a version at the bucket's purge floor.
     pub(crate) fn check(&self, op: u64, shown: Option<Version>, purged: Stamp) -> Wrong {
@@ -259,8 +230,6 @@ impl Floor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use annulet_protocol::ids::{Incarnation, OpId};
-    use annulet_protocol::siblings::Actor;
 
     /// What is said of a read in a session that has seen put 1 gone and put 2 standing.
     fn checked(shown: &[u64], given: &[u64]) -> Option<&'static str> {
@@ -280,30 +249,5 @@ mod tests {
         assert_eq!(checked(&[1, 2], &[2]), None);
         assert_eq!(checked(&[1, 2], &[1, 2]), Some("session"));
         assert_eq!(checked(&[1], &[]), Some("session"));
-    }
-
-    #[test]
-    fn only_a_former_replicas_sibling_below_the_purge_floor_may_be_left_behind() {
-        let op = OpId {
-            client: Incarnation([1; 16]),
-            sequence: 1,
-            first_sent_ms: 100,
-        };
-        let actor = Actor {
-            node: NodeId(7),
-            incarnation: Incarnation([2; 16]),
-            tenure: 1,
-        };
-        let write = Write::seal(5, b"key", op, "value".into(), None);
-        let mut seen = Siblings::default();
-        let minter = (actor, Stamp::at(100));
-        seen.put(&Siblings::default(), (write, false), minter, 100)
-            .expect("the record is empty");
-        let floor = Floor {
-            known: Some(Known::Siblings(seen)),
-            ..Floor::default()
-        };
-        let left = |replica, ms| floor.left_behind(&[NodeId(replica)], Stamp::at(ms)).len();
-        assert_eq!([left(8, 100), left(8, 99), left(7, 100)], [1, 0, 0]);
     }
 }

@@ -146,9 +146,7 @@ impl World {
         let causal = &self.oracle.causal;
         let standing = causal.numbers(&all);
         let given = causal.numbers(shown.live.iter().copied());
-        let left = self.puts_left_behind(&floor, key);
-        let until_ms = shown.at_ms + shown.margin_ms;
-        let over = |put| causal.may_be_gone(put, until_ms) || left.contains(&put);
+        let over = |put| causal.may_be_gone(put, shown.at_ms + shown.margin_ms);
         let given = causal.without_returned(&given, shown.forgets);
         let checked = floor.check_siblings(op, (&standing, &given), over);
         self.check(checked);

@@ -3,6 +3,7 @@
 use annulet_simulator::floor_model::Expires::{At, Later};
 use annulet_simulator::floor_model::Scenario;
 use annulet_simulator::floor_model::Write::{self, Delete, Put, Touch};
+use annulet_simulator::floor_model::handoff::{self, Weakening};
 use annulet_simulator::tier::by_tier;
 
 /// A value is deleted while a renewal of it is in flight.
@@ -90,6 +91,25 @@ fn all_kinds_of_writes_combine_with_corruption() {
         Touch(55, Later),
     ];
     check(&writes[..by_tier(4, 6)], &[30], 1);
+}
+
+#[test]
+fn no_replica_rejects_a_write_that_waits_as_a_hint_or_on_a_former_replica() {
+    let explored = handoff::check(None).unwrap_or_else(|found| panic!("{found}"));
+    assert!(explored.with_floor > 0);
+}
+
+#[test]
+fn each_weaker_rule_for_closing_rejects_such_a_write() {
+    use Weakening::{IgnoresFormerReplicas, IgnoresHints, InheritsHighest, PullsFirst};
+    for weakening in [
+        IgnoresHints,
+        IgnoresFormerReplicas,
+        PullsFirst,
+        InheritsHighest,
+    ] {
+        assert!(handoff::check(Some(weakening)).is_err(), "{weakening:?}");
+    }
 }
 
 #[cfg(feature = "faults")]

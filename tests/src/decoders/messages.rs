@@ -93,7 +93,9 @@ fn operation_bytes(operation: &Operation) -> usize {
             check_register(&learn.head, &learn.log, &learn.value);
             learn.key.len() + learn.log.bytes().len() + learn.value.len()
         }
-        Operation::Repair(RepairQuestion::Ranges(asked)) => asked.ranges.len(),
+        Operation::Repair(RepairQuestion::Ranges(asked) | RepairQuestion::Pending(asked)) => {
+            asked.ranges.len()
+        }
         Operation::Repair(RepairQuestion::List(list)) => list.after.len() + list.last.len(),
         Operation::Repair(RepairQuestion::Fetch(fetch)) => {
             fetch.keys.iter().map(|key| key.len()).sum()

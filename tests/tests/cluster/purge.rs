@@ -1,8 +1,15 @@
 //! Purging on real servers, with the shortest grace period.
 
+mod holders;
+
 use super::members::until_balanced;
 use annulet::{Bucket, BucketChanges, BucketOptions, Client, Level, Mode, Resolved};
 use annulet::{Ttl, WriteOptions};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::codec;
+use annulet_protocol::ids::OpId;
+use annulet_protocol::message::{Hint, Operation, Request, Source};
+use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::repair::status::PurgeDelayCause;
 use annulet_tests::cluster::calls::{owners, read_at, until, until_within, write_at};
 use annulet_tests::cluster::{Cluster, Options, PATIENCE, wire};
@@ -151,7 +158,7 @@ async fn a_replica_that_is_away_holds_the_purge_up_and_brings_nothing_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
-    let (mut cluster, admin) = start("").await;
+    let (cluster, admin) = start("").await;
     let options = BucketOptions {
         replicas: Some(1),
         ..BucketOptions::new(Mode::Lww)
@@ -162,19 +169,43 @@ async fn a_late_hint_is_quarantined_and_brings_no_deleted_value_back() {
     let is_on_last = |key: &String| owners(&admin.view(), &bucket, key) == [2];
     let key = (0..).map(|n| format!("k{n}")).find(is_on_last).unwrap();
     bucket.put(&key, "first").await.unwrap();
-    assert!(cluster.stop(2));
-    let available = write_at(Level::Available);
-    bucket.put_with(&key, "late", &available).await.unwrap();
-    assert!(cluster.stop(0) && cluster.stop(1));
-    cluster.restart(2).await;
-    until("the delete", async || bucket.delete(&key).await.is_ok()).await;
+    bucket.delete(&key).await.unwrap();
     until_within(PURGE_PATIENCE, "the purge", async || {
         purged(&cluster, 2).await == 1
     })
     .await;
 
-    cluster.restart(0).await;
-    cluster.restart(1).await;
+    // Purging waits for stored hints, so this one must have been delayed in the network.
+    let view = admin.view();
+    let number = view.bucket_named("brief").unwrap().number;
+    let (stamp, op) = (Stamp::at(1), OpId::default());
+    let hint = Hint {
+        bucket: number,
+        key: key.clone().into(),
+        owners: vec![view.members[2].id],
+        source: Source::Repair,
+        record: Record::seal(
+            number,
+            key.as_bytes(),
+            Origin { stamp, op },
+            Some("late".into()),
+            None,
+        ),
+    };
+    let body = codec::encode(&Request {
+        cluster: view.cluster,
+        epoch: view.ordinal(),
+        budget_ms: 5_000,
+        operations: vec![Operation::Hint(hint)],
+    });
+    let request = wire::http(
+        "POST",
+        "/v1/ops",
+        "application/vnd.msgpack",
+        body.len(),
+        &body,
+    );
+    wire::ask(&cluster, 0, Some("tester"), &request).await;
     until("the quarantine", async || {
         let reports = admin.hints().await.into_iter();
         let mut reports = reports.filter_map(|hints| hints.report.ok());

@@ -1,5 +1,6 @@
 //! The marks that follow from a pass: the end of a range's recovery, or the next step of its proof.
 
+use super::holders::Holders;
 use super::lag::Peers;
 use super::pass::{Compared, Pass};
 use super::{Findings, Local, STALL_MS, Timing};
@@ -20,6 +21,7 @@ const SCANNED_PER_SECOND: u64 = 20_000;
 const SPACING_MS_MAX: u64 = 3_600_000;
 
 pub(super) struct Policy<'a> {
+    pub(super) holders: &'a Holders,
     pub(super) timing: Timing,
     pub(super) peers: &'a Peers,
     /// Since when the wall clock has run without a jump, by the monotonic clock.
@@ -99,7 +101,10 @@ impl Policy<'_> {
             limit: Stamp::at(now_ms),
         };
         let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
-        local.replica.advance(own, &reports, closing)
+        let marks = local.replica.advance(own, &reports, closing);
+        let wanted = (marks.closed, grace_ms);
+        let closed = self.holders.limit(local, compared, wanted, findings);
+        Marks { closed, ..marks }
     }
 
     /// A peer that has long had no fingerprint for a range, so that no round can end.

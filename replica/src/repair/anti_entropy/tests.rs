@@ -1,6 +1,7 @@
 //! Nodes 1, 2 and 3 replicate one partition, and node 4 is spare. They talk to each other directly.
 
 mod comparison;
+mod holders;
 mod pacing;
 mod proof;
 mod purge;
@@ -21,6 +22,7 @@ use annulet_protocol::message::{Read, RefusalKind, Source, Write};
 use annulet_protocol::record::{Origin, Record};
 use annulet_protocol::register::message::{Accept, Prepare, Promise, ReadRegister};
 use annulet_protocol::register::{Change, Condition, NewValue, Register, Turn};
+use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::siblings::message::{Merge, Mint};
 use annulet_protocol::siblings::{self, Siblings};
 use annulet_protocol::view::View;
@@ -41,6 +43,8 @@ struct Node {
     fingerprints: Fingerprints,
     logic: AntiEntropy,
     is_up: bool,
+    /// It does not know the question about pending writes.
+    is_outdated: bool,
     takes_values: bool,
 }
 
@@ -56,6 +60,19 @@ struct Cluster {
 }
 
 impl Node {
+    fn new(id: u64) -> Self {
+        Self {
+            replica: Replica::new(NodeId(id), Incarnation([id as u8; 16])),
+            store: MemoryStore::default(),
+            marks: RangeMarks::default(),
+            fingerprints: Fingerprints::default(),
+            logic: AntiEntropy::default(),
+            is_up: true,
+            is_outdated: false,
+            takes_values: true,
+        }
+    }
+
     fn moment<'a>(&'a self, view: &'a View, now_ms: u64) -> Moment<'a> {
         Moment {
             now_ms,
@@ -97,18 +114,9 @@ impl Cluster {
         for bucket in LWW..=ASYNC {
             view.tip.features.set_grace_ms(bucket, GRACE_MS);
         }
-        let node = |id: u64| Node {
-            replica: Replica::new(NodeId(id), Incarnation([id as u8; 16])),
-            store: MemoryStore::default(),
-            marks: RangeMarks::default(),
-            fingerprints: Fingerprints::default(),
-            logic: AntiEntropy::default(),
-            is_up: true,
-            takes_values: true,
-        };
         Self {
             view,
-            nodes: (1..=4).map(|id| (id, node(id))).collect(),
+            nodes: (1..=4).map(|id| (id, Node::new(id))).collect(),
             now_ms: 1_000_000_000,
             sequence: 0,
             traffic: 0,
@@ -150,6 +158,9 @@ impl Cluster {
                 rules
                     .read_registers(store, moment, [(epoch, &read)])
                     .answers
+            }
+            Demand::Repair(RepairQuestion::Pending(_)) if node.is_outdated => {
+                vec![self.send(id, Operation::Repair(RepairQuestion::Unknown))]
             }
             Demand::Repair(asked) => {
                 let fingerprints = &node.fingerprints;
@@ -212,7 +223,7 @@ impl Cluster {
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now_ms += 1_000;
-            for id in 1..=4 {
+            for id in 1..=self.nodes.len() as u64 {
                 if self.nodes[&id].is_up {
                     self.work(id);
                 }

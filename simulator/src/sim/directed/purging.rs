@@ -7,8 +7,12 @@ use crate::sim::workload::Action;
 use crate::sim::world::Event;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::{Source, Touch, Write};
+use annulet_protocol::message::{Hint, Source, Touch, Write};
+use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_replica::rules::Mutation;
+use annulet_replica::storage::{Batch, Change, Family, Store};
+
+const RELIABLE: &str = "a store in memory does not fail";
 
 impl Stage {
     /// Gives every replica a value, and starts a proof that covers the returned tombstone.
@@ -38,16 +42,30 @@ impl Stage {
         self.wait_until(|stage| stage.marks(server).closed > Stamp::default())
     }
 
-    /// Leaves a purged value on the spare node, which cannot drain it.
+    /// Leaves a purged value on the spare node, as if purging had not waited for its drain.
+    /// Earlier releases did not.
     fn strand_purged_value(&mut self) -> Step {
         self.begin_move()?;
         let value = self.value();
         self.send_to_all(&value);
         self.send(&[self.spare], Source::FirstHand, &value);
         assert!(self.holds(self.spare));
-        self.cut(&[], &[self.spare]);
         self.abort_move();
-        self.delete_and_purge()
+        let lost = RangeOwnership::load(&self.world.servers[self.spare].store).expect(RELIABLE);
+        self.write_to_spare(vec![Change::Delete(
+            Family::Notes,
+            lost.lost[0].lost_note(),
+        )]);
+        self.delete_and_purge()?;
+        self.cut(&[], &[self.spare]);
+        self.write_to_spare(lost.notes());
+        Ok(())
+    }
+
+    fn write_to_spare(&mut self, notes: Batch) {
+        let at = &mut self.world.servers[self.spare];
+        at.store.write(notes).expect(RELIABLE);
+        at.upkeep.has_lost_nothing = None;
     }
 }
 
@@ -159,6 +177,72 @@ pub fn a_former_replica_drains_a_purged_value(stage: &mut Stage) -> Step {
 /// A former replica regains the range before it has drained a purged value.
 pub fn a_former_replica_regains_a_purged_value(stage: &mut Stage) -> Step {
     stage.strand_purged_value()?;
+    stage.begin_move()?;
+    stage.cut(&[], &[]);
+    stage.world.schedule(1_000_000, Event::ListsClose);
+    stage.wait(1_000)
+}
+
+/// The only copy of a write is a hint, which is delivered long after the grace period.
+pub fn a_hint_outlasts_the_grace(stage: &mut Stage) -> Step {
+    let Write {
+        bucket,
+        key,
+        source,
+        record,
+        ..
+    } = stage.value();
+    let owners = vec![stage.world.servers[stage.replicas[0]].replica.node];
+    stage.world.oracle.promise((bucket, 0), &record.head);
+    stage.world.note(
+        stage.spare,
+        &[Mutation::Hint(Hint {
+            bucket,
+            key,
+            owners,
+            source,
+            record,
+        })],
+    );
+    stage.demand_proof();
+    stage.cut(&[], &[stage.spare]);
+    stage.wait(1_000)?;
+    stage.cut(&[], &[]);
+    stage.wait(1_000)
+}
+
+/// The only copy of a write is on a former replica, which drains long after the grace period.
+pub fn a_drain_outlasts_the_grace(stage: &mut Stage) -> Step {
+    stage.begin_move()?;
+    let value = stage.value();
+    stage.send(&[stage.spare], Source::FirstHand, &value);
+    stage.cut(&[], &[stage.spare]);
+    stage.abort_move();
+    stage.demand_proof();
+    // The failed drain pauses for longer than a proof takes.
+    stage.wait(1_000)?;
+    stage.cut(&[], &[]);
+    stage.wait(1_000)
+}
+
+/// A node has the only copy of a renewal of an old value. It loses the range during a proof, and
+/// regains it before it has drained.
+pub fn a_range_is_regained_before_its_drain(stage: &mut Stage) -> Step {
+    let mut value = stage.mint(0, true, Some(3_600_000));
+    stage.send_to_all(&value);
+    stage.demand_proof();
+    stage.wait_until(|stage| {
+        stage
+            .replicas
+            .iter()
+            .all(|one| stage.marks(*one).closed > Stamp::default())
+    })?;
+    stage.pause(&stage.replicas.clone());
+    stage.begin_move()?;
+    value.record.head.expiry = Some(stage.renewal(&value));
+    stage.send(&[stage.spare], Source::Repair, &value);
+    stage.cut(&[], &[stage.spare]);
+    stage.abort_move();
     stage.begin_move()?;
     stage.cut(&[], &[]);
     stage.world.schedule(1_000_000, Event::ListsClose);

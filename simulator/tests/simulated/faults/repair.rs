@@ -6,8 +6,13 @@ use annulet_simulator::sim::directed::{self, Stage, Step, purging, recovery};
 use annulet_simulator::sim::noticed::noticed_with_repair;
 use annulet_simulator::sim::{Fault, RepairFault as Repair};
 
-/// `repair::directed_scenarios_keep_every_promise` runs the same scripts without a fault.
 fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
+    if let Err(violation) = directed::run(script, Fault::None) {
+        panic!(
+            "without a fault: {}: {}",
+            violation.oracle, violation.detail
+        );
+    }
     let Err(violation) = directed::run(script, fault) else {
         panic!("{fault:?} was not noticed");
     };
@@ -114,6 +119,30 @@ fn an_old_record_that_is_kept_in_a_regained_range_is_noticed() {
         purging::a_former_replica_regains_a_purged_value,
         fault,
         "resurrected",
+    );
+}
+
+#[test]
+fn purging_that_ignores_hints_is_noticed() {
+    let fault = Fault::Replica(Replica::HintsNotAwaited);
+    noticed_in(purging::a_hint_outlasts_the_grace, fault, "handed-over");
+    noticed_with_repair(0, fault, &["handed-over"]);
+}
+
+#[test]
+fn purging_that_ignores_former_replicas_is_noticed() {
+    let fault = Fault::Replica(Replica::DrainsNotAwaited);
+    noticed_in(purging::a_drain_outlasts_the_grace, fault, "carried");
+    noticed_with_repair(0, fault, &["carried"]);
+}
+
+#[test]
+fn a_write_that_is_discarded_in_a_regained_range_is_noticed() {
+    let fault = Fault::Replica(Replica::UnseenWritesDiscarded);
+    noticed_in(
+        purging::a_range_is_regained_before_its_drain,
+        fault,
+        "carried",
     );
 }
 

@@ -12,11 +12,11 @@ use annulet_protocol::repair::status::{
     BucketShare, FullRepair, PurgeDelay, PurgeDelayCause, RepairLag, RepairReport, RepairRequest,
 };
 use annulet_protocol::repair::{
-    FANOUT, Fetch, Fetched, List, Listed, ListedKey, Parts, RangeId, RangeState, Ranges,
-    RepairAnswer, RepairQuestion, States,
+    FANOUT, Fetch, Fetched, FormerReplica, List, Listed, ListedKey, Parts, Pending, RangeId,
+    RangeState, Ranges, RepairAnswer, RepairQuestion, States,
 };
 
-fn questions() -> [(&'static str, RepairQuestion); 4] {
+fn questions() -> [(&'static str, RepairQuestion); 5] {
     let (bucket, from, until) = (BUCKET, KeyHash(0), KeyHash(u64::MAX));
     let ranges = Ranges {
         partitions: 8,
@@ -35,7 +35,8 @@ fn questions() -> [(&'static str, RepairQuestion); 4] {
         bytes_max: 4_096,
     };
     [
-        ("repair_ranges", RepairQuestion::Ranges(ranges)),
+        ("repair_ranges", RepairQuestion::Ranges(ranges.clone())),
+        ("repair_pending", RepairQuestion::Pending(ranges)),
         (
             "repair_parts",
             RepairQuestion::Parts(Parts {
@@ -49,7 +50,7 @@ fn questions() -> [(&'static str, RepairQuestion); 4] {
     ]
 }
 
-fn answers() -> [(&'static str, RepairAnswer); 4] {
+fn answers() -> [(&'static str, RepairAnswer); 6] {
     let state = RangeState {
         fingerprint: Some(7),
         closed: Stamp::at(30),
@@ -59,6 +60,7 @@ fn answers() -> [(&'static str, RepairAnswer); 4] {
     let states = States {
         time_ms: 40,
         states: vec![Some(state), None],
+        formers: Vec::new(),
     };
     let key = ListedKey {
         key: KEY,
@@ -75,7 +77,23 @@ fn answers() -> [(&'static str, RepairAnswer); 4] {
         entries: copied(&record(Some("value"), None)).entries,
         failed: vec![KEY],
     };
+    let moving = States {
+        formers: vec![FormerReplica {
+            node: NodeId(1),
+            from: KeyHash(2),
+            until: KeyHash(3),
+            epoch: 4,
+        }],
+        ..states.clone()
+    };
+    let pending = Pending {
+        time_ms: 40,
+        hints: vec![Some(Stamp(5)), None],
+        draining: vec![(KeyHash(2), KeyHash(3))],
+    };
     [
+        ("repair_formers", RepairAnswer::States(moving)),
+        ("repair_pending", RepairAnswer::Pending(pending)),
         ("repair_states", RepairAnswer::States(states)),
         (
             "repair_fingerprints",
@@ -140,6 +158,7 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
     let states = States {
         time_ms: 40,
         states: vec![None],
+        formers: Vec::new(),
     };
     let states = encode(&reply(vec![Answer::Repair(RepairAnswer::States(states))]));
     seeds.add("reply", "states", crowded(&states, b"\x91\xc0", b"\xc0"));

@@ -148,6 +148,19 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
             "replicas started or returned recently",
             "it resumes within 5 minutes",
         ),
+        Cause::MemberUnreachable => (
+            "unreachable nodes that may hold writes",
+            "restart or remove them",
+        ),
+        Cause::Outdated => ("nodes with an older version", "upgrade them"),
+        Cause::Draining => (
+            "former replicas that have not drained",
+            "it resumes when they have handed off their records",
+        ),
+        Cause::Hints => (
+            "nodes with undelivered hints",
+            "check that they reach all replicas",
+        ),
         _ => (
             "a cause that this version does not know",
             "upgrade this CLI",

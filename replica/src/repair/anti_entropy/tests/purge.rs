@@ -27,7 +27,7 @@ impl Cluster {
         self.send(id, Operation::Touch(touch))
     }
 
-    fn delays(&self, id: u64) -> Vec<(PurgeDelayCause, Option<u64>)> {
+    pub(super) fn delays(&self, id: u64) -> Vec<(PurgeDelayCause, Option<u64>)> {
         let delays = self.report(id).purge_delays.into_iter();
         delays
             .map(|delay| (delay.cause, delay.node.map(|node| node.0)))
