@@ -49,23 +49,24 @@ impl Stage {
         let value = self.value();
         self.send_to_all(&value);
         self.send(&[self.spare], Source::FirstHand, &value);
-        assert!(self.holds(self.spare));
+        self.cut(&[], &[self.spare]);
         self.abort_move();
         let lost = RangeOwnership::load(&self.world.servers[self.spare].store).expect(RELIABLE);
         self.write_to_spare(vec![Change::Delete(
             Family::Notes,
             lost.lost[0].lost_note(),
         )]);
+        self.cut(&[], &[]);
         self.delete_and_purge()?;
+        assert!(self.holds(self.spare));
         self.cut(&[], &[self.spare]);
         self.write_to_spare(lost.notes());
         Ok(())
     }
 
-    fn write_to_spare(&mut self, notes: Batch) {
-        let at = &mut self.world.servers[self.spare];
+    fn write_to_spare(&self, notes: Batch) {
+        let at = &self.world.servers[self.spare];
         at.store.write(notes).expect(RELIABLE);
-        at.upkeep.has_lost_nothing = None;
     }
 }
 
@@ -171,7 +172,12 @@ pub fn a_former_replica_drains_a_purged_value(stage: &mut Stage) -> Step {
     stage.strand_purged_value()?;
     stage.cut(&[], &[]);
     stage.wait_until(|stage| !stage.holds(stage.spare))?;
-    stage.wait(200)
+    stage.wait(200)?;
+    let hints = stage.world.servers[stage.spare]
+        .store
+        .entries(Family::Hints);
+    assert_eq!(hints.len(), 1, "the value is quarantined");
+    Ok(())
 }
 
 /// A former replica regains the range before it has drained a purged value.

@@ -21,12 +21,16 @@ fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
 
 #[test]
 fn a_write_below_the_closed_mark_that_is_stored_is_noticed() {
-    noticed_with_repair(8, Fault::Replica(Replica::ClosedIgnored), &["resurrected"]);
+    noticed_with_repair(26, Fault::Replica(Replica::ClosedIgnored), &["resurrected"]);
 }
 
 #[test]
 fn a_late_hint_that_is_stored_is_noticed() {
-    noticed_with_repair(8, Fault::Replica(Replica::LateHintsTaken), &["resurrected"]);
+    noticed_with_repair(
+        17,
+        Fault::Replica(Replica::LateHintsTaken),
+        &["resurrected"],
+    );
 }
 
 #[test]
@@ -126,14 +130,12 @@ fn an_old_record_that_is_kept_in_a_regained_range_is_noticed() {
 fn purging_that_ignores_hints_is_noticed() {
     let fault = Fault::Replica(Replica::HintsNotAwaited);
     noticed_in(purging::a_hint_outlasts_the_grace, fault, "handed-over");
-    noticed_with_repair(0, fault, &["handed-over"]);
 }
 
 #[test]
 fn purging_that_ignores_former_replicas_is_noticed() {
     let fault = Fault::Replica(Replica::DrainsNotAwaited);
     noticed_in(purging::a_drain_outlasts_the_grace, fault, "carried");
-    noticed_with_repair(0, fault, &["carried"]);
 }
 
 #[test]

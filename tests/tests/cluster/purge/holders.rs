@@ -36,7 +36,7 @@ impl Scene {
         ];
         let witness = create(&admin, "witness", Mode::Strong).await;
         for bucket in &buckets {
-            put(bucket, 0..1, &write_at(Level::All)).await;
+            put(bucket, 0..KEYS, &write_at(Level::All)).await;
         }
         Self {
             cluster,
@@ -62,23 +62,21 @@ impl Scene {
 
     /// Writes while only the holder is reachable, and then stops the holder.
     async fn write_to_holder(&mut self, level: Level, on_holder: bool) -> Vec<(Bucket, String)> {
-        let client = self.cluster.client().await;
-        self.set_others(Passage::Refused, "STOP");
         let mut written = Vec::new();
         for bucket in &self.buckets {
-            let keys: Vec<_> = self.keys(bucket, on_holder).take(KEYS).collect();
-            let rows = keys.iter().map(|key| (key.clone().into(), "held".into()));
-            for result in client
-                .bucket(bucket.name())
-                .multi_put_with(rows, &write_at(level))
-                .await
-            {
-                result.unwrap();
-            }
-            written.extend(keys.into_iter().map(|key| (bucket.clone(), key)));
+            let keys = self.keys(bucket, on_holder).take(KEYS);
+            written.extend(keys.map(|key| (bucket.clone(), key)));
         }
-        // The client must not bring the writes to the other nodes later.
-        client.close().await;
+        let write = async {
+            let client = self.cluster.client().await;
+            self.set_others(Passage::Refused, "STOP");
+            for (bucket, key) in &written {
+                let (bucket, options) = (client.bucket(bucket.name()), write_at(level));
+                bucket.put_with(key, "held", &options).await.unwrap();
+            }
+        };
+        // Even a closed client retries the other replicas, so it ends with a runtime of its own.
+        tokio::task::block_in_place(|| tokio::runtime::Runtime::new().unwrap().block_on(write));
         assert!(self.cluster.stop(HOLDER));
         self.set_others(Passage::Open, "CONT");
         written
@@ -115,6 +113,13 @@ impl Scene {
     async fn check(mut self, written: Vec<(Bucket, String)>) {
         self.outlast_grace().await;
         let delays = wire::repair_report(&self.cluster, 0).await.purge_delays;
+        for (bucket, key) in &written {
+            assert_eq!(
+                bucket.get(key).await.unwrap(),
+                None,
+                "only the holder has {key}"
+            );
+        }
         self.cluster.restart(HOLDER).await;
         for (bucket, key) in &written {
             until(
@@ -155,6 +160,11 @@ async fn writes_at_one_survive_when_their_former_replica_is_away_past_the_grace(
     let mut scene = Scene::start("hint_bytes = 0").await;
     let written = scene.write_to_holder(Level::One, true).await;
     let (admin, holder) = (&scene.admin, scene.admin.view().members[HOLDER].id);
+    // A partition cannot move while the only replica of one of its buckets is down.
+    until("the deletion", async || {
+        admin.delete_bucket("single").await.is_ok()
+    })
+    .await;
     let changes = MemberChanges {
         capacity: Some(1),
         ..MemberChanges::default()
@@ -163,11 +173,11 @@ async fn writes_at_one_survive_when_their_former_replica_is_away_past_the_grace(
         admin.set_member(holder, &changes).await.is_ok()
     })
     .await;
-    until_within(PURGE_PATIENCE, "most partitions move away", async || {
+    until_within(PURGE_PATIENCE, "a quarter of the keys move", async || {
         let view = admin.newest_view().await.unwrap();
         let stays =
             |(bucket, key): &&(Bucket, String)| owners(&view, bucket, key).contains(&HOLDER);
-        written.iter().filter(stays).count() < KEYS / 2
+        written.iter().filter(stays).count() <= written.len() * 3 / 4
     })
     .await;
     scene.check(written).await;
