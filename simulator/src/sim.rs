@@ -57,6 +57,7 @@
 //! | `convergence` | after quiet and a read of everything, owners hold the same bytes |
 //! | `probe` | a request that must be refused is refused, for the right reason |
 //! | `linearizable` | one order explains all that was answered of a strong key |
+//! | `increment` | an increment is applied at most once, and returns the resulting count |
 //! | `promise` | what a keeper has told of its votes holds, whatever it lost since |
 //! | `agreement` | there is one decided epoch of each number |
 //! | `marks` | who lost something stays refused, and nobody else is |

@@ -178,8 +178,8 @@ impl Bucket {
         }
     }
 
-    /// Whether the client's time is confirmed, after a short wait if need be. Otherwise each request
-    /// has to decide by its own level.
+    /// Whether the client's time is confirmed, after a short wait if need be. Otherwise each
+    /// request has to decide by its own level.
     async fn knows_time(&self, timeout: Option<Duration>) -> bool {
         let shared = self.client.shared();
         if shared.time.is_open(&mut shared.core(), shared.clock.now()) {

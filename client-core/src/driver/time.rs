@@ -1,5 +1,5 @@
-//! Holds calls back while the client's time is in doubt. They share one check, and pass in the order
-//! in which they came, which is the order of their timestamps.
+//! Holds calls back while the client's time is in doubt. They share one check, and pass in the
+//! order in which they came, which is the order of their timestamps.
 
 use super::run::run;
 use super::shared::Shared;

@@ -326,7 +326,7 @@ impl MintOperation {
         effects.push(Effect::Send(send));
     }
 
-    /// Dates the put after a node's `closed` mark, which is in the future, and asks that node again.
+    /// Dates the put after a node's future `closed` mark, and asks that node again.
     /// The date is part of the op id, so the put fails instead if it may already be stored.
     fn restamp(&mut self, node: NodeId, closed: Stamp, effects: &mut Effects<MintDone>) {
         let mut op = self.write.op;

@@ -111,6 +111,14 @@ named! {
         SafeTime = "safe_time",
         /// The range was closed while the clocks were ahead, at a time that is still to come.
         ClosedInFuture = "closed_in_future",
+        /// A member that may hold hints or undrained records does not answer.
+        MemberUnreachable = "member_unreachable",
+        /// A member's version cannot report its hints and undrained records.
+        Outdated = "outdated",
+        /// A former replica has not drained its records.
+        Draining = "draining",
+        /// A member has older hints to deliver.
+        Hints = "hints",
     }
     else Other
 }

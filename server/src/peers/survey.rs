@@ -167,6 +167,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
         (Problem::Recovering, repair.recovering_ranges > 0),
         (Problem::RepairLag, is_lagging),
         (Problem::MoveBlocked, !report.damaged.is_empty()),
+        (Problem::QuarantinedHints, health.quarantined_hints > 0),
     ];
     let found = checks.into_iter().filter(|(_, is_found)| *is_found);
     summary.problems = NodeGroup::all(found.map(|(problem, _)| (state.node, problem)));

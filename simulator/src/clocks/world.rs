@@ -13,8 +13,7 @@ pub(super) type Step = Result<(), Violation>;
 
 /// The time between operations, and the tolerance for an expiry, in milliseconds.
 const GAP_MS: u64 = 50;
-/// A client's clock follows timestamps that are up to this far ahead, and a write may lose to one
-/// that is up to twice as far ahead. Both happen as true time reaches a future timestamp.
+/// A client's clock follows timestamps that are up to this many milliseconds ahead.
 const FOLLOWS_MS: u64 = 500;
 
 pub(super) struct World {

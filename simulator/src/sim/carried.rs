@@ -33,11 +33,6 @@ impl Carried {
         let gone = |of: usize| server.is_none_or(|server| server == of);
         self.owed.retain(|(of, ..)| !gone(*of));
     }
-
-    /// The same of one key.
-    pub(crate) fn forgive_key(&mut self, server: usize, key: KeyId) {
-        self.owed.retain(|(of, id, _)| (*of, *id) != (server, key));
-    }
 }
 
 impl World {

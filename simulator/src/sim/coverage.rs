@@ -475,10 +475,7 @@ const REQUIRED_OF_REPAIR: &[(&str, &[&str])] = &[
             "metadata_recovered",
         ],
     ),
-    (
-        "upkeep",
-        &["repaired", "set_aside", "quarantined", "restored"],
-    ),
+    ("upkeep", &["repaired", "set_aside", "restored"]),
     (
         "strong",
         &[

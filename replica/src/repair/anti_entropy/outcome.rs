@@ -1,5 +1,6 @@
 //! The marks that follow from a pass: the end of a range's recovery, or the next step of its proof.
 
+use super::holders::Holders;
 use super::lag::Peers;
 use super::pass::{Compared, Pass};
 use super::{Findings, Local, STALL_MS, Timing};
@@ -25,6 +26,7 @@ const SPACING_MS_MAX: u64 = 3_600_000;
 const SAFE_LAG_MS: u64 = 60_000;
 
 pub(super) struct Policy<'a> {
+    pub(super) holders: &'a Holders,
     pub(super) timing: Timing,
     pub(super) peers: &'a Peers,
 }
@@ -108,7 +110,14 @@ impl Policy<'_> {
         };
         let reports: Vec<_> = compared.peers.iter().map(|(_, report)| *report).collect();
         let marks = local.replica.advance(own, &reports, closing);
-        within_safe_time(own, marks, &reports, local.moment.safe_ms)
+        let marks = within_safe_time(own, marks, &reports, local.moment.safe_ms);
+        // No holder can vouch for the future, and the mark is already in force on another replica.
+        if is_in_future(local.moment, marks.closed) {
+            return marks;
+        }
+        let wanted = (marks.closed, grace_ms);
+        let closed = self.holders.limit(local, compared, wanted, findings);
+        Marks { closed, ..marks }
     }
 
     /// A peer that has long had no fingerprint for a range, so that no round can end.
@@ -179,6 +188,11 @@ fn within_safe_time(own: Marks, mut marks: Marks, reports: &[Report], safe_ms: u
     marks
 }
 
+/// Whether a mark is ahead of a time that peers have confirmed.
+fn is_in_future(moment: Moment<'_>, mark: Stamp) -> bool {
+    moment.safe_ms > 0 && moment.clock_trusted && mark.millis() > moment.now_ms + SKEW_MS_MAX
+}
+
 /// The clock fault that holds up the purging of a range whose next record is `due`.
 fn delay_by_time(
     moment: Moment<'_>,
@@ -189,8 +203,7 @@ fn delay_by_time(
     let Moment {
         now_ms, safe_ms, ..
     } = moment;
-    // Without a safe time, peers have not confirmed the clock either.
-    if safe_ms > 0 && own.closed.millis() > now_ms + SKEW_MS_MAX {
+    if is_in_future(moment, own.closed) {
         return Some(Cause::ClosedInFuture);
     }
     let is_due = due.is_some_and(|due| own.floor < due && due.millis() + grace_ms <= now_ms);

@@ -2,7 +2,6 @@
 
 use crate::background::rebalance::compare;
 use crate::background::{in_store, note};
-use crate::clock;
 use crate::http::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
@@ -27,11 +26,7 @@ pub(crate) async fn run(state: &Arc<State>) {
         tokio::time::sleep(pause).await;
         pause = every * PAUSES;
         let looked = in_store(state, move |state| {
-            let safe_ms = if state.peers.clock_holds() {
-                clock::now_ms()
-            } else {
-                0
-            };
+            let safe_ms = state.pipeline.clock().safe_ms();
             let round = review.round(&Plain(state.pipeline.engine()), &state.view(), safe_ms);
             (review, round)
         });

@@ -27,7 +27,7 @@ impl Cluster {
         self.send(id, Operation::Touch(touch))
     }
 
-    fn delays(&self, id: u64) -> Vec<(PurgeDelayCause, Option<u64>)> {
+    pub(super) fn delays(&self, id: u64) -> Vec<(PurgeDelayCause, Option<u64>)> {
         let delays = self.report(id).purge_delays.into_iter();
         delays
             .map(|delay| (delay.cause, delay.node.map(|node| node.0)))
@@ -193,10 +193,8 @@ fn siblings_drop_old_vector_entries_and_a_delete_of_an_old_value_reaches_all() {
     );
 
     assert_eq!(refusal(&cluster.merge(2, Source::Repair, &stale)), None);
-    assert_eq!(
-        refusal(&cluster.merge(2, Source::Handoff, &stale)),
-        Some(RefusalKind::Closed)
-    );
+    // A replica minted the value, so it was provably deleted, and its hint is not quarantined.
+    assert_eq!(refusal(&cluster.merge(2, Source::Handoff, &stale)), None);
     assert_eq!(cluster.siblings(2).iter().len(), 0);
 }
 
