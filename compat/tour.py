@@ -118,9 +118,6 @@ class Tour:
                     self.names["routes"] |= set(probe(cluster, path))
                 if not self.server.is_at_least("0.2.0"):
                     wait_for("quarantine", lambda: self.hints("aside_listed"))
-            if self.client.is_current and self.server.is_current:
-                self.cli("cluster hints --apply")
-                self.cli("cluster trust-clocks --yes")
                 elif self.client.is_at_least("0.2.0"):
                     assert self.cli("cluster status")["features"]["holdouts"]
                 wait_for("metrics with labels", lambda: self.scrape(cluster))
@@ -273,6 +270,9 @@ class Tour:
             self.profile = cluster.profile
             cluster.start(*NODES)
             wait_for("quarantine", lambda: self.hints("aside_listed"))
+            if self.client.is_current and self.server.is_current:
+                self.cli("cluster hints --apply")
+                self.cli("cluster trust-clocks --yes")
 
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)

@@ -140,8 +140,6 @@ impl ClientTime {
             (&[only], _) if self.is_single_node => Some(only),
             (&[only], Confidence::OneNode) => agree(only, 0).then_some(only),
             (&[only], _) => (only.unsigned_abs() <= CLOSE_MS).then_some(0),
-            // No two clocks agree, and the middle one is the best guess.
-            (&[_, _, _, ..], Confidence::OneNode) => median,
             _ => median.filter(|median| {
                 let clocks = offsets.iter().chain(&[0]);
                 clocks.filter(|ms| agree(**ms, *median)).count() >= 2

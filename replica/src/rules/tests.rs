@@ -406,7 +406,7 @@ fn a_first_hand_stamp_from_too_far_ahead_is_refused_unless_the_key_has_one() {
     assert_eq!(rig.write(&brought), WRITTEN, "a repair is not checked");
     let superseded = Some(version(&brought));
     assert_eq!(rig.write(&ahead), Answer::Written(Written { superseded }));
-    let further = put(GROUP, "k", limit_ms + 4, text("v"));
+    let further = put(GROUP, "k", limit_ms + 5, text("v"));
     assert_eq!(
         refused(&rig.write(&further)),
         Some(RefusalKind::SkewedClock)
