@@ -29,7 +29,7 @@ fn what_is_copied_from_an_owner_without_the_fence_is_noticed() {
 
 #[test]
 fn a_move_that_is_closed_before_every_owner_is_done_is_noticed() {
-    noticed(165, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    noticed(190, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn an_arc_that_is_not_empty_when_it_is_gained_is_noticed() {
 
 #[test]
 fn an_arc_that_is_emptied_before_it_was_handed_over_is_noticed() {
-    noticed(3_086, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
+    noticed(3_187, Fault::Lists(ListsFault::EmptiedEarly), &["carried"]);
 }
 
 #[test]
@@ -131,5 +131,5 @@ fn promises_that_are_not_copied_are_noticed() {
 
 #[test]
 fn an_arc_that_is_dropped_without_another_look_is_noticed() {
-    noticed(363, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    noticed(603, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }

@@ -16,12 +16,12 @@ fn a_server_that_comes_back_empty_under_its_old_id_is_noticed() {
 
 #[test]
 fn an_old_copy_of_a_disk_that_is_taken_for_the_newest_is_noticed() {
-    noticed_among_members(1_917, Fault::Lists(ListsFault::OldReturns), LOST);
+    noticed_among_members(2_704, Fault::Lists(ListsFault::OldReturns), LOST);
 }
 
 #[test]
 fn a_move_to_a_newcomer_that_is_closed_early_is_noticed() {
-    noticed_among_members(319, Fault::Lists(ListsFault::ClosedEarly), LOST);
+    noticed_among_members(323, Fault::Lists(ListsFault::ClosedEarly), LOST);
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn a_member_that_is_gone_before_it_has_handed_over_is_noticed() {
 
 #[test]
 fn what_a_leaving_member_drops_without_another_look_is_noticed() {
-    noticed_among_members(67, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
+    noticed_among_members(118, Fault::Lists(ListsFault::DroppedEarly), &["carried"]);
 }
 
 #[test]

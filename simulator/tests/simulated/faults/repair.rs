@@ -21,13 +21,17 @@ fn noticed_in(script: fn(&mut Stage) -> Step, fault: Fault, oracle: &str) {
 
 #[test]
 fn a_write_below_the_closed_mark_that_is_stored_is_noticed() {
-    noticed_with_repair(26, Fault::Replica(Replica::ClosedIgnored), &["resurrected"]);
+    noticed_with_repair(
+        155,
+        Fault::Replica(Replica::ClosedIgnored),
+        &["resurrected"],
+    );
 }
 
 #[test]
 fn a_late_hint_that_is_stored_is_noticed() {
     noticed_with_repair(
-        17,
+        26,
         Fault::Replica(Replica::LateHintsTaken),
         &["resurrected"],
     );

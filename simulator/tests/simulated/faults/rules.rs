@@ -67,7 +67,7 @@ fn a_server_that_fills_its_disk_is_noticed() {
 #[test]
 fn records_that_are_not_kept_for_others_are_noticed() {
     let oracles = ["handed-over"];
-    noticed(2_968, Fault::Replica(Replica::HintsForgotten), &oracles);
+    noticed(2_980, Fault::Replica(Replica::HintsForgotten), &oracles);
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn hints_that_are_counted_like_owners_are_noticed() {
 
 #[test]
 fn a_value_shown_with_the_head_of_another_is_noticed() {
-    noticed(170, Fault::Client(Client::DigestTrusted), &["phantom"]);
+    noticed(199, Fault::Client(Client::DigestTrusted), &["phantom"]);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn an_overwritten_value_that_is_minted_when_it_comes_late_is_noticed() {
 #[test]
 fn a_base_that_is_ignored_in_a_merge_is_noticed() {
     let oracles = ["resurrected", "convergence"];
-    noticed(608, Fault::Replica(Replica::BaseIgnored), &oracles);
+    noticed(830, Fault::Replica(Replica::BaseIgnored), &oracles);
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_quorum_out_of_two_epochs_is_noticed() {
 #[test]
 fn reads_of_the_lists_as_they_are_alone_are_noticed() {
     let oracles = ["monotonic", "resurrected", "dropped"];
-    noticed(9_551, Fault::Client(Client::CurrentListsRead), &oracles);
+    noticed(9_708, Fault::Client(Client::CurrentListsRead), &oracles);
 }
 
 #[test]
@@ -209,12 +209,12 @@ fn an_owner_to_be_that_answers_alone_is_noticed() {
 #[test]
 fn writes_to_the_lists_as_they_are_alone_are_noticed() {
     let oracles = ["monotonic", "resurrected", "lost", "linearizable"];
-    noticed(2_901, Fault::Client(Client::CurrentListsWritten), &oracles);
+    noticed(3_643, Fault::Client(Client::CurrentListsWritten), &oracles);
 }
 
 #[test]
 fn a_write_that_is_wrongly_said_not_to_be_applied_is_noticed() {
-    noticed(11, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
+    noticed(25, Fault::Client(Client::OutcomeGuessed), &["not-applied"]);
 }
 
 #[test]
@@ -271,17 +271,17 @@ fn a_condition_that_is_judged_before_the_operation_is_looked_for_is_noticed() {
 
 #[test]
 fn an_expired_value_that_is_absent_before_its_tombstone_is_noticed() {
-    noticed(11, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
+    noticed(21, Fault::Client(Client::ExpiryUnsettled), &["expired"]);
 }
 
 #[test]
 fn a_read_that_does_not_settle_what_it_shows_is_noticed() {
-    noticed(11, Fault::Client(Client::ReadUnsettled), STRONG);
+    noticed(46, Fault::Client(Client::ReadUnsettled), STRONG);
 }
 
 #[test]
 fn a_round_of_one_acceptance_is_noticed() {
-    noticed(3, Fault::Client(Client::OneAccepts), STRONG);
+    noticed(4, Fault::Client(Client::OneAccepts), STRONG);
 }
 
 #[test]
@@ -295,10 +295,10 @@ const STRONG: &[&str] = &["linearizable", "monotonic", "not-applied", "twin"];
 #[test]
 fn gets_that_go_together_and_take_the_word_of_the_first_owner_are_noticed() {
     let oracles = ["lost", "monotonic", "resurrected"];
-    noticed_among_batches(8, Fault::Client(Client::HeadsNotCompared), &oracles);
+    noticed_among_batches(27, Fault::Client(Client::HeadsNotCompared), &oracles);
 }
 
 #[test]
 fn a_bundle_whose_writes_all_get_the_first_reply_is_noticed() {
-    noticed_among_batches(80, Fault::Client(Client::BundleReplyShared), &["quorum"]);
+    noticed_among_batches(91, Fault::Client(Client::BundleReplyShared), &["quorum"]);
 }
