@@ -154,7 +154,7 @@ fn reads_that_do_not_repair_are_noticed() {
 #[test]
 fn repairs_of_too_few_owners_are_noticed() {
     noticed(
-        2_225,
+        4_081,
         Fault::Client(Client::RepairOfWrites),
         &["monotonic", "resurrected"],
     );
