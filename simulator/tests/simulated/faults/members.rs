@@ -36,5 +36,5 @@ fn what_a_leaving_member_drops_without_another_look_is_noticed() {
 
 #[test]
 fn a_fence_that_a_crash_takes_away_is_noticed() {
-    noticed_among_members(571, Fault::Lists(ListsFault::FenceForgotten), LOST);
+    noticed_among_members(4_243, Fault::Lists(ListsFault::FenceForgotten), LOST);
 }
