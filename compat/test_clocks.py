@@ -151,8 +151,10 @@ def test_new_clients_ignore_one_skewed_node(
 
 @pytest.mark.parametrize("offset_s", [-MINUTE, DAY], ids=["behind", "ahead"])
 def test_released_clients_lose_no_write_to_one_skewed_node(
-    cluster: ClockCluster, released: Build, offset_s: int
+    cluster: ClockCluster, released: Build, offset_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Even when all clocks are right, these clients misjudge the time by up to half a round trip.
+    monkeypatch.setenv("WRITE_GAP_S", "0.1")
     cluster.skew(3, offset_s)
     assert faults(released, "new-clients", cluster) == {}
 
