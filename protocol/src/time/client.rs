@@ -89,7 +89,7 @@ impl ClientTime {
         self.sampled_ms = now.mono_ms;
         let ahead_ms = sample.ahead_of(now.wall_ms);
         if self.is_single_node || ahead_ms.unsigned_abs() <= CLOSE_MS {
-            self.confirm(ahead_ms);
+            self.confirm(if self.is_single_node { ahead_ms } else { 0 });
         }
     }
 

@@ -96,6 +96,7 @@ fn the_time_of_the_first_view_is_followed_only_in_a_cluster_of_one_node() {
         (1, DAY, (DAY, Confidence::Confirmed)),
         (3, DAY, (0, Confidence::Unchecked)),
         (3, 0, (0, Confidence::Confirmed)),
+        (3, -5, (0, Confidence::Confirmed)),
     ] {
         let (mut time, now) = (ClientTime::default(), at(0, 0));
         time.handle_members(members, |_| true);
