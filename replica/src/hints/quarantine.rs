@@ -39,7 +39,7 @@ pub struct QuarantineReview {
 
 impl QuarantineReview {
     /// The next records to compare with what all of their owners have, this server among them if
-    /// it is one. After the last record it begins anew. A value counts as expired only if it had
+    /// it is one. After the last record it starts over. A value counts as expired only if it had
     /// expired by `safe_ms`.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! One node holds the only copy of some writes, and is away for longer than the grace period.
+//! One node holds the only copy of some writes, and is cut off for longer than the grace period.
 //!
 //! The other nodes are never restarted. They purge a `strong` bucket meanwhile, which shows that
 //! nothing but the absent node delays purging.
