@@ -2,6 +2,7 @@
 
 use super::draft::Draft;
 use super::late::{self, Lateness};
+use super::pending::refuse_overdue_at_replica;
 use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, refusal};
 use crate::repair::corruption::Copy;
 use crate::storage::StoreError;
@@ -92,7 +93,10 @@ impl Replica {
                     return Answer::Refused(refusal);
                 }
                 match self.lateness(moment, standing, (write.source, &write.record.head), held) {
-                    Lateness::InTime => self.merge(key, write, current.as_ref(), draft),
+                    Lateness::InTime => match refuse_overdue(moment, write, held) {
+                        Some(refusal) => return Answer::Refused(refusal),
+                        None => self.merge(key, write, current.as_ref(), draft),
+                    },
                     Lateness::Covered => false,
                     Lateness::Late => {
                         return Answer::Refused(late::refuse(moment, standing, write.source));
@@ -111,6 +115,9 @@ impl Replica {
                         let renewal = (Source::FirstHand, &stored.head);
                         if self.lateness(moment, standing, renewal, held) == Lateness::Late {
                             return Answer::Refused(late::refuse(moment, standing, renewal.0));
+                        }
+                        if let Some(no) = refuse_overdue_at_replica(moment, touch.bucket, stamp) {
+                            return Answer::Refused(no);
                         }
                         draft.put_head(key, stored);
                         true
@@ -212,6 +219,14 @@ impl Replica {
         );
         Some(Refusal::new(RefusalKind::SkewedClock, why))
     }
+}
+
+/// Refuses a client's write that is new to this replica and almost a grace period old.
+fn refuse_overdue(moment: Moment<'_>, write: &Write, held: Option<&Head>) -> Option<Refusal> {
+    let head = &write.record.head;
+    let is_new = || held.is_none_or(|held| head.freshness(held).is_gt());
+    let first_hand = (write.source == Source::FirstHand).then(|| head.newest())?;
+    refuse_overdue_at_replica(moment, write.bucket, first_hand).filter(|_| is_new())
 }
 
 /// What a touch does to a record.

@@ -14,6 +14,7 @@ use annulet_protocol::clock::Stamp;
 use annulet_protocol::features;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::limits::GRACE_MS_MIN;
 use annulet_protocol::message::{Refusal, RefusalKind, Source};
 use annulet_protocol::record::Record;
 use annulet_protocol::repair::{Pending, RANGES_MAX, RangeId, Ranges};
@@ -150,13 +151,26 @@ pub(super) fn refuse_overdue(moment: Moment<'_>, mutation: &Mutation) -> Option<
         Mutation::Mint(mint) => (mint.bucket, mint.write.op.first_sent_ms),
         _ => return None,
     };
+    refuse_age(moment, bucket, moment.now_ms.saturating_sub(written_ms))
+}
+
+/// The same for a replica, which may lose the range before the others have pulled the write. It
+/// judges by safe time, as closing does, so that a jump of the clocks refuses nothing.
+pub(super) fn refuse_overdue_at_replica(moment: Moment<'_>, bucket: u32, written: Stamp) -> Option<Refusal> {
+    let now_ms = moment.safe_ms.min(moment.now_ms);
+    refuse_age(moment, bucket, now_ms.saturating_sub(written.millis()))
+}
+
+fn refuse_age(moment: Moment<'_>, bucket: u32, age_ms: u64) -> Option<Refusal> {
+    if age_ms < GRACE_MS_MIN - GRACE_MS_MIN / 8 {
+        return None;
+    }
     let grace_ms = moment.view.grace_ms(bucket);
-    let age_ms = moment.now_ms.saturating_sub(written_ms);
     let purges = moment.view.feature_level() >= features::PURGE;
     (purges && age_ms >= grace_ms - grace_ms / 8).then(|| {
         let why = format!(
-            "the write is {age_ms} ms old, too old for a hint under a grace period of {grace_ms} \
-             ms; check the client's clock, or raise the bucket's grace period"
+            "the write is {age_ms} ms old, too old for a grace period of {grace_ms} ms; \
+             check the client's clock, or raise the bucket's grace period"
         );
         Refusal::new(RefusalKind::SkewedClock, why)
     })

@@ -303,6 +303,10 @@ impl Replica {
         {
             return Err(late::refuse(moment, standing, Source::FirstHand));
         }
+        let overdue = super::pending::refuse_overdue_at_replica(moment, mint.bucket, first_sent);
+        if let Some(refusal) = overdue.filter(|_| !record.has_done(&mint.write.op)) {
+            return Err(refusal);
+        }
         let actor = Actor {
             node: self.node,
             incarnation: self.incarnation,

@@ -212,7 +212,7 @@ impl World {
     }
 
     /// Notes a client's write that is older than the simulated grace period on arrival. The rules
-    /// see only the bucket's real grace period, so they do not refuse it as a hint.
+    /// see only the bucket's real grace period, so they do not refuse it.
     pub(crate) fn note_overdue(&mut self, mutation: &Mutation) {
         let (version, renewed) = match mutation {
             Mutation::Hint(hint) if hint.source == Source::FirstHand => {

@@ -153,6 +153,19 @@ fn a_write_that_may_be_closed_already_is_not_acknowledged_as_a_hint() {
 }
 
 #[test]
+fn a_replica_acknowledges_a_write_that_may_be_closed_elsewhere_only_if_it_has_it() {
+    let mut cluster = Cluster::new();
+    let write = Operation::Write(cluster.put(&[1], KEY, Some("v"), None));
+    let mint = Operation::Mint(cluster.mint_of(&Siblings::default(), "v"));
+    assert_eq!(refusal(&cluster.send(1, mint.clone())), None);
+    cluster.now_ms += GRACE_MS;
+    for operation in [write, mint] {
+        let refusals = [1, 2].map(|id| refusal(&cluster.send(id, operation.clone())));
+        assert_eq!(refusals, [None, Some(RefusalKind::SkewedClock)]);
+    }
+}
+
+#[test]
 fn a_member_that_is_down_delays_no_strong_bucket_and_nothing_once_it_is_given_up() {
     let mut cluster = Cluster::with_tombstone();
     cluster.accept(&REPLICAS, None, None);
