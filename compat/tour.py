@@ -273,6 +273,7 @@ class Tour:
             if self.client.is_current and self.server.is_current:
                 self.cli("cluster hints --apply")
                 self.cli("cluster trust-clocks --yes")
+                self.cli("top --duration 1ms")
 
     def outage(self, cluster: Cluster) -> None:
         cluster.kill(4)

@@ -22,6 +22,7 @@ use crate::commands::node::NodeCommand;
 use crate::commands::restore::RestoreArgs;
 use crate::commands::scan::ScanArgs;
 use crate::commands::serve::ServeArgs;
+use crate::commands::top::TopArgs;
 use crate::commands::ui::UiArgs;
 use clap::{Parser, Subcommand};
 
@@ -92,6 +93,8 @@ pub(crate) enum Command {
     /// List, create, change and delete buckets
     #[command(subcommand)]
     Bucket(BucketCommand),
+    /// Show the hottest and the largest keys (role admin)
+    Top(TopArgs),
     /// Measure throughput and latency
     Bench(BenchArgs),
     /// Run a workload on a strong bucket and check that its history is linearizable

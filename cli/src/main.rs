@@ -107,7 +107,7 @@ fn run_server(
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     use commands::{backup, bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{export, gateway, import, many, node, restore, scan, ui};
+    use commands::{export, gateway, import, many, node, restore, scan, top, ui};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
         Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {
@@ -135,6 +135,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Cluster(command) => cluster::run(command, &common).await,
         Command::Node(command) => node::run(command, &common).await,
         Command::Bucket(command) => bucket::run(command, &common).await,
+        Command::Top(args) => top::run(args, &common).await,
         Command::Bench(args) => bench::run(args, &common).await,
         Command::Check(args) => check::run(args, &common).await.map_err(Failure::cut_off),
     }

@@ -6,6 +6,7 @@
 //! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
 //! | Inspect a large cluster | [`summary`] | [`ClusterSummary`] |
 //! | Read a node's metrics | [`node_metrics`] | |
+//! | Find hot and large keys | [`top_keys`] | [`TopKeys`], [`KeyUsage`] |
 //! | Change or decommission a node | [`set_member`], [`remove_member`] | [`MemberChanges`] |
 //! | Remove dead nodes automatically | [`set_auto_remove`], [`set_maintenance`] | [`AutoRemove`] |
 //! | Preview a rebalance | [`plan`] | [`RingChange`], [`RebalancePlan`] |
@@ -47,6 +48,7 @@
 //! [`repair_status`]: crate::Client::repair_status
 //! [`start_repair`]: crate::Client::start_repair
 //! [`compact`]: crate::Client::compact
+//! [`top_keys`]: crate::Client::top_keys
 //! [`trust_clocks`]: crate::Client::trust_clocks
 //! [`recover`]: crate::Client::recover
 
@@ -65,6 +67,7 @@ mod recover;
 mod repair;
 mod revoke;
 mod summary;
+mod top;
 
 pub use crate::client::{MemberHints, MemberStatus};
 #[doc(inline)]
@@ -95,6 +98,8 @@ pub use annulet_protocol::status::{
 };
 #[doc(inline)]
 pub use annulet_protocol::survey::{ClusterSummary, NodeGroup, Problem, Silence, ZoneSummary};
+#[doc(inline)]
+pub use annulet_protocol::top::{KeyUsage, TopKeys};
 #[doc(inline)]
 pub use annulet_protocol::view::{Member, MemberState, View};
 #[doc(inline)]

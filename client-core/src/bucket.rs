@@ -87,6 +87,8 @@ pub struct Bucket {
     name: Arc<str>,
     /// What the session has seen that it is used in.
     session: Option<Arc<State>>,
+    /// This handle makes the reads and writes of one update.
+    is_update: bool,
 }
 
 impl Bucket {
@@ -95,6 +97,7 @@ impl Bucket {
             client,
             name: name.into(),
             session: None,
+            is_update: false,
         }
     }
 

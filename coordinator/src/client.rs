@@ -8,6 +8,7 @@ use super::policy::replicas::Peers;
 use super::policy::retry::{RetryBudget, mix};
 use super::policy::throttle::WHOLE;
 use super::strong::proposer::Proposer;
+use super::strong::queue::HotKeys;
 use super::{Attempt, ByNode, Outgoing};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::{Bucket, Mode};
@@ -316,6 +317,8 @@ pub struct Core {
     pub batch_backoff: BatchBackoff,
     /// Ballots of rounds in strong buckets.
     pub proposer: Proposer,
+    /// The strong keys on which it takes turns with other clients.
+    pub hot_keys: HotKeys,
     /// How often some things were done.
     pub counts: Counts,
     /// One read at level `one` in this many looks at the other owners afterwards; 0: none does.
@@ -367,6 +370,7 @@ impl Core {
             hedging: Hedging::default(),
             batch_backoff: BatchBackoff::default(),
             proposer: Proposer::new(incarnation),
+            hot_keys: HotKeys::default(),
             counts: Counts::default(),
             check_one_in: CHECK_ONE_IN,
             tries_others: true,
@@ -597,7 +601,7 @@ impl Core {
         if self.peers.is_strained(now_ms) {
             let side = match class {
                 Class::Read => Side::Read,
-                Class::Write | Class::Large => Side::Write,
+                Class::Write | Class::Large | Class::Queue => Side::Write,
             };
             let owners = start.owners();
             // The operation itself reports a level that cannot be met.

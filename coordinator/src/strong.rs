@@ -22,11 +22,13 @@
 //! | fetch | a value over 4 KiB, from a replica that accepted it |
 //! | accept | accepts at all replicas; continues after the result |
 //! | delegate | the whole read at one replica, in place of a read-only client's round |
+//! | queue | a turn on a hot key, from one replica |
 //! | pause | none: the round was preempted, and backs off so that the other round can finish |
 
 mod accept;
 mod backoff;
 mod delegate;
+mod events;
 mod fetch;
 mod hot_key;
 pub mod increment;
@@ -34,6 +36,7 @@ pub mod lease;
 mod outcome;
 mod prepare;
 pub mod proposer;
+pub mod queue;
 mod read;
 pub mod round;
 #[cfg(test)]
@@ -45,9 +48,7 @@ pub use outcome::{Resolved, StrongDone};
 
 use super::attempts::{OwnerState, Owners};
 use super::client::{Core, Now, OpContext};
-use super::lww::write::may_have_arrived;
-use super::policy::admission::Class;
-use super::{Attempt, Coordinator, Effect, Effects, Response};
+use super::{Attempt, Effect, Effects};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::op_id;
 use annulet_protocol::ballot::Ballot;
@@ -58,14 +59,12 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation};
 use annulet_protocol::register::message::{Prepare, Promise, ReadRegister};
 use annulet_protocol::register::{Change, Turn};
-use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
 use increment::{COUNTER_BYTES_MAX, Combined, Increment};
-use prepare::PROMPT_MS;
 use proposer::Slot;
+use queue::Place;
 use round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
-use std::sync::Arc;
 use votes::Votes;
 
 /// How long an owner is waited for once another round came first.
@@ -109,6 +108,7 @@ enum Phase {
     Fetch,
     Accept,
     Delegate,
+    Queue,
     Pause { until_ms: u64 },
     Over,
 }
@@ -124,6 +124,9 @@ pub struct StrongOperation {
     /// Set for an increment, whose `change` is computed again in each round.
     combined: Option<Combined>,
     waiting: hot_key::Waiting,
+    place: Place,
+    /// See [`StrongOperation::in_update`].
+    is_update: bool,
     /// See [`StrongOperation::fenced`].
     is_fenced: bool,
     /// When another client's round last got in the way, by the monotonic clock.
@@ -209,6 +212,8 @@ impl StrongOperation {
             change,
             combined: None,
             waiting: hot_key::Waiting::default(),
+            place: Place::Outside,
+            is_update: false,
             is_fenced: false,
             contended_ms: None,
             phase: Phase::Pause { until_ms: 0 },
@@ -285,6 +290,9 @@ impl StrongOperation {
     /// Begins anew: a read by a look, a write by a round. A write that may have been accepted looks
     /// first whether it was: that needs no turn, and too many others may come before its turn does.
     fn begin(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        if self.is_update && self.is_read() && self.join_queue(core, now, effects) {
+            return;
+        }
         let is_open = std::mem::take(&mut self.is_open);
         match self.is_read() || self.has_waited() || self.exposed && !is_open {
             true => self.begin_look(now, effects),
@@ -302,6 +310,9 @@ impl StrongOperation {
         self.began_ms = now.mono_ms;
         if self.is_read() && core.is_read_only(self.start.bucket().number) {
             return self.begin_delegation(now, effects);
+        }
+        if self.join_queue(core, now, effects) {
+            return;
         }
         let epoch = self.start.lists_epoch();
         let first = self.tried.is_none() && self.lost_rounds == 0 && !self.is_read();
@@ -388,7 +399,7 @@ impl StrongOperation {
                 key,
                 head_only: !self.wants_value(),
             })),
-            Phase::Pause { .. } | Phase::Over => None,
+            Phase::Queue | Phase::Pause { .. } | Phase::Over => None,
         }
     }
 
@@ -441,7 +452,7 @@ impl StrongOperation {
         let possible = match self.phase {
             Phase::Look | Phase::Prepare | Phase::Accept => self.quorum.is_possible(lost),
             Phase::Fetch => self.owners.iter().any(|o| o.state != OwnerState::Lost),
-            Phase::Delegate | Phase::Pause { .. } | Phase::Over => true,
+            Phase::Delegate | Phase::Queue | Phase::Pause { .. } | Phase::Over => true,
         };
         if possible {
             return;
@@ -453,7 +464,7 @@ impl StrongOperation {
         }
         // Who does not send the value may not be needed by the next round.
         if hurries || self.phase == Phase::Fetch {
-            return self.give_way(core, now);
+            return self.give_way(core, now, effects);
         }
         // An owner that still may answer may yet turn `unknown` into `not_applied`.
         if !self.owners.any_in_flight() {
@@ -486,6 +497,7 @@ impl StrongOperation {
     fn fail(&mut self, error: Error, effects: &mut Effects<StrongDone>) {
         self.leave();
         self.cancel_looks(effects);
+        self.stop_waiting(effects);
         let error = self.failed(error);
         self.complete(Err(error), effects);
         self.phase = Phase::Over;
@@ -505,7 +517,7 @@ impl StrongOperation {
             Phase::Fetch => self.fetch_further(core, now, effects),
             Phase::Accept => self.give_up_if_stuck(core, now, effects),
             Phase::Delegate => self.delegate_further(now, effects),
-            Phase::Pause { .. } | Phase::Over => {}
+            Phase::Queue | Phase::Pause { .. } | Phase::Over => {}
         }
     }
 
@@ -560,174 +572,3 @@ pub(super) fn quorum(start: &OpContext) -> Result<Quorum> {
 }
 
 const TOO_FEW: &str = "too few replicas took part in the Paxos round";
-
-impl Coordinator for StrongOperation {
-    type Done = StrongDone;
-
-    fn start(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
-        let mut effects = Effects::new();
-        let class = match &self.change {
-            Change::Set { value, .. } => Class::of_value(value.len()),
-            Change::Decline => Class::of_value(COUNTER_BYTES_MAX as usize),
-            Change::Delete { .. } | Change::Remove | Change::Touch { .. } | Change::Resolve => {
-                Class::Write
-            }
-            Change::Identity => Class::Read,
-        };
-        let needs = (&self.quorum, self.order.iter().copied());
-        if let Err(error) = core.admit(now, &self.start, class, needs) {
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
-        self.begin(core, now, &mut effects);
-        effects
-    }
-
-    fn handle_response(
-        &mut self,
-        core: &mut Core,
-        now: Now,
-        (node, attempt): (NodeId, Attempt),
-        epoch: Option<u64>,
-        response: Response,
-    ) -> Effects<StrongDone> {
-        let mut effects = Effects::new();
-        if !self.owners.expects(node, attempt) {
-            return effects;
-        }
-        match response {
-            Ok(Answer::Refused(refusal)) => {
-                let refused = (&refusal, epoch.unwrap_or(0));
-                let newer = self.owners.refused(core, (now, &self.start), node, refused);
-                effects.extend(newer.map(Effect::NeedView));
-            }
-            Ok(answer) => self.take(core, now, node, answer, &mut effects),
-            Err(failure) => {
-                let arrived = may_have_arrived(&failure) && !core.forgets_proposals();
-                self.exposed |= self.carries() && arrived && !self.completed;
-                let at = (now, &self.start);
-                self.owners.unanswered(core, at, node, &failure);
-            }
-        }
-        self.advance(core, now, &mut effects);
-        effects
-    }
-
-    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
-        self.owners.arrives((now, &self.start), from, bytes);
-    }
-
-    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<StrongDone> {
-        let mut effects = Effects::new();
-        let epoch = self.start.view.ordinal();
-        if view.ordinal() <= epoch || self.phase == Phase::Over {
-            return effects;
-        }
-        if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
-            return effects;
-        }
-        self.leave();
-        self.cancel_looks(&mut effects);
-        if self.completed {
-            // The others learn of it by a later round.
-            self.phase = Phase::Over;
-            return effects;
-        }
-        if !self.start.move_to(view, core.home()) {
-            self.fail(self.start.bucket_deleted(), &mut effects);
-            return effects;
-        }
-        self.order = self.start.owners().all().collect();
-        match self.task.quorum(&self.start) {
-            Ok(quorum) => self.quorum = quorum,
-            Err(error) => {
-                self.fail(error, &mut effects);
-                return effects;
-            }
-        }
-        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
-        self.proposal = None;
-        self.begin(core, now, &mut effects);
-        effects
-    }
-
-    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
-        let mut effects = Effects::new();
-        if now.mono_ms >= self.start.deadline_ms {
-            let error = self.timeout(now.mono_ms);
-            self.fail(error, &mut effects);
-            return effects;
-        }
-        if let Phase::Pause { until_ms } = self.phase {
-            if until_ms <= now.mono_ms {
-                self.begin(core, now, &mut effects);
-            }
-            return effects;
-        }
-        if self.late_ms().is_some_and(|ms| ms <= now.mono_ms) {
-            let late = |since_ms| since_ms + PROMPT_MS <= now.mono_ms;
-            self.owners.set_aside(late);
-        }
-        self.owners.learn_patience(core, &self.start);
-        for node in self.owners.mark_slow(now.mono_ms, self.patience_ms()) {
-            core.note_failure(node);
-        }
-        for node in self.owners.due(now.mono_ms) {
-            match self.phase {
-                // Idle again: it is asked if it is still wanted.
-                Phase::Look | Phase::Fetch | Phase::Delegate => {
-                    self.owners.set(node, OwnerState::Idle);
-                }
-                _ => self.send(node, now, &mut effects),
-            }
-        }
-        self.advance(core, now, &mut effects);
-        effects
-    }
-
-    fn next_wake_ms(&self) -> Option<u64> {
-        if self.is_finished() {
-            return None;
-        }
-        let pause = match self.phase {
-            Phase::Pause { until_ms } => Some(until_ms),
-            _ => None,
-        };
-        let slow = self.owners.next_slow_ms(self.patience_ms());
-        let soonest = [pause, slow, self.late_ms(), self.owners.next_wake_ms()];
-        let soonest = soonest.into_iter().flatten().min();
-        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
-    }
-
-    fn is_finished(&self) -> bool {
-        let open = self.owners.any_in_flight() || self.owners.any_waiting();
-        self.phase == Phase::Over || self.completed && !open
-    }
-
-    fn is_idle(&self) -> bool {
-        !self.owners.any_in_flight()
-    }
-
-    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
-        self.phase != Phase::Over && self.owners.expects(node, attempt)
-    }
-
-    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        let looks = self.looks().collect();
-        self.completed = true;
-        self.phase = Phase::Over;
-        looks
-    }
-}
-
-impl StrongOperation {
-    fn patience_ms(&self) -> u64 {
-        match self.phase {
-            Phase::Look | Phase::Fetch => self.owners.patience_ms(),
-            // It is waited for to see whether it refuses as well.
-            Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS,
-            _ => STOPPED_MS,
-        }
-    }
-}

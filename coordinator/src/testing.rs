@@ -336,6 +336,8 @@ impl<C: Coordinator> Rig<C> {
             Operation::Repair(_) => "repair",
             Operation::Pull(_) => "pull",
             Operation::Settle(_) => "settle",
+            Operation::Queue(queue) if queue.release.is_some() => "release",
+            Operation::Queue(_) => "queue",
             Operation::Unknown => "unknown",
         };
         let since = self.sent[index..].iter();

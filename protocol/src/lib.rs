@@ -20,6 +20,7 @@
 //! - [`metadata`]: the records and messages of the metadata log; [`members`]: membership commands
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
 //! - [`delegate`]: writes that a replica makes for a read-only client
+//! - [`key_queue`]: turns on a hot strong key; [`top`]: a node's hottest and largest keys
 //! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
@@ -40,6 +41,7 @@ pub mod features;
 pub mod hash;
 pub mod hints;
 pub mod ids;
+pub mod key_queue;
 pub mod level;
 pub mod limits;
 pub mod members;
@@ -59,4 +61,5 @@ pub mod siblings;
 pub mod status;
 pub mod survey;
 pub mod time;
+pub mod top;
 pub mod view;

@@ -8,6 +8,7 @@ use crate::bounded;
 use crate::delegate::{Pull, Settle, Settled};
 use crate::features;
 use crate::ids::{ClusterId, EpochHash, Incarnation, NodeId};
+use crate::key_queue::{Queue, Queued};
 use crate::limits::{OPERATIONS_MAX, OWNERS_MAX};
 use crate::metadata::{EpochId, generation_of};
 use crate::names::{named, tagged};
@@ -102,6 +103,8 @@ tagged! {
         Pull(Pull) = "pull",
         /// A strong read for a read-only client.
         Settle(Settle) = "settle",
+        /// Wait for a turn on a hot strong key, or end one.
+        Queue(Queue) = "queue",
     }
 }
 
@@ -131,6 +134,7 @@ impl Operation {
             | Self::Spread(Spread { bucket, .. })
             | Self::ReadRegister(ReadRegister { bucket, .. })
             | Self::Pull(Pull { bucket, .. })
+            | Self::Queue(Queue { bucket, .. })
             | Self::Settle(Settle { bucket, .. })
             | Self::Prepare(Prepare { bucket, .. }) => Some(*bucket),
             Self::Accept(accept) => Some(accept.bucket),
@@ -313,6 +317,8 @@ tagged! {
         Repair(RepairAnswer) = "repair",
         /// The agreed state of a strong key.
         Settled(Box<Settled>) = "settled",
+        /// Whether a turn on a hot strong key has begun.
+        Queued(Queued) = "queued",
         /// Nothing was done.
         Refused(Refusal) = "refused",
     }

@@ -12,12 +12,14 @@
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
-//! - [`acceptor`]: the state of a Paxos acceptor
+//! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
+//! - [`top`]: a sample of the hottest and largest keys
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 pub mod acceptor;
 pub mod hints;
+pub mod key_queue;
 pub mod metadata;
 pub mod rebalance;
 pub mod repair;
@@ -25,3 +27,4 @@ pub mod rules;
 pub mod storage;
 #[cfg(test)]
 mod testing;
+pub mod top;

@@ -132,6 +132,7 @@ fn is_read(operation: &Operation) -> bool {
         | Operation::Prepare(_)
         | Operation::Accept(_)
         | Operation::Learn(_)
+        | Operation::Queue(_)
         | Operation::CopyArc(_)
         | Operation::Repair(_)
         | Operation::Unknown => false,

@@ -239,7 +239,7 @@ async fn note(state: &State, mutations: Vec<Mutation>) {
 
 /// Does something with the store on a thread that may wait for the disk. `None`: the runtime ends.
 /// A panic of the work continues in the caller.
-async fn in_store<T: Send + 'static>(
+pub(crate) async fn in_store<T: Send + 'static>(
     state: &Arc<State>,
     work: impl FnOnce(&State) -> T + Send + 'static,
 ) -> Option<T> {

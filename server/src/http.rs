@@ -16,6 +16,7 @@
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
 //! | `GET /v1/repair` | the same | repair lag, purge delays and bucket sizes |
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
+//! | `GET /v1/top?ms=N` | admin | the hottest and largest keys of a sample |
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
 //! | `POST /v1/peer/survey` | peer | the merged answers of a share of the nodes |
@@ -28,6 +29,7 @@
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
 //! - `survey`: how all nodes are; `quarantine`: quarantined hints
+//! - `key_queue`: turns on hot keys; `top`: samples of keys
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
 
@@ -35,6 +37,7 @@ pub(crate) mod accept;
 mod body;
 mod coalesce;
 mod handshake;
+pub(crate) mod key_queue;
 mod metadata;
 mod ops;
 mod quarantine;
@@ -47,6 +50,7 @@ pub(crate) mod starting;
 mod status;
 mod survey;
 mod tasks;
+pub(crate) mod top;
 mod unread;
 
 use crate::background::Background;
@@ -92,6 +96,8 @@ pub(crate) struct State {
     /// Addresses that it was given to join by.
     pub(crate) seeds: Vec<String>,
     pub(crate) upkeep: Background,
+    pub(crate) turns: key_queue::Turns,
+    pub(crate) sampler: top::Sampler,
     pub(crate) metrics: Arc<Metrics>,
     /// Memory of requests and replies.
     pub(crate) memory: Arc<Budget>,
@@ -161,6 +167,7 @@ enum Endpoint {
     Recover,
     Compact,
     TrustClocks,
+    Top,
     Hello,
     Propose,
     Survey,
@@ -187,6 +194,7 @@ impl Endpoint {
             "/v1/recover" => Self::Recover,
             "/v1/compact" => Self::Compact,
             "/v1/trust-clocks" => Self::TrustClocks,
+            "/v1/top" => Self::Top,
             "/v1/peer/hello" => Self::Hello,
             "/v1/peer/chain" => Self::Propose,
             "/v1/peer/survey" => Self::Survey,
@@ -203,7 +211,7 @@ impl Endpoint {
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine => Method::POST,
-            Self::Repair | Self::Summary => Method::GET,
+            Self::Repair | Self::Summary | Self::Top => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -232,6 +240,7 @@ impl Endpoint {
             Self::Recover => "recover",
             Self::Compact => "compact",
             Self::TrustClocks => "trust_clocks",
+            Self::Top => "top",
             Self::Hello => "hello",
             Self::Propose => "peer_chain",
             Self::Metrics => "metrics",
@@ -248,7 +257,7 @@ impl Endpoint {
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Quarantine => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
-            Self::TrustClocks => false,
+            Self::TrustClocks | Self::Top => false,
         }
     }
 
@@ -266,7 +275,7 @@ impl Endpoint {
             | Self::StartRepair
             | Self::Quarantine => Some(&[Role::Admin]),
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
-            Self::TrustClocks => Some(&[Role::Admin]),
+            Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose | Self::Survey => Some(&[Role::Peer]),
@@ -371,6 +380,7 @@ async fn answer(
         Endpoint::Recover => metadata::recover(state, request).await,
         Endpoint::Compact => status::compact(state).await,
         Endpoint::TrustClocks => repair::trust_clocks(state),
+        Endpoint::Top => top::answer(state, request.uri()).await,
         Endpoint::Hello => hello(state, request).await,
         Endpoint::Propose => metadata::answer(state, request).await,
         Endpoint::Metrics => {

@@ -150,6 +150,8 @@ impl Server {
             known: KnownIncarnations::new(node, marks),
             membership,
             upkeep: Background::new(&config.limits),
+            turns: Default::default(),
+            sampler: Default::default(),
             metrics,
             memory,
             stopping: AtomicBool::new(false),

@@ -628,8 +628,9 @@ fn value_of(value: &Option<Bytes>) -> Option<u64> {
 fn new_core(setup: &Setup, life: u8, view: &Arc<View>) -> Core {
     let mut incarnation = [life; 16];
     incarnation[..8].copy_from_slice(&setup.seed.to_be_bytes());
-    #[allow(unused_mut)]
     let mut core = Core::new(Incarnation(incarnation), Arc::clone(view), Home::default());
+    // Rounds are meant to overlap here.
+    core.hot_keys.is_disabled = true;
     #[cfg(feature = "faults")]
     {
         core.fault = setup.client_fault;

@@ -92,6 +92,7 @@ mod following;
 mod histories;
 mod incarnation;
 mod joint;
+mod key_queue;
 mod levels;
 mod losses;
 mod members;

@@ -1,8 +1,7 @@
 //! Figures of contention: clients that all change one key of a strong bucket, each again as soon as
 //! it is done. `make bench-contended` runs it.
 //!
-//! An update ends with `Timeout` if others came between for two seconds. The bar is none where two
-//! clients contend, and less than one in a hundred where eight do.
+//! The target is no timeouts, and 70% of one caller's rate.
 #![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
 
 use annulet_tests::cluster::Cluster;
@@ -11,7 +10,15 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// How many callers contend, and how many clients they share.
-const CONTENDING: [(usize, usize); 6] = [(1, 1), (2, 2), (8, 8), (32, 32), (32, 1), (256, 1)];
+const CONTENDING: [(usize, usize); 7] = [
+    (1, 1),
+    (2, 2),
+    (8, 8),
+    (32, 32),
+    (128, 128),
+    (32, 1),
+    (256, 1),
+];
 const TIME: Duration = Duration::from_secs(10);
 
 fn main() {
@@ -20,19 +27,25 @@ fn main() {
         .build();
     runtime.unwrap().block_on(async {
         let cluster = Cluster::start(3).await;
-        println!("Updates of one key of a strong bucket; three servers");
-        for (callers, clients) in CONTENDING {
+        println!("Changes of one key of a strong bucket; three servers");
+        let rows = ["update", "increment"].map(|call| CONTENDING.map(|row| (call, row)));
+        for (call, (callers, clients)) in rows.into_iter().flatten() {
             let mut buckets = Vec::new();
             for _ in 0..clients {
                 buckets.push(cluster.client().await.bucket("strong"));
             }
-            let key = format!("key/{callers}/{clients}");
+            let key = format!("{call}/{callers}/{clients}");
             let figures = load::closed(callers as u64, TIME, move |number| {
                 let (bucket, key) = (buckets[number as usize % clients].clone(), key.clone());
-                async move { bucket.update(key, added).await.map(drop) }
+                async move {
+                    match call {
+                        "update" => bucket.update(key, added).await.map(drop),
+                        _ => bucket.increment(key, 1).await.map(drop),
+                    }
+                }
             });
             println!(
-                "  {callers:2} callers, {clients:2} clients {}",
+                "  {call:9} {callers:3} callers, {clients:3} clients {}",
                 figures.await
             );
         }

@@ -66,6 +66,7 @@ pub const DECODERS: &[Decoder] = &[
         status::quarantine_request,
     ),
     Decoder::new("quarantine_reply", Shape::Message, status::quarantine_reply),
+    Decoder::new("top_keys", Shape::Message, status::top_keys),
     Decoder::new("status_report", Shape::Message, status::report),
     Decoder::new("stop_reply", Shape::Message, status::stop_reply),
     Decoder::new("compact_reply", Shape::Message, status::compact_reply),

@@ -20,4 +20,5 @@ pub(crate) mod node;
 pub(crate) mod restore;
 pub(crate) mod scan;
 pub(crate) mod serve;
+pub(crate) mod top;
 pub(crate) mod ui;

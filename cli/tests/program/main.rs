@@ -15,6 +15,7 @@ mod primitives;
 mod saved_files;
 mod serve;
 mod support;
+mod top;
 mod transfer;
 mod ui;
 mod usage;

@@ -358,6 +358,10 @@ impl Bucket {
         deadline_ms: u64,
     ) -> Result<StrongDone> {
         let span = tracing::debug_span!("annulet.strong", bucket = %self.name);
+        let operation = match self.is_update {
+            true => operation.in_update(),
+            false => operation,
+        };
         run(span, self.client.shared(), operation, deadline_ms).await
     }
 

@@ -121,7 +121,10 @@ impl Bucket {
         let start = self.begin_strong(&key, options.timeout, "`update`").await?;
         refuse_level(options)?;
         Ok(Update {
-            bucket: self.clone(),
+            bucket: Self {
+                is_update: true,
+                ..self.clone()
+            },
             key,
             hash: start.hash,
             options: options.clone(),

@@ -119,6 +119,9 @@ const LATER_KEPT: usize = 1_024;
 const CHANNELS_KNOWN: usize = 6;
 /// How often it is looked whom to wake.
 const LATER: Duration = Duration::from_millis(20);
+/// A wake-up within this many milliseconds gets an exact timer, because other clients wait for the
+/// release of a parked turn.
+const SOON_MS: u64 = 2;
 
 /// The inputs from which [`Shared`] is built.
 pub(crate) struct Parts {
@@ -284,8 +287,10 @@ impl Shared {
                 }
                 Out::NeedView(epoch, target) => self.refresh_for(epoch, Some(target)),
                 Out::Cancel(node, attempt, target) => {
-                    if let Some(channel) = self.pool.channel(self, node, Class::Read) {
-                        channel.cancel(&target, attempt);
+                    for class in [Class::Read, Class::Queue] {
+                        if let Some(channel) = self.pool.channel(self, node, class) {
+                            channel.cancel(&target, attempt);
+                        }
                     }
                 }
                 Out::Wake(at_ms, sleeper) => self.wake_later(at_ms, sleeper),
@@ -321,6 +326,15 @@ impl Shared {
 
     /// Wakes an operation at this time, or a little after it.
     fn wake_later(self: &Arc<Self>, at_ms: u64, sleeper: Sleeper) {
+        if (1..=SOON_MS).contains(&at_ms.saturating_sub(self.clock.mono_ms())) {
+            let (shared, sleeper) = (Arc::clone(self), sleeper.clone());
+            self.runtime.spawn(async move {
+                tokio::time::sleep_until(shared.clock.instant(at_ms)).await;
+                if let Some(target) = sleeper.target() {
+                    shared.wake(target);
+                }
+            });
+        }
         let mut later = self.later();
         later.entries.push((at_ms, sleeper));
         if !std::mem::replace(&mut later.is_watched, true) {

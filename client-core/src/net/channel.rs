@@ -57,6 +57,7 @@ fn requests_max(class: Class) -> usize {
     match class {
         Class::Read | Class::Write => 2,
         Class::Large => 8,
+        Class::Queue => 64,
     }
 }
 
@@ -226,7 +227,7 @@ impl NodeChannel {
     /// Most messages of its next request.
     fn batch_max(&self) -> usize {
         let most = match self.class {
-            Class::Large => 1,
+            Class::Large | Class::Queue => 1,
             Class::Read if self.is_quick.load(Ordering::Relaxed) => QUICK_BATCH_MAX,
             Class::Read | Class::Write => BATCH_MAX,
         };
@@ -259,13 +260,16 @@ impl NodeChannel {
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
         let reads = match self.class {
             Class::Read => count_of(&sent) as u64,
-            Class::Write | Class::Large => 0,
+            Class::Write | Class::Large | Class::Queue => 0,
         };
         if reads > 0 {
             host.core().peers.note_sent(self.node, reads);
         }
         let sent_us = host.clock().mono_us();
         let exchanged = self.exchange_or_give_up(host, &sent, body, limit).await;
+        if self.class == Class::Queue {
+            return self.deliver_turn(host, sent, exchanged);
+        }
         let (count, waited_us) = (count_of(&sent), host.clock().mono_us() - sent_us);
         let checked = exchanged.map(|e| e.and_then(|body| self.check(host, body, &sent)));
         let done = match &checked {
@@ -321,12 +325,26 @@ impl NodeChannel {
         }
     }
 
+    /// A node holds such an answer back, so it says nothing about the node's speed or clock.
+    fn deliver_turn(
+        &self,
+        host: &Arc<impl Host>,
+        sent: Vec<Sent>,
+        exchanged: Option<Result<Bytes, SendFailure>>,
+    ) {
+        let Some(body) = exchanged else { return };
+        let reply = body.and_then(|body| self.check(host, body, &sent));
+        let response = reply.map(|(mut reply, _)| reply.results.pop().unwrap_or(Answer::Unknown));
+        let answers = sent.into_iter().map(|sent| (sent, None, response.clone()));
+        host.deliver(answers.collect(), |_, _| {});
+    }
+
     /// What its messages do, if they are short.
     fn side(&self) -> Option<Side> {
         match self.class {
             Class::Read => Some(Side::Read),
             Class::Write => Some(Side::Write),
-            Class::Large => None,
+            Class::Large | Class::Queue => None,
         }
     }
 
@@ -388,7 +406,7 @@ impl NodeChannel {
     ) -> Option<Result<Bytes, SendFailure>> {
         let exchange = tokio::time::timeout(limit, self.exchange(host, sent, body));
         let late = |_| Err(SendFailure::Unanswered("the request timed out".into()));
-        if self.class != Class::Read {
+        if matches!(self.class, Class::Write | Class::Large) {
             return Some(exchange.await.unwrap_or_else(late));
         }
         let given_up = self.under_way.note(sent);

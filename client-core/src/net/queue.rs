@@ -249,6 +249,7 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::Accept(accept) => accept.key.len() + accept.value.len(),
         Operation::Learn(learn) => learn.key.len() + learn.value.len(),
         Operation::Pull(pull) => pull.key.len(),
+        Operation::Queue(queue) => queue.key.len(),
         Operation::Settle(settle) => settle.key.len(),
         Operation::Repair(_) | Operation::Unknown => 0,
     }

@@ -23,11 +23,13 @@ pub enum Class {
     Write,
     /// Writes of long values, one to a request.
     Large,
+    /// Waits for turns on hot keys, one to a request.
+    Queue,
 }
 
 impl Class {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Large];
+    pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Large, Self::Queue];
 
     /// Where a message belongs.
     pub fn of(operation: &Operation) -> Self {
@@ -38,6 +40,7 @@ impl Class {
             Operation::Merge(merge) => Self::of_value(merge.record.len()),
             Operation::Accept(accept) => Self::of_value(accept.value.len()),
             Operation::Learn(learn) => Self::of_value(learn.value.len()),
+            Operation::Queue(_) => Self::Queue,
             Operation::WriteMany(_) => Self::Write,
             // They wait for disks and other nodes, and must not hold up reads.
             Operation::Pull(_) | Operation::Settle(_) => Self::Write,

@@ -29,7 +29,12 @@ impl StrongOperation {
     }
 
     /// The round was outbid: whoever outbid it gets time to end.
-    pub(super) fn give_way(&mut self, core: &mut Core, now: Now) {
+    pub(super) fn give_way(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
         if self.outbid {
             self.note_contention(now.mono_ms);
         }
@@ -39,6 +44,9 @@ impl StrongOperation {
         if self.is_read() {
             // It looks next, which disturbs nobody.
             return self.pause(now, 1);
+        }
+        if self.outbid && self.join_queue(core, now, effects) {
+            return;
         }
         let slot = self.slot();
         if self.combined.is_some() {

@@ -1,4 +1,5 @@
-//! How increments share a hot key. Only the timing of rounds is decided here, never their results.
+//! How increments share a hot key outside its [queue](super::queue). Only the timing of rounds is
+//! decided here, never their results.
 //!
 //! Rounds that overlap preempt each other. An increment that has met contention therefore waits,
 //! reads the replicas, and starts its next round only if no other round is in its prepare phase.

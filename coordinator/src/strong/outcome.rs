@@ -172,15 +172,13 @@ impl StrongOperation {
     /// The error at the deadline. A single preemption does not explain a round that then stalls.
     pub(super) fn timeout(&mut self, now_ms: u64) -> Error {
         let is_recent = |at_ms| now_ms <= at_ms + 2 * STOPPED_MS;
-        let is_repeated = matches!(self.phase, Phase::Pause { .. })
+        let is_repeated = matches!(self.phase, Phase::Pause { .. } | Phase::Queue)
             || self.lost_rounds + self.open_looks > 1
             || self.has_waited();
         if !(self.contended_ms.is_some_and(is_recent) && is_repeated) {
             return self.owners.timeout(TOO_FEW);
         }
-        let why = "timed out because of contention: other clients' writes of the key kept \
-                   preempting this operation; use fewer writers per key, or a longer timeout";
-        Error::new(ErrorKind::Timeout, why)
+        contention()
     }
 
     /// An error with the outcome that is certain: `not_applied` only if no message that carried the
@@ -200,4 +198,10 @@ impl StrongOperation {
             None => error,
         }
     }
+}
+
+pub(super) fn contention() -> Error {
+    let why = "timed out because of contention: other clients' writes of the key kept coming \
+               first; use fewer writers per key, or a longer timeout";
+    Error::new(ErrorKind::Timeout, why)
 }

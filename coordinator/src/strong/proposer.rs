@@ -157,6 +157,12 @@ impl Proposer {
         };
     }
 
+    /// Forgets a key's reservation and contention level, when a turn on it begins.
+    pub(super) fn reset(&mut self, slot: &Slot) {
+        self.replace(slot, None);
+        self.known(slot).crowd = 0;
+    }
+
     /// How many clients seem to be at work on a key, as a power of two.
     pub fn crowd(&self, slot: &Slot) -> u32 {
         self.known.get(slot).map_or(0, |known| known.crowd)

@@ -93,6 +93,9 @@ impl StrongOperation {
     /// from the owners, and could not write a key that others near them read all the time.
     fn look_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         self.note_contention(now.mono_ms);
+        if self.is_update && self.join_queue(core, now, effects) {
+            return;
+        }
         let begun = self.votes.begun();
         let is_same = std::mem::replace(&mut self.begun, begun) == begun;
         let now_ms = core.clock.corrected_ms(now);
@@ -134,6 +137,7 @@ impl StrongOperation {
             }
         }
         match self.exposed {
+            false if self.queue_node(core, now).is_some() => self.begin_round(core, now, effects),
             _ if self.combined.is_some() => self.take_turn(core, now, was_exposed, effects),
             true => self.begin_again(core, now, effects),
             false => self.begin_round(core, now, effects),

@@ -5,23 +5,26 @@ mod hints;
 mod increment;
 mod outcome;
 mod prepare;
+mod queue;
 mod read_only;
 mod sessions;
 mod touch;
 
 use super::prepare::PROMPT_MS;
 use super::*;
-use crate::Outgoing;
 use crate::client::{Call, Home};
 use crate::testing::{
     BUCKET, KEY, NOW, Rig, TIMEOUT_MS, grown_view, joint_view, not_sent, refusal, unanswered, view,
 };
+use crate::{Coordinator, Outgoing};
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::ids::{Incarnation, OpId};
 use annulet_protocol::message::{Lacking, RefusalKind};
 use annulet_protocol::register::message::{Accept, Accepted, Outbid, Shown};
 use annulet_protocol::register::{Condition, Register};
+use annulet_protocol::view::View;
 use bytes::Bytes;
+use std::sync::Arc;
 
 type StrongRig = Rig<StrongOperation>;
 
@@ -48,7 +51,9 @@ fn core() -> Core {
     Core::new(CLIENT, strong_view(1), Home::default())
 }
 
+/// Starts an operation that meets contention with backoff alone.
 fn start_in(mut core: Core, task: Task) -> StrongRig {
+    core.hot_keys.is_disabled = true;
     let call = Call {
         bucket: "b",
         key: Bytes::from_static(KEY),

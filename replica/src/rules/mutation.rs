@@ -222,6 +222,8 @@ impl From<Operation> for Demand {
             }
             // The server turns these into reads and writes before they come here.
             Operation::Pull(_) | Operation::Settle(_) => return Self::Unknown,
+            // It is supported only as a request's sole operation, which does not come here.
+            Operation::Queue(_) => return Self::Unknown,
             Operation::Spread(spread) => return Self::Spread(spread),
             Operation::Write(write) => Mutation::Write(write),
             Operation::Touch(touch) => Mutation::Touch(touch),

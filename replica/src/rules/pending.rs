@@ -156,7 +156,11 @@ pub(super) fn refuse_overdue(moment: Moment<'_>, mutation: &Mutation) -> Option<
 
 /// The same for a replica, which may lose the range before the others have pulled the write. It
 /// judges by safe time, as closing does, so that a jump of the clocks refuses nothing.
-pub(super) fn refuse_overdue_at_replica(moment: Moment<'_>, bucket: u32, written: Stamp) -> Option<Refusal> {
+pub(super) fn refuse_overdue_at_replica(
+    moment: Moment<'_>,
+    bucket: u32,
+    written: Stamp,
+) -> Option<Refusal> {
     let now_ms = moment.safe_ms.min(moment.now_ms);
     refuse_age(moment, bucket, now_ms.saturating_sub(written.millis()))
 }

@@ -143,6 +143,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         &[
             "accept_loss",
             "compact",
+            "top_keys",
             "trust_clocks",
             // In the packages it is an option of `create_bucket`.
             "create_bucket_with_grace",

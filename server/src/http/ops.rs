@@ -42,6 +42,10 @@ fn is_between_nodes(operations: &[Operation]) -> bool {
     operations.any(|operation| matches!(operation, Operation::CopyArc(_) | Operation::Repair(_)))
 }
 
+fn is_held_back(operations: &[Operation]) -> bool {
+    matches!(operations, [Operation::Queue(_)]) || is_between_nodes(operations)
+}
+
 /// Only other servers may ask for pages.
 fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     if !is_between_nodes(operations) {
@@ -137,13 +141,13 @@ fn kind(operations: &[Operation]) -> Kind {
 struct Timed<'a> {
     metrics: &'a Metrics,
     arrived: Instant,
-    /// Pages wait for their turn: how long they take says nothing.
-    is_page: bool,
+    /// It waits for its turn, so its duration says nothing about the node.
+    is_held_back: bool,
 }
 
 impl Drop for Timed<'_> {
     fn drop(&mut self) {
-        if !self.is_page {
+        if !self.is_held_back {
             let took = clock::since(self.arrived);
             self.metrics.request_seconds.observe(took.as_secs_f64());
         }
@@ -175,7 +179,7 @@ pub(super) async fn answer(
     let _timed = Timed {
         metrics: &state.metrics,
         arrived,
-        is_page: is_between_nodes(&request.operations),
+        is_held_back: is_held_back(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
     await_epoch(state, &request, arrived + budget).await?;
@@ -259,12 +263,26 @@ async fn run(
     (arrived, budget): (Instant, Duration),
     (scope, is_peer): (Option<&Scope>, bool),
 ) -> Result<Answered, Failed> {
-    let (routes, delegated) = screen::divide(&state.view(), scope, &mut request.operations);
+    let view = state.view();
+    let (routes, delegated) = screen::divide(&view, scope, &mut request.operations);
     for refusal in routes.refusals() {
         state.metrics.count_refusal(refusal.kind);
     }
     let epoch = request.epoch;
-    let mut answered = work(state, request, (arrived, budget), is_peer).await?;
+    if !is_peer {
+        state.sampler.count(&view, &request.operations);
+    }
+    let mut answered = match &request.operations[..] {
+        [Operation::Queue(asked)] => {
+            let hash = view.hash(asked.bucket, &asked.key);
+            Answered {
+                answers: vec![Box::pin(state.turns.answer(hash, asked)).await],
+                shares: Default::default(),
+                may_have_written: true,
+            }
+        }
+        _ => work(state, request, (arrived, budget), is_peer).await?,
+    };
     let mut answers = Vec::new();
     if !delegated.is_empty() {
         // The client needs time to try elsewhere. The box keeps all other requests small.

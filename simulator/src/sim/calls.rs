@@ -33,6 +33,11 @@ impl World {
                 let running = self.clients[client].operations.get(op);
                 running.is_none_or(|running| running.machine.awaits(send.node, send.attempt))
             });
+            let is_turn =
+                |(_, send): &mut (u64, Outgoing)| Class::of(&send.operation) == Class::Queue;
+            for alone in messages.extract_if(.., is_turn) {
+                self.send_call(client, node, vec![alone]);
+            }
             while !messages.is_empty() {
                 let rest = messages.split_off(messages.len().min(TOGETHER_MAX));
                 self.send_call(client, node, messages);
@@ -204,7 +209,7 @@ impl World {
             Err(bytes) => return self.call_rejected(client, messages, &bytes),
             Ok(bytes) => codec::decode_reply(&bytes).expect("a server's reply is well-formed"),
         };
-        if in_time {
+        if in_time && !matches!(reply.results[..], [Answer::Queued(_)]) {
             if known_read {
                 let reads = messages.len() as u64;
                 self.clients[client].core.peers.note_over(reply.node, reads);
@@ -271,6 +276,8 @@ impl World {
             Answer::Accepted(_) => "accepted",
             Answer::Outbid(_) => "outbid",
             Answer::Settled(_) => "settled",
+            Answer::Queued(queued) if queued.rivals > 0 => "turn_passed_on",
+            Answer::Queued(_) => "queued",
             Answer::Refused(refusal) => {
                 return self.coverage.hit("refusal", refusal.kind.as_str());
             }

@@ -94,6 +94,8 @@ const REQUIRED: &[(&str, &[&str])] = &[
             "promise",
             "accepted",
             "outbid",
+            "queued",
+            "turn_passed_on",
             "unknown",
         ],
     ),

@@ -26,6 +26,7 @@ use annulet_protocol::register::message::ReadRegister;
 use annulet_protocol::repair::RepairQuestion;
 use annulet_protocol::scan::Scan;
 use annulet_protocol::view::View;
+use annulet_replica::key_queue::KeyQueues;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
@@ -93,6 +94,7 @@ pub(crate) struct Server {
     pub(crate) throttled_until_us: Micros,
     pub(crate) slow_disk_until_us: Micros,
     queue: VecDeque<Queued>,
+    pub(crate) turns: KeyQueues<Return>,
     pub(crate) parked: Vec<Parked>,
     pub(crate) last_point: SyncPoint,
     pub(crate) syncing: bool,
@@ -177,6 +179,7 @@ impl Server {
             throttled_until_us: 0,
             slow_disk_until_us: 0,
             queue: VecDeque::new(),
+            turns: KeyQueues::default(),
             parked: Vec::new(),
             last_point: SyncPoint::NONE,
             syncing: false,
@@ -224,6 +227,7 @@ impl Server {
         self.gate = DurabilityBarrier::default();
         self.clock = HybridClock::default();
         self.queue.clear();
+        self.turns = KeyQueues::default();
         self.parked.clear();
         self.last_point = SyncPoint::NONE;
         self.syncing = false;
@@ -293,6 +297,8 @@ impl World {
                 self.refuse_all(server, *from, request, RefusalKind::Overloaded);
             } else if self.rng.random_bool(self.scenario.from_the_future) {
                 self.answer_from_the_future(server, *from, request);
+            } else if let [Operation::Queue(asked)] = &request.operations[..] {
+                self.turn_requested(server, *from, asked);
             } else {
                 admitted.push(queued);
             }
@@ -576,6 +582,7 @@ impl World {
                 Operation::Learn(_) => "learn",
                 Operation::Repair(_) => "repair",
                 Operation::Pull(_) | Operation::Settle(_) => "delegated",
+                Operation::Queue(_) => "queue",
                 Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => "unknown",
             };
             self.coverage.hit("operation", name);

@@ -277,6 +277,9 @@ impl World {
         let key = (errand.bucket.number, errand.key);
         let floor = self.session_floor(client, key, start.hash);
         let mut machine = self.strong_machine(ask, start, task)?;
+        if matches!(ask, Ask::Look { .. } | Ask::Commit { .. }) {
+            machine = machine.in_update();
+        }
         if let Some(known) = &floor.known {
             machine = machine.at_least(known);
         }

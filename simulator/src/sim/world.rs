@@ -24,6 +24,8 @@ use super::{Options, Report, Violation};
 use annulet_coordinator::client::IN_A_ROW;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::features;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::OpId;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::view::{Member, MemberState, View};
@@ -58,6 +60,10 @@ pub(crate) enum Event {
     ServerRuns {
         server: usize,
         life: u32,
+    },
+    TurnDue {
+        server: usize,
+        place: (KeyHash, OpId),
     },
     SyncDue {
         server: usize,
@@ -335,6 +341,7 @@ impl World {
                 bytes,
             } => self.request_arrives(server, from, &bytes),
             Event::ServerRuns { server, life } => self.server_runs(server, life),
+            Event::TurnDue { server, place } => self.turn_due(server, place),
             Event::SyncDue { server, life } => self.sync_due(server, life),
             Event::SyncDone {
                 server,

@@ -80,6 +80,7 @@ fn operation_bytes(operation: &Operation) -> usize {
             merge.key.len() + merge.record.len() + merge.owners.len()
         }
         Operation::Pull(pull) => pull.key.len() + pull.from.len(),
+        Operation::Queue(queue) => queue.key.len(),
         Operation::Settle(settle) => settle.key.len(),
         Operation::Compare(compare) => compare.key.len(),
         Operation::Spread(spread) => spread.key.len(),
@@ -176,7 +177,7 @@ fn answer_bytes(answer: &Answer) -> usize {
             check_register(&shown.head, &log, value);
             log.bytes().len() + value.len()
         }),
-        Answer::Accepted(_) | Answer::Outbid(_) => 0,
+        Answer::Accepted(_) | Answer::Outbid(_) | Answer::Queued(_) => 0,
         Answer::Refused(refusal) => refusal.message.len(),
         Answer::Absent(_) | Answer::Written(_) | Answer::Lacking(_) | Answer::Unknown => 0,
     }

@@ -9,6 +9,7 @@ use annulet_protocol::status::{CompactReply, DAMAGED_MAX, STOP_REASONS_MAX};
 use annulet_protocol::survey::{
     ClusterSummary, SILENCES_MAX, SurveyReply, SurveyRequest, ZONES_MAX,
 };
+use annulet_protocol::top::{KEYS_MAX, TopKeys};
 
 pub(super) fn report(bytes: &[u8]) -> bool {
     let Some(report) = round_trip(bytes, decode_status) else {
@@ -38,6 +39,12 @@ pub(super) fn quarantine_request(bytes: &[u8]) -> bool {
 pub(super) fn quarantine_reply(bytes: &[u8]) -> bool {
     round_trip(bytes, QuarantineReply::decode)
         .inspect(|reply| assert!(reply.hints.len() <= HINTS_MAX))
+        .is_some()
+}
+
+pub(super) fn top_keys(bytes: &[u8]) -> bool {
+    round_trip(bytes, TopKeys::decode)
+        .inspect(|top| assert!(top.hottest.len().max(top.largest.len()) <= KEYS_MAX))
         .is_some()
 }
 

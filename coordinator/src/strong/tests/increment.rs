@@ -23,6 +23,7 @@ fn context(core: &mut Core) -> OpContext {
 }
 
 fn increment_in(mut core: Core, members: &[Increment]) -> StrongRig {
+    core.hot_keys.is_disabled = true;
     let operation = StrongOperation::increment(context(&mut core), members.to_vec());
     Rig::new(core, operation.unwrap())
 }

@@ -11,6 +11,7 @@ use annulet_protocol::record::Version;
 use annulet_protocol::status::{
     CompactReply, CopyState, StatusReport, StopReason, StopReasonKind, StopReply,
 };
+use annulet_protocol::top::{KeyUsage, TopKeys};
 
 /// A server that copies one partition.
 fn report() -> StatusReport {
@@ -73,6 +74,16 @@ pub(super) fn add(seeds: &mut Seeds) {
     seeds.add("compact_reply", "whole", &compacted[..]);
     seeds.add("compact_reply", "cut_short", &compacted[..5]);
     add_quarantine(seeds);
+    add_top(seeds);
+}
+
+fn add_top(seeds: &mut Seeds) {
+    let (mut top, mut usage) = (TopKeys::default(), KeyUsage::default());
+    (usage.key, usage.reads, usage.bytes) = ("key".into(), 7, 300);
+    (top.hottest, top.largest) = (vec![usage.clone()], vec![usage]);
+    let bytes = encode(&top);
+    seeds.add("top_keys", "whole", &bytes[..]);
+    seeds.add("top_keys", "cut_short", &bytes[..5]);
 }
 
 fn add_quarantine(seeds: &mut Seeds) {

@@ -6,6 +6,7 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::codec::encode;
 use annulet_protocol::delegate::{Pull, Settle, Settled};
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
+use annulet_protocol::key_queue::{Queue, Queued};
 use annulet_protocol::message::{Answer, Operation, Reply};
 use annulet_protocol::register::message::{
     Accept, Accepted, Learn, Outbid, Prepare, Promise, ReadRegister, Shown,
@@ -58,6 +59,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     add_requests(seeds);
     add_replies(seeds);
     add_delegated(seeds);
+    add_queue(seeds);
     add_logs(seeds);
     let accepted = |(register, value): (Register, Bytes), next: Option<u64>| {
         let accepted = acceptor::Accepted {
@@ -105,6 +107,25 @@ fn add_delegated(seeds: &mut Seeds) {
         ..reply(vec![Answer::Settled(Box::new(Settled { head, value }))])
     };
     seeds.add("reply", "settled", encode(&settled));
+}
+
+fn add_queue(seeds: &mut Seeds) {
+    let ballot = made(2, 5).0.head.version;
+    let queue = Operation::Queue(Queue {
+        bucket: BUCKET,
+        key: KEY,
+        ticket: Default::default(),
+        age_ms: 5,
+        turn_ms: 150,
+        release: Some(ballot),
+    });
+    seeds.add("request", "queue", encode(&request(vec![queue])));
+    let queued = Answer::Queued(Queued {
+        granted: true,
+        rivals: 3,
+        ballot,
+    });
+    seeds.add("reply", "queued", encode(&reply(vec![queued])));
 }
 
 fn add_logs(seeds: &mut Seeds) {

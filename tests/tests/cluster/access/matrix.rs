@@ -58,6 +58,7 @@ async fn every_route_admits_exactly_its_roles() {
         ("POST", "/v1/recover", "admin"),
         ("POST", "/v1/compact", "admin"),
         ("POST", "/v1/trust-clocks", "admin"),
+        ("GET", "/v1/top", "admin"),
         ("POST", "/v1/members", "peer admin"),
         ("POST", "/v1/peer/hello", "peer"),
         ("POST", "/v1/peer/chain", "peer"),
@@ -89,7 +90,7 @@ fn senders(operation: &Operation) -> &'static str {
         Read(_) | ReadMany(_) | ReadRegister(_) | Scan(_) | Pull(_) | Settle(_) => READERS,
         Write(_) | WriteMany(_) | Hint(_) | Touch(_) => WRITERS,
         Mint(_) | Merge(_) | Compare(_) | Spread(_) => WRITERS,
-        Prepare(_) | Accept(_) | Learn(_) => WRITERS,
+        Prepare(_) | Accept(_) | Learn(_) | Queue(_) => WRITERS,
         CopyArc(_) | Repair(_) => "peer",
         Unknown => ANY,
     }
@@ -107,7 +108,7 @@ async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes() {
     let mut operations: Vec<_> = requests.flat_map(|request| request.operations).collect();
     let mut kinds = std::collections::HashSet::new();
     operations.retain(|operation| kinds.insert(std::mem::discriminant(operation)));
-    assert_eq!(operations.len(), 20, "every kind has a seed");
+    assert_eq!(operations.len(), 21, "every kind has a seed");
     for operation in operations {
         let mut permitted = Vec::new();
         for (name, _) in CERTIFICATES {

@@ -1,0 +1,163 @@
+//! `annulet top`: the hottest and the largest keys.
+
+use crate::args::Common;
+use crate::failure::{Exit, Failure};
+use crate::{connect, output, units};
+use annulet::admin::{KeyUsage, Member, View};
+use annulet::{Client, Error, ErrorKind};
+use annulet_protocol::top::KEYS_MAX;
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use indicatif::BinaryBytes;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::time::Duration;
+
+/// The most nodes that take their samples at a time.
+const CONCURRENT_MAX: usize = 128;
+
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct TopArgs {
+    /// How long each node counts requests, at most 10s
+    #[arg(long, default_value = "2s", value_parser = units::duration)]
+    duration: Duration,
+    /// The number of keys in each list, at most 100
+    #[arg(long, default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=KEYS_MAX as i64))]
+    limit: u8,
+    /// Sample only this node, by address or id; can be repeated
+    #[arg(long)]
+    node: Vec<String>,
+}
+
+const AFTER_HELP: &str = "\
+Examples:
+  annulet top
+  annulet top --duration 10s --limit 20 --node db1:7000";
+
+/// Keys, each with the node on which it ranks highest.
+type Ranking<'a> = Vec<(KeyUsage, &'a Member)>;
+
+pub(crate) async fn run(args: TopArgs, common: &Common) -> Result<Exit, Failure> {
+    let client = connect::client(common).await?;
+    let result = show(&client, &args, common.json).await;
+    client.close().await;
+    result
+}
+
+async fn show(client: &Client, args: &TopArgs, json: bool) -> Result<Exit, Failure> {
+    let view = client.view();
+    let nodes = select(&view, &args.node)?;
+    let sample = async |node: &Member| client.top_keys(node.id, args.duration).await;
+    let samples = stream::iter(&nodes).map(|node| async move { (*node, sample(node).await) });
+    let mut samples = samples.buffer_unordered(CONCURRENT_MAX);
+    let (mut hottest, mut largest) = (Ranking::new(), Ranking::new());
+    let (mut errors, mut is_complete) = (Vec::new(), true);
+    while let Some((node, top)) = samples.next().await {
+        match top {
+            Ok(top) => {
+                hottest.extend(top.hottest.into_iter().map(|usage| (usage, node)));
+                largest.extend(top.largest.into_iter().map(|usage| (usage, node)));
+                rank(&mut hottest, args.limit, |key| {
+                    key.reads.saturating_add(key.writes)
+                });
+                rank(&mut largest, args.limit, |key| key.bytes);
+                is_complete &= top.is_complete;
+            }
+            Err(error) if errors.len() + 1 == nodes.len() => return Err(error.into()),
+            Err(error) => errors.push((&node.address, error)),
+        }
+    }
+    let seconds = args.duration.as_secs_f64();
+    if json {
+        let failed = errors
+            .iter()
+            .map(|(node, error)| json!({"node": node, "error": error.message()}));
+        output::json(&json!({
+            "hottest": to_json(&view, &hottest, seconds),
+            "largest": to_json(&view, &largest, seconds),
+            "complete": is_complete && errors.is_empty(),
+            "failed": failed.collect::<Vec<_>>(),
+        }))?;
+        return Ok(Exit::Done);
+    }
+    print(
+        "Hottest keys, on their busiest nodes",
+        &view,
+        &hottest,
+        seconds,
+    )?;
+    output::line("")?;
+    let title = match is_complete {
+        true => "Largest keys",
+        false => "Largest keys in a random sample",
+    };
+    print(title, &view, &largest, seconds)?;
+    for (node, error) in errors {
+        output::note(&format!("no sample from {node}: {}", error.message()));
+    }
+    Ok(Exit::Done)
+}
+
+fn select<'a>(view: &'a View, names: &[String]) -> Result<Vec<&'a Member>, Error> {
+    let is = |node: &Member, name: &String| node.address == *name || node.id.to_string() == *name;
+    if let Some(name) = names
+        .iter()
+        .find(|name| !view.members.iter().any(|node| is(node, name)))
+    {
+        let why = format!("the cluster has no node `{name}`: see `annulet cluster status`");
+        return Err(Error::new(ErrorKind::InvalidInput, why));
+    }
+    let is_named = |node: &&Member| names.is_empty() || names.iter().any(|name| is(node, name));
+    Ok(view.members.iter().filter(is_named).collect())
+}
+
+fn rank(keys: &mut Ranking<'_>, limit: u8, score: fn(&KeyUsage) -> u64) {
+    keys.sort_by_key(|(usage, node)| (Reverse(score(usage)), node.id));
+    let mut seen = HashSet::new();
+    keys.retain(|(usage, _)| seen.insert((usage.bucket, usage.key.clone())));
+    keys.truncate(limit.into());
+}
+
+fn bucket_name(view: &View, number: u32) -> String {
+    view.bucket(number)
+        .map_or_else(|| format!("#{number}"), |bucket| bucket.name.clone())
+}
+
+fn to_json(view: &View, keys: &Ranking<'_>, seconds: f64) -> Vec<Value> {
+    let each = keys.iter().map(|(usage, node)| {
+        let (key, key_base64) = output::key_json(&usage.key);
+        json!({
+            "bucket": bucket_name(view, usage.bucket),
+            "key": key,
+            "key_base64": key_base64,
+            "reads_per_second": usage.reads as f64 / seconds,
+            "writes_per_second": usage.writes as f64 / seconds,
+            "bytes": usage.bytes,
+            "node": node.address,
+        })
+    });
+    each.collect()
+}
+
+fn print(title: &str, view: &View, keys: &Ranking<'_>, seconds: f64) -> Result<(), Failure> {
+    if keys.is_empty() {
+        return output::line(&format!("{title}: none"));
+    }
+    output::line(&format!("{title}:"))?;
+    let heading = ["BUCKET", "KEY", "READS/S", "WRITES/S", "SIZE", "NODE"];
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    rows.extend(keys.iter().map(|(usage, node)| {
+        vec![
+            bucket_name(view, usage.bucket),
+            output::brief(&usage.key),
+            format!("{:.1}", usage.reads as f64 / seconds),
+            format!("{:.1}", usage.writes as f64 / seconds),
+            BinaryBytes(usage.bytes).to_string(),
+            node.address.clone(),
+        ]
+    }));
+    output::table(&rows)
+}

@@ -1,0 +1,43 @@
+//! `annulet top`.
+
+use crate::support::Dev;
+
+#[test]
+fn the_hottest_and_the_largest_keys_of_every_mode_are_listed() {
+    let dev = Dev::start();
+    let place = &dev.place;
+    let run = |line: &str| place.run(&line.split(' ').collect::<Vec<_>>());
+    for (mode, bytes) in [("lww", 30_000), ("siblings", 20_000), ("strong", 10_000)] {
+        run(&format!("bucket create in-{mode} --mode {mode}")).expect(0);
+        run(&format!(
+            "put big\x1b[2J {} --bucket in-{mode}",
+            "x".repeat(bytes)
+        ))
+        .expect(0);
+    }
+    let top = std::thread::scope(|scope| {
+        let top = scope.spawn(|| run("top --limit 3 --json").expect(0).object());
+        while !top.is_finished() {
+            run("put hot v").expect(0);
+        }
+        top.join().unwrap()
+    });
+    let [hottest] = &top["hottest"].as_array().unwrap()[..] else {
+        panic!("{top}");
+    };
+    assert_eq!(hottest["key"], "hot");
+    assert!(hottest["writes_per_second"].as_f64().unwrap() > 0.0);
+    let largest = top["largest"].as_array().unwrap().iter();
+    let sizes: Vec<_> = largest
+        .map(|key| key["bytes"].as_u64().unwrap() / 1_000)
+        .collect();
+    assert_eq!(sizes, [30, 20, 10]);
+    assert_eq!(top["complete"], true);
+
+    let node = hottest["node"].as_str().unwrap();
+    let table = run(&format!("top --duration 1ms --node {node}")).expect(0);
+    assert!(table.text().contains("big") && !table.text().contains('\x1b'));
+    for bad in ["--duration 11s", "--limit 0", "--limit 101", "--node none"] {
+        run(&format!("top {bad}")).expect(2);
+    }
+}

@@ -1,0 +1,39 @@
+"""Adds to one strong key from many processes, and prints the errors and the counts as JSON.
+
+Usage: hot_key_workload.py PROFILE increment|update PROCESSES CALLS TIMEOUT
+"""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+import sys
+
+import annulet
+from annulet import sync
+
+
+def work(number: int) -> list[int | str | None]:
+    results: list[int | str | None] = []
+    with sync.connect(profile=profile, connect_timeout=60, timeout=float(timeout)) as client:
+        bucket = client.bucket("strong")
+        bucket.put(f"warm-{number}", b"", timeout=60)
+        start.wait(120)
+        for _ in range(int(calls)):
+            try:
+                if call == "increment":
+                    results.append(bucket.increment(call, 1))
+                else:
+                    bucket.update(call, lambda value: b"%d" % (int(value or 0) + 1))
+                    results.append(None)
+            except annulet.Error as error:
+                results.append(f"{error.outcome}: {error}")
+    return results
+
+
+if __name__ == "__main__":
+    profile, call, processes, calls, timeout = sys.argv[1:]
+    context = multiprocessing.get_context("fork")
+    start = context.Barrier(int(processes))
+    with context.Pool(int(processes)) as pool:
+        print(json.dumps([one for some in pool.map(work, range(int(processes)), 1) for one in some]))

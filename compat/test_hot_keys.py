@@ -1,0 +1,60 @@
+"""Many processes write one strong key, also beside released clients and on released nodes."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from harness import NODES, Build, Cluster, lay_out
+from stored import connect
+
+pytestmark = pytest.mark.long
+
+
+@contextmanager
+def started(build, root):
+    lay_out(build, root / "cluster", partitions=8)
+    with Cluster(build, root / "cluster") as cluster:
+        cluster.start(*NODES)
+        cluster.cli("bucket", "create", "strong", "--mode", "strong")
+        yield cluster
+
+
+def flood(build, cluster, call, processes, calls):
+    # The timeout is generous, so that the speed of the machine does not decide the result.
+    printed = build.script("hot_key_workload.py", cluster.profile, call, processes, calls, 20)
+    return json.loads(printed)
+
+
+def errors(results):
+    return [result for result in results if isinstance(result, str)]
+
+
+def total(cluster, call):
+    with connect(cluster.profile) as client:
+        return int(client.bucket("strong").get(call).value)
+
+
+@pytest.mark.parametrize("down", [(), (1,), (2,), (3,)])
+def test_no_call_fails_on_a_hot_key(current, tmp_path, down):
+    with started(current, tmp_path) as cluster:
+        cluster.kill(*down)
+        counts = flood(current, cluster, "increment", 128, 20)
+        assert errors(counts) == []
+        assert sorted(counts) == list(range(1, 128 * 20 + 1))
+        assert errors(flood(current, cluster, "update", 20, 50)) == []
+        assert total(cluster, "update") == 20 * 50
+
+
+@pytest.mark.parametrize("old_nodes", [False, True])
+def test_released_and_new_clients_both_make_progress(current, tmp_path, old_nodes):
+    old = Build.released("0.2.0")
+    with started(old if old_nodes else current, tmp_path) as cluster, ThreadPoolExecutor() as pool:
+        for call in ["increment", "update"]:
+            floods = [pool.submit(flood, build, cluster, call, 4, 200) for build in [old, current]]
+            failed = errors(floods[0].result() + floods[1].result())
+            # A process that is descheduled after a preemption can miss its outcome.
+            assert len(failed) <= 8, failed
+            assert all(error.startswith("unknown") for error in failed), failed
+            assert 1_600 - len(failed) <= total(cluster, call) <= 1_600

@@ -1,0 +1,214 @@
+//! Passes the driver's events to the current phase of a strong operation.
+
+use super::increment::COUNTER_BYTES_MAX;
+use super::prepare::PROMPT_MS;
+use super::queue::Place;
+use super::{OUTBID_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
+use crate::attempts::OwnerState;
+use crate::client::{Core, Now};
+use crate::lww::write::may_have_arrived;
+use crate::policy::admission::Class;
+use crate::{Attempt, Coordinator, Effect, Effects, Response};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Answer;
+use annulet_protocol::register::Change;
+use annulet_protocol::view::View;
+use std::sync::Arc;
+
+impl Coordinator for StrongOperation {
+    type Done = StrongDone;
+
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
+        let mut effects = Effects::new();
+        let class = match &self.change {
+            Change::Set { value, .. } => Class::of_value(value.len()),
+            Change::Decline => Class::of_value(COUNTER_BYTES_MAX as usize),
+            Change::Delete { .. } | Change::Remove | Change::Touch { .. } | Change::Resolve => {
+                Class::Write
+            }
+            Change::Identity => Class::Read,
+        };
+        let needs = (&self.quorum, self.order.iter().copied());
+        if let Err(error) = core.admit(now, &self.start, class, needs) {
+            self.fail(error, &mut effects);
+            return effects;
+        }
+        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        self.resume_turn(core, now);
+        self.begin(core, now, &mut effects);
+        effects
+    }
+
+    fn handle_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        (node, attempt): (NodeId, Attempt),
+        epoch: Option<u64>,
+        response: Response,
+    ) -> Effects<StrongDone> {
+        let mut effects = Effects::new();
+        if self.place.outstanding() == Some((node, attempt)) {
+            self.handle_queue_response(core, now, &response, &mut effects);
+            return effects;
+        }
+        if self.phase == Phase::Over || !self.owners.expects(node, attempt) {
+            return effects;
+        }
+        match response {
+            Ok(Answer::Refused(refusal)) => {
+                let refused = (&refusal, epoch.unwrap_or(0));
+                let newer = self.owners.refused(core, (now, &self.start), node, refused);
+                effects.extend(newer.map(Effect::NeedView));
+            }
+            Ok(answer) => self.take(core, now, node, answer, &mut effects),
+            Err(failure) => {
+                let arrived = may_have_arrived(&failure) && !core.forgets_proposals();
+                self.exposed |= self.carries() && arrived && !self.completed;
+                let at = (now, &self.start);
+                self.owners.unanswered(core, at, node, &failure);
+            }
+        }
+        self.advance(core, now, &mut effects);
+        self.end_turn(core, now, &mut effects);
+        effects
+    }
+
+    fn handle_arrival(&mut self, now: Now, from: (NodeId, Attempt), bytes: usize) {
+        self.owners.arrives((now, &self.start), from, bytes);
+    }
+
+    fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<StrongDone> {
+        let mut effects = Effects::new();
+        let epoch = self.start.view.ordinal();
+        if view.ordinal() <= epoch || self.phase == Phase::Over {
+            return effects;
+        }
+        if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
+            return effects;
+        }
+        self.leave();
+        self.cancel_looks(&mut effects);
+        self.stop_waiting(&mut effects);
+        if self.completed {
+            // The others learn of it by a later round.
+            self.phase = Phase::Over;
+            return effects;
+        }
+        if !self.start.move_to(view, core.home()) {
+            self.fail(self.start.bucket_deleted(), &mut effects);
+            return effects;
+        }
+        self.order = self.start.owners().all().collect();
+        match self.task.quorum(&self.start) {
+            Ok(quorum) => self.quorum = quorum,
+            Err(error) => {
+                self.fail(error, &mut effects);
+                return effects;
+            }
+        }
+        core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        self.proposal = None;
+        self.begin(core, now, &mut effects);
+        effects
+    }
+
+    fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
+        let mut effects = Effects::new();
+        if now.mono_ms >= self.start.deadline_ms {
+            let error = self.timeout(now.mono_ms);
+            self.fail(error, &mut effects);
+            self.place = Place::Outside;
+            return effects;
+        }
+        self.handle_queue_timer(core, now, &mut effects);
+        if self.phase == Phase::Over {
+            return effects;
+        }
+        if let Phase::Pause { until_ms } = self.phase {
+            if until_ms <= now.mono_ms {
+                self.begin(core, now, &mut effects);
+            }
+            return effects;
+        }
+        if self.late_ms().is_some_and(|ms| ms <= now.mono_ms) {
+            let late = |since_ms| since_ms + PROMPT_MS <= now.mono_ms;
+            self.owners.set_aside(late);
+        }
+        self.owners.learn_patience(core, &self.start);
+        for node in self.owners.mark_slow(now.mono_ms, self.patience_ms()) {
+            core.note_failure(node);
+        }
+        for node in self.owners.due(now.mono_ms) {
+            match self.phase {
+                // Idle again: it is asked if it is still wanted.
+                Phase::Look | Phase::Fetch | Phase::Delegate => {
+                    self.owners.set(node, OwnerState::Idle);
+                }
+                _ => self.send(node, now, &mut effects),
+            }
+        }
+        self.advance(core, now, &mut effects);
+        self.end_turn(core, now, &mut effects);
+        effects
+    }
+
+    fn next_wake_ms(&self) -> Option<u64> {
+        if self.is_finished() {
+            return None;
+        }
+        let pause = match self.phase {
+            Phase::Pause { until_ms } => Some(until_ms),
+            _ => None,
+        };
+        let slow = self.owners.next_slow_ms(self.patience_ms());
+        let soonest = [pause, slow, self.late_ms(), self.owners.next_wake_ms()];
+        let soonest = soonest
+            .into_iter()
+            .flatten()
+            .filter(|_| self.phase != Phase::Over);
+        let soonest = soonest.chain(self.place.next_wake_ms()).min();
+        Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
+    }
+
+    fn is_finished(&self) -> bool {
+        let open = self.owners.any_in_flight() || self.owners.any_waiting();
+        let ends_turn = matches!(self.place, Place::Parked { .. } | Place::Releasing { .. });
+        !ends_turn && (self.phase == Phase::Over || self.completed && !open)
+    }
+
+    fn is_idle(&self) -> bool {
+        let asks = self.phase != Phase::Over && self.owners.any_in_flight();
+        !asks && self.place.outstanding().is_none()
+    }
+
+    fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
+        self.phase != Phase::Over && self.owners.expects(node, attempt)
+            || self.place.outstanding() == Some((node, attempt))
+    }
+
+    fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
+        let mut effects = Effects::new();
+        self.unpark(core, now, &mut effects);
+        effects
+    }
+
+    fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
+        let queued = std::mem::take(&mut self.place).outstanding();
+        let looks = self.looks().chain(queued).collect();
+        self.completed = true;
+        self.phase = Phase::Over;
+        looks
+    }
+}
+
+impl StrongOperation {
+    fn patience_ms(&self) -> u64 {
+        match self.phase {
+            Phase::Look | Phase::Fetch => self.owners.patience_ms(),
+            // It is waited for to see whether it refuses as well.
+            Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS,
+            _ => STOPPED_MS,
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! Taking turns on a hot key. Only the timing of rounds is decided here, never their results.
+//!
+//! After a conflict, an operation asks the key's first reachable replica for a turn. If other
+//! clients want the key too, it is *hot*, and later operations ask before their first round.
+//!
+//! Passing a turn on costs a prepare phase. A client that writes the key in a loop therefore keeps
+//! its turn for a time slice, and an update keeps it from its read to its write. Between two
+//! operations the turn is *parked*, and the earlier one releases it unless the later one takes it.
+//!
+//! Backoff still applies where no replica has a queue, and against clients that do not use it.
+
+use super::{Phase, STOPPED_MS, StrongDone, StrongOperation, hot_key};
+use crate::client::{Core, Now};
+use crate::{Attempt, ByNode, Effect, Effects, ErrorKind, Response};
+use annulet_protocol::ballot::Ballot;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::{NodeId, OpId};
+use annulet_protocol::key_queue::{POLL_MS, Queue, Queued, TURN_MS_MAX};
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use std::collections::BTreeMap;
+
+/// The most keys that a client remembers as hot.
+const KEYS_MAX: usize = 1_024;
+/// How long a key stays hot after the last sign of another client, in milliseconds.
+const HOT_MS: u64 = 2_000;
+/// How long a node's queue is not used after a failure, and if its version has none.
+const FAILED_MS: u64 = 1_000;
+const UNSUPPORTED_MS: u64 = 60_000;
+/// A turn expires after this many milliseconds, plus twice the duration of the client's last one.
+const TURN_MS: u64 = 150;
+/// The time slices of all waiting clients add up to this, or to a quarter of the timeout.
+const CYCLE_MS: u64 = 500;
+const SLICE_MS_MAX: u64 = 20;
+/// How long a turn stays parked for the next write of a loop, and for the next step of an update.
+const LOOP_MS: u64 = 2;
+const UPDATE_MS: u64 = 50;
+/// An operation stops waiting when this fraction of its timeout is left. A round that the deadline
+/// cuts short would waste its turn and have an unknown outcome.
+const RESERVE: u64 = 16;
+
+/// One client's hot keys.
+#[derive(Debug, Default)]
+pub struct HotKeys {
+    /// Makes the client use backoff alone, as versions before 0.3.0 do.
+    pub is_disabled: bool,
+    keys: BTreeMap<KeyHash, HotKey>,
+    avoided_until_ms: ByNode<u64>,
+}
+
+#[derive(Debug, Default)]
+struct HotKey {
+    hot_until_ms: u64,
+    /// When the last operation with a turn ended, and how long that turn had lasted by then.
+    ended_ms: u64,
+    took_ms: u64,
+    /// Whether the last call began as soon as the one before it had ended.
+    is_looping: bool,
+    /// With the sequence number of the operation that parked it.
+    parked: Option<(u64, Turn)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    node: NodeId,
+    ticket: OpId,
+    granted_ms: u64,
+    slice_ms: u64,
+    expires_ms: u64,
+    /// The highest ballot that this turn and the previous one have used.
+    ballot: Ballot,
+}
+
+/// One operation's place in the queue. All times are monotonic milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Place {
+    #[default]
+    Outside,
+    Waiting {
+        from: (NodeId, Attempt),
+        until_ms: u64,
+        /// The queue has answered before, so a wait until the deadline means contention.
+        has_answered: bool,
+    },
+    Holding(Turn),
+    Parked {
+        until_ms: u64,
+    },
+    Releasing {
+        from: (NodeId, Attempt),
+    },
+}
+
+impl Place {
+    /// The message that has no answer yet.
+    pub(super) fn outstanding(self) -> Option<(NodeId, Attempt)> {
+        match self {
+            Self::Waiting { from, .. } | Self::Releasing { from } => Some(from),
+            Self::Outside | Self::Holding(_) | Self::Parked { .. } => None,
+        }
+    }
+
+    pub(super) fn next_wake_ms(self) -> Option<u64> {
+        match self {
+            Self::Waiting { until_ms, .. } | Self::Parked { until_ms } => Some(until_ms),
+            Self::Outside | Self::Holding(_) | Self::Releasing { .. } => None,
+        }
+    }
+}
+
+impl HotKeys {
+    fn entry(&mut self, hash: KeyHash, now_ms: u64) -> &mut HotKey {
+        if self.keys.len() >= KEYS_MAX && !self.keys.contains_key(&hash) {
+            self.keys
+                .retain(|_, key| now_ms < key.hot_until_ms.max(key.ended_ms + UPDATE_MS));
+            if self.keys.len() >= KEYS_MAX {
+                self.keys.pop_first();
+            }
+        }
+        self.keys.entry(hash).or_default()
+    }
+
+    fn avoid(&mut self, node: NodeId, now_ms: u64, for_ms: u64) {
+        self.avoided_until_ms
+            .retain(|_, until_ms| now_ms < *until_ms);
+        self.avoided_until_ms.insert(node, now_ms + for_ms);
+    }
+
+    fn turn_ms(&self, hash: KeyHash) -> u64 {
+        let took_ms = self.keys.get(&hash).map_or(0, |key| key.took_ms);
+        (TURN_MS + 2 * took_ms).min(TURN_MS_MAX.into())
+    }
+}
+
+impl StrongOperation {
+    /// Marks the read or the write of an update, which share one turn on a hot key.
+    #[must_use]
+    pub fn in_update(self) -> Self {
+        Self {
+            is_update: true,
+            ..self
+        }
+    }
+
+    /// Takes over the turn that the client's previous operation on the key has parked.
+    pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
+        let key = core.hot_keys.keys.get_mut(&self.start.hash);
+        let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
+            return;
+        };
+        if self.is_read() || !self.is_update {
+            key.is_looping = now.mono_ms < key.ended_ms + LOOP_MS;
+        }
+        if let Some((_, turn)) = key.parked.take() {
+            self.highest = turn.ballot;
+            self.place = Place::Holding(turn);
+        }
+    }
+
+    /// The node to ask for a turn, if the operation should wait for one. A write that may have been
+    /// accepted does not wait, because the key's log would forget it.
+    pub(super) fn queue_node(&self, core: &Core, now: Now) -> Option<NodeId> {
+        let (hot, now_ms) = (&core.hot_keys, now.mono_ms);
+        let key = hot.keys.get(&self.start.hash);
+        let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
+        let has_turn = matches!(self.place, Place::Holding(turn) if now_ms < turn.expires_ms);
+        let is_wanted = (is_hot || self.contended_ms.is_some()) && self.tried.is_none();
+        if !is_wanted || has_turn || hot.is_disabled || now_ms >= self.last_turn_ms() {
+            return None;
+        }
+        self.start.owners().all().find(|node| {
+            let avoided = hot.avoided_until_ms.get(node);
+            !core.peers.is_away(*node) && avoided.is_none_or(|until_ms| *until_ms <= now_ms)
+        })
+    }
+
+    /// Asks for a turn if the operation should wait for one. Returns whether it does.
+    pub(super) fn join_queue(
+        &mut self,
+        core: &Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) -> bool {
+        let node = self.queue_node(core, now);
+        node.inspect(|node| self.ask_for_turn(core, now, (*node, false), effects))
+            .is_some()
+    }
+
+    fn ask_for_turn(
+        &mut self,
+        core: &Core,
+        now: Now,
+        (node, has_answered): (NodeId, bool),
+        effects: &mut Effects<StrongDone>,
+    ) {
+        self.phase = Phase::Queue;
+        self.owners.restart([]);
+        let queue = Queue {
+            age_ms: (self.start.timeout_ms as u32)
+                .saturating_sub(self.start.budget_ms(now.mono_ms)),
+            turn_ms: core.hot_keys.turn_ms(self.start.hash) as u32,
+            ..self.queue_message(self.start.op)
+        };
+        // A silent node must leave time for a round without a turn.
+        let patience_ms = match has_answered {
+            true => POLL_MS + STOPPED_MS,
+            false => (POLL_MS + STOPPED_MS).min(u64::from(self.start.budget_ms(now.mono_ms)) / 2),
+        };
+        self.place = Place::Waiting {
+            has_answered,
+            from: self.send_queue(node, now, queue, effects),
+            until_ms: self.last_turn_ms().min(now.mono_ms + patience_ms),
+        };
+    }
+
+    pub(super) fn handle_queue_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        response: &Response,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        let Place::Waiting {
+            from: (node, _), ..
+        } = std::mem::take(&mut self.place)
+        else {
+            return;
+        };
+        match response {
+            Ok(Answer::Queued(queued)) if queued.granted => self.hold(core, now, node, *queued),
+            Ok(Answer::Queued(_)) => {
+                core.hot_keys
+                    .entry(self.start.hash, now.mono_ms)
+                    .hot_until_ms = now.mono_ms + HOT_MS;
+                self.note_contention(now.mono_ms);
+                return self.ask_for_turn(core, now, (node, true), effects);
+            }
+            Ok(Answer::Refused(refusal)) if refusal.kind == RefusalKind::Unsupported => {
+                core.hot_keys.avoid(node, now.mono_ms, UNSUPPORTED_MS);
+            }
+            Ok(_) | Err(_) => core.hot_keys.avoid(node, now.mono_ms, FAILED_MS),
+        }
+        self.begin(core, now, effects);
+    }
+
+    pub(super) fn handle_queue_timer(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        match self.place {
+            Place::Waiting {
+                from: (node, _),
+                until_ms,
+                has_answered,
+            } if until_ms <= now.mono_ms => {
+                if has_answered && now.mono_ms >= self.last_turn_ms() {
+                    return self.fail(super::outcome::contention(), effects);
+                }
+                self.stop_waiting(effects);
+                core.hot_keys.avoid(node, now.mono_ms, FAILED_MS);
+                self.begin(core, now, effects);
+            }
+            Place::Parked { until_ms } if until_ms <= now.mono_ms => {
+                self.unpark(core, now, effects)
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn stop_waiting(&mut self, effects: &mut Effects<StrongDone>) {
+        if let Place::Waiting { from, .. } = self.place {
+            effects.push(Effect::Cancel(from.0, from.1));
+            self.place = Place::Outside;
+        }
+    }
+
+    /// Parks or releases the turn if these effects complete the operation.
+    pub(super) fn end_turn(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<StrongDone>,
+    ) {
+        let result = effects.iter().find_map(|effect| match effect {
+            Effect::Complete(result) => Some(result.as_ref().map(drop).map_err(|e| e.kind())),
+            _ => None,
+        });
+        let (hash, now_ms) = (self.start.hash, now.mono_ms);
+        let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
+        if retries {
+            core.hot_keys.entry(hash, now_ms).hot_until_ms = now_ms + HOT_MS;
+        }
+        let (Some(result), Place::Holding(mut turn)) = (result, self.place) else {
+            return;
+        };
+        if let Some(proposal) = self.proposal.as_ref().filter(|_| !self.accepted.is_empty()) {
+            turn.ballot = proposal.next;
+        }
+        let key = core.hot_keys.entry(hash, now_ms);
+        (key.ended_ms, key.took_ms) = (now_ms, now_ms.saturating_sub(turn.granted_ms));
+        let park_ms = match result {
+            _ if retries => Some(UPDATE_MS),
+            Ok(()) if self.is_read() => self.is_update.then_some(UPDATE_MS),
+            Ok(()) if key.is_looping && key.took_ms < turn.slice_ms => Some(LOOP_MS),
+            Ok(()) | Err(_) => None,
+        };
+        let until_ms = park_ms.map(|ms| now_ms + ms);
+        match until_ms.filter(|ms| key.parked.is_none() && *ms < self.start.deadline_ms) {
+            Some(until_ms) => {
+                key.parked = Some((self.start.op.sequence, turn));
+                self.place = Place::Parked { until_ms };
+            }
+            None => self.release(turn, now, effects),
+        }
+    }
+
+    /// Releases the turn that this operation has parked, unless another has taken it.
+    pub(super) fn unpark(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+        if !matches!(self.place, Place::Parked { .. }) {
+            return;
+        }
+        self.place = Place::Outside;
+        let (key, own) = (
+            core.hot_keys.keys.get_mut(&self.start.hash),
+            self.start.op.sequence,
+        );
+        if let Some((_, turn)) = key.and_then(|key| key.parked.take_if(|(by, _)| *by == own)) {
+            self.release(turn, now, effects);
+        }
+    }
+
+    fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
+        let (hash, now_ms, timeout_ms) = (self.start.hash, now.mono_ms, self.start.timeout_ms);
+        if queued.rivals > 0 {
+            core.hot_keys.entry(hash, now_ms).hot_until_ms = now_ms + HOT_MS;
+        }
+        core.proposer.reset(&self.slot());
+        self.waiting = hot_key::Waiting::default();
+        self.highest = self.highest.max(queued.ballot);
+        let slice_ms = match now_ms + timeout_ms / 2 < self.start.deadline_ms {
+            true => CYCLE_MS
+                .min(timeout_ms / 4)
+                .div_ceil(u64::from(queued.rivals) + 1),
+            false => 0,
+        };
+        self.place = Place::Holding(Turn {
+            node,
+            ticket: self.start.op,
+            granted_ms: now_ms,
+            slice_ms: slice_ms.min(SLICE_MS_MAX),
+            expires_ms: now_ms + core.hot_keys.turn_ms(hash),
+            ballot: queued.ballot,
+        });
+    }
+
+    fn release(&mut self, turn: Turn, now: Now, effects: &mut Effects<StrongDone>) {
+        self.place = Place::Outside;
+        if now.mono_ms < self.start.deadline_ms {
+            let queue = Queue {
+                release: Some(turn.ballot),
+                ..self.queue_message(turn.ticket)
+            };
+            let from = self.send_queue(turn.node, now, queue, effects);
+            self.place = Place::Releasing { from };
+        }
+    }
+
+    fn last_turn_ms(&self) -> u64 {
+        self.start
+            .deadline_ms
+            .saturating_sub(self.start.timeout_ms / RESERVE)
+    }
+
+    fn queue_message(&self, ticket: OpId) -> Queue {
+        let (bucket, key) = self.slot();
+        Queue {
+            bucket,
+            key,
+            ticket,
+            age_ms: 0,
+            turn_ms: 0,
+            release: None,
+        }
+    }
+
+    fn send_queue(
+        &mut self,
+        node: NodeId,
+        now: Now,
+        queue: Queue,
+        effects: &mut Effects<StrongDone>,
+    ) -> (NodeId, Attempt) {
+        let attempt = self.owners.name();
+        let send = self.start.send(node, attempt, now, Operation::Queue(queue));
+        // Before the result, at which a driver may stop.
+        effects.insert(0, Effect::Send(send));
+        (node, attempt)
+    }
+}

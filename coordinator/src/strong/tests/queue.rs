@@ -1,0 +1,150 @@
+//! Tests of taking turns on a hot key.
+
+use super::*;
+use annulet_protocol::key_queue::{POLL_MS, Queued};
+
+const HIGH: u64 = u64::MAX / 2;
+const WAIT: Answer = Answer::Queued(Queued {
+    granted: false,
+    rivals: 0,
+    ballot: Ballot {
+        number: 0,
+        proposer: CLIENT,
+    },
+});
+
+fn begin(mut core: Core, task: Task, is_update: bool) -> StrongRig {
+    let call = Call {
+        bucket: "b",
+        key: Bytes::from_static(KEY),
+        level: None,
+        timeout_ms: 2_000,
+    };
+    let start = core.begin(NOW, Side::Write, call).unwrap();
+    let operation = StrongOperation::new(start, task).unwrap();
+    Rig::new(
+        core,
+        StrongOperation {
+            is_update,
+            ..operation
+        },
+    )
+}
+
+fn put(core: Core) -> StrongRig {
+    begin(core, set("v", Condition::Always), false)
+}
+
+fn last(rig: &StrongRig) -> (u64, &'static str) {
+    rig.sent_since(rig.sent.len() - 1)[0]
+}
+
+fn grant(rivals: u32) -> Answer {
+    let (granted, ballot) = (true, ballot(HIGH + 100));
+    Answer::Queued(Queued {
+        granted,
+        rivals,
+        ballot,
+    })
+}
+
+fn preempted() -> StrongRig {
+    let mut rig = put(core());
+    for node in asked(&rig) {
+        rig.answer(node, outbid(HIGH));
+    }
+    assert_eq!(last(&rig), (1, "queue"));
+    rig
+}
+
+fn finish_round(rig: &mut StrongRig) {
+    for node in asked(rig).into_iter().take(2) {
+        rig.promise(node, &shows(5, &SHORT, None));
+    }
+    for node in [1, 2, 3] {
+        rig.answer(node, ACCEPTED);
+    }
+    assert!(matches!(rig.done, Some(Ok(_))), "{:?}", rig.done);
+}
+
+fn after_a_turn(rivals: u32) -> Core {
+    let mut rig = preempted();
+    rig.answer(1, grant(rivals));
+    assert!(rig.ballot() > ballot(HIGH + 100));
+    finish_round(&mut rig);
+    assert_eq!(last(&rig), (1, "release"));
+    rig.answer(1, WAIT);
+    assert!(rig.machine.is_finished());
+    rig.core
+}
+
+#[test]
+fn the_next_write_queues_only_if_others_wanted_the_key() {
+    assert_eq!(last(&put(after_a_turn(0))).1, "accept");
+    assert_eq!(put(after_a_turn(1)).sent_since(0), [(1, "queue")]);
+    assert_eq!(last(&begin(after_a_turn(1), read(), false)).1, "look");
+}
+
+#[test]
+fn a_loop_keeps_its_turn_until_it_ends() {
+    let mut rig = put(after_a_turn(1));
+    rig.answer(1, grant(1));
+    finish_round(&mut rig);
+    let mut rig = put(rig.core);
+    for node in [1, 2, 3] {
+        rig.answer(node, ACCEPTED);
+    }
+    assert!(rig.done.is_some() && rig.sent.len() == 3);
+    rig.pass(2);
+    assert_eq!(last(&rig), (1, "release"));
+}
+
+#[test]
+fn an_update_reads_and_writes_in_one_turn_and_an_abandoned_one_releases_it() {
+    for commits in [true, false] {
+        let mut rig = begin(after_a_turn(1), read(), true);
+        assert_eq!(rig.sent_since(0), [(1, "queue")]);
+        rig.answer(1, grant(1));
+        for node in asked(&rig) {
+            rig.answer(node, answer(shows(5, &SHORT, None)));
+        }
+        assert_eq!(rig.value(), Some(SHORT));
+        if commits {
+            let rig = begin(rig.core, set("v", Condition::Always), true);
+            assert_eq!(last(&rig).1, "prepare");
+        } else {
+            rig.pass(50);
+            assert_eq!(last(&rig), (1, "release"));
+        }
+    }
+}
+
+#[test]
+fn a_write_succeeds_although_the_replicas_are_old_down_or_silent_when_asked_for_a_turn() {
+    let mut rig = preempted();
+    rig.answer(1, refusal(RefusalKind::Unsupported));
+    rig.respond(2, 1, Err(not_sent()));
+    assert_eq!(last(&rig), (3, "queue"));
+    rig.pass(POLL_MS + STOPPED_MS);
+    finish_round(&mut rig);
+    assert!(rig.machine.is_finished());
+}
+
+#[test]
+fn a_write_that_gets_no_turn_is_not_applied_and_names_contention() {
+    let mut rig = preempted();
+    let before = rig.sent.len();
+    while rig.done.is_none() {
+        rig.answer(1, WAIT);
+        rig.pass(POLL_MS);
+    }
+    assert!(
+        rig.sent_since(before)
+            .iter()
+            .all(|sent| *sent == (1, "queue"))
+    );
+    let error = rig.done.unwrap().unwrap_err();
+    assert_eq!(error.outcome(), Some(Outcome::NotApplied));
+    assert!(error.message().contains("contention"), "{error}");
+    assert_eq!(rig.cancelled.len(), 1);
+}

@@ -1,0 +1,86 @@
+//! The endpoint that samples the hottest and largest keys. Nothing is counted between samples.
+
+use super::State;
+use super::respond::{self, Refused, Response, overloaded, refusal};
+use crate::background::in_store;
+use crate::random;
+use crate::storage::wrap::Plain;
+use annulet_protocol::codec;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::message::{FailureKind, Operation};
+use annulet_protocol::top::SAMPLE_MS_MAX;
+use annulet_protocol::view::View;
+use annulet_replica::top::Sample;
+use http::{StatusCode, Uri};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(crate) struct Sampler {
+    is_running: AtomicBool,
+    sample: Mutex<Sample>,
+}
+
+/// Ends the sample, also if its request is cancelled.
+struct Running(Arc<State>);
+
+impl Sampler {
+    pub(super) fn count(&self, view: &View, operations: &[Operation]) {
+        if self.is_running.load(Ordering::Relaxed) {
+            let mut sample = self.lock();
+            for operation in operations {
+                sample.count(view, operation);
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Sample> {
+        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.sampler.is_running.store(false, Ordering::Relaxed);
+        *self.0.sampler.lock() = Sample::default();
+    }
+}
+
+pub(super) async fn answer(state: &Arc<State>, uri: &Uri) -> Result<Response, Refused> {
+    let ms = uri
+        .query()
+        .and_then(|query| query.strip_prefix("ms=")?.parse().ok());
+    let Some(ms) = ms.filter(|ms| (1..=SAMPLE_MS_MAX).contains(ms)) else {
+        let why = format!("the query must be `ms=N`, with N from 1 to {SAMPLE_MS_MAX}");
+        return Err(refusal(
+            StatusCode::BAD_REQUEST,
+            FailureKind::InvalidInput,
+            why,
+        ));
+    };
+    if state.sampler.is_running.swap(true, Ordering::Relaxed) {
+        return Err(overloaded("another sample of keys is running"));
+    }
+    let running = Running(Arc::clone(state));
+    tokio::time::sleep(Duration::from_millis(ms)).await;
+    let sample = std::mem::take(&mut *state.sampler.lock());
+    let top = in_store(state, move |state| {
+        let _running = running;
+        sample.finish(
+            &Plain(state.pipeline.engine()),
+            &state.view(),
+            KeyHash(random::spread()),
+        )
+    });
+    let top = top
+        .await
+        .ok_or_else(|| overloaded("this node is shutting down"))?;
+    let mut top = top.map_err(|error| super::status::unread("the records", &error))?;
+    top.node = state.node;
+    Ok(respond::of(
+        StatusCode::OK,
+        codec::CONTENT_TYPE,
+        codec::encode(&top).into(),
+    ))
+}
