@@ -67,7 +67,7 @@ function acquired(native, signal) {
   held.add(native)
   const lock = new Lock(native)
   // The call was aborted too late to stop it, and its caller will never see the lock. If the
-  // release fails, the lock expires.
+  // release fails, the core retries it.
   if (signal?.aborted) lock.release().catch(() => {})
   return lock
 }

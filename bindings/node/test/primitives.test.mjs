@@ -93,6 +93,17 @@ test('a lock that is granted as its call is aborted is released', async (t) => {
   await (await strong.lock('aborted', 60_000, patient)).release()
 })
 
+test('a lock call that is aborted at any point leaves the lock free', async () => {
+  for (let afterMs = 0; afterMs < 20; afterMs++) {
+    await strong.lock('cancelled', 600_000, { signal: AbortSignal.timeout(afterMs) }).then(
+      (lock) => lock.release(),
+      (error) => assert.equal(error.name, 'TimeoutError'),
+    )
+    await (await strong.lock('cancelled', 600_000, patient)).release()
+  }
+  assert.equal(await strong.exists('cancelled'), false)
+})
+
 test('a held lock does not keep the process alive', async () => {
   const script = `
     import { connect } from 'annulet'

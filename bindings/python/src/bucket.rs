@@ -204,7 +204,7 @@ impl Bucket {
 
     fn lock(&self, name: Key, ttl: Milliseconds, timeout: Option<Milliseconds>) -> Operation {
         let timeout_ms = timeout.map(|ms| ms.0);
-        Operation::new(self.bucket.lock(name.0, ttl.0, LockOptions { timeout_ms }))
+        crate::lock::acquire(self.bucket.lock(name.0, ttl.0, LockOptions { timeout_ms }))
     }
 
     fn touch(

@@ -5,6 +5,28 @@ use crate::values::Show;
 use annulet::facade;
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// An operation that acquires a lock, and releases it if the operation is cancelled after the
+/// grant. Garbage collection is not enough for that: a traceback, or an event loop that is no
+/// longer running, can keep an undelivered result alive.
+pub(crate) fn acquire(
+    work: impl Future<Output = annulet::Result<facade::Lock>> + Send + 'static,
+) -> Operation {
+    let (delivery, process) = (Arc::new(Mutex::default()), facade::process());
+    let granted = Arc::clone(&delivery);
+    let operation = Operation::new(async move {
+        let lock = work.await?;
+        update(&granted, |delivery| delivery.lock = Some(lock.clone()));
+        Ok(lock)
+    });
+    operation.with_undo(move || {
+        // In a forked child, a thread of the parent may have left the mutex locked.
+        if process == facade::process() {
+            update(&delivery, |delivery| delivery.is_cancelled = true);
+        }
+    })
+}
 
 /// A held lock. It is released in the background if Python drops it.
 #[pyclass(frozen, module = "annulet._annulet")]
@@ -30,5 +52,22 @@ impl Lock {
 impl Show for facade::Lock {
     fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         Lock { lock: self }.into_bound_py_any(py)
+    }
+}
+
+/// The grant and the cancellation of a call, which can happen in either order.
+#[derive(Default)]
+struct Delivery {
+    lock: Option<facade::Lock>,
+    is_cancelled: bool,
+}
+
+fn update(delivery: &Mutex<Delivery>, change: impl FnOnce(&mut Delivery)) {
+    let mut delivery = delivery.lock().unwrap_or_else(PoisonError::into_inner);
+    change(&mut delivery);
+    if delivery.is_cancelled
+        && let Some(lock) = &delivery.lock
+    {
+        lock.abandon();
     }
 }

@@ -50,6 +50,7 @@ fn answer<T: Show>(done: T) -> Answer {
 #[pyclass(frozen, module = "annulet._annulet")]
 pub(crate) struct Operation {
     state: Mutex<State>,
+    undo: Option<Box<dyn Fn() + Send + Sync>>,
 }
 
 enum State {
@@ -68,7 +69,14 @@ impl Operation {
     pub(crate) fn of(work: Work) -> Self {
         Self {
             state: Mutex::new(State::Ready(work)),
+            undo: None,
         }
+    }
+
+    /// Makes `cancel` call `undo`, even if the operation has finished.
+    pub(crate) fn with_undo(mut self, undo: impl Fn() + Send + Sync + 'static) -> Self {
+        self.undo = Some(Box::new(undo));
+        self
     }
 
     /// It is held for a moment, in which nothing of Python runs, so nobody waits for it who has
@@ -105,10 +113,13 @@ impl Operation {
         Ok(future)
     }
 
-    /// Gives it up, unless it is over.
+    /// Cancels the operation, whose caller will not receive the result.
     fn cancel(&self) {
         if let State::Running(call) = &*self.lock() {
             call.cancel();
+        }
+        if let Some(undo) = &self.undo {
+            undo();
         }
     }
 

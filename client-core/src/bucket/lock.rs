@@ -1,19 +1,16 @@
 //! Distributed locks in strong buckets, with automatic renewal and fencing tokens.
 
+mod claim;
+mod task;
+
 use super::Bucket;
-use super::strong::parse;
-use crate::options::{ReadOptions, WriteOptions};
-use annulet_coordinator::strong::lease::{Lease, check_ttl, retry_ms};
-use annulet_coordinator::strong::{StrongOperation, Task};
-use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
-use annulet_protocol::ids::OpId;
-use annulet_protocol::register::{Change, Condition};
-use annulet_ring::quorum::Side;
+use crate::driver::key_lock::leases::Leases;
+use annulet_coordinator::strong::lease::check_ttl;
+use annulet_coordinator::{Error, Outcome, Result};
 use bytes::Bytes;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use claim::Claim;
 use std::time::Duration;
-use tokio::task::AbortHandle;
+use task::Handle;
 
 /// Options of [`Bucket::lock_with`]. Build it with `..Default::default()`, since it may gain
 /// fields.
@@ -32,41 +29,18 @@ pub struct LockOptions {
 #[derive(Debug)]
 #[must_use = "dropping a lock releases it"]
 pub struct Lock {
-    held: Arc<Held>,
+    handle: Handle,
     token: u64,
-    renewal: AbortHandle,
-    is_released: AtomicBool,
-}
-
-/// One caller's claim on a lock's key.
-#[derive(Debug)]
-struct Claim {
-    bucket: Bucket,
-    key: Bytes,
-    holder: OpId,
-    /// The key's value while this caller holds it.
-    value: Bytes,
-    ttl_ms: u64,
-}
-
-#[derive(Debug)]
-struct Held {
-    claim: Claim,
-    lease: Mutex<Lease>,
-}
-
-/// The holder of a lock, as a read found it.
-enum Holder {
-    None,
-    This(Lease),
-    Another,
 }
 
 impl Bucket {
     /// Acquires the lock `name` in a strong bucket, waiting for at most the client's timeout.
     ///
     /// The lock is the key `name`. If its holder dies, it is free again after `ttl`, which is
-    /// 100 ms to 24 hours. A lock is not reentrant, and waiters are not served in order.
+    /// 100 ms to 24 hours. A lock is not reentrant. The waiters of one client are served in order,
+    /// and a client lets other waiting clients go first before it takes the lock again.
+    ///
+    /// If the call fails or is cancelled, the client frees any lock that the call may have taken.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -83,8 +57,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `Conflict` if another holder still has it when the time is up. Otherwise as
-    /// [`Bucket::put`]; after an unknown outcome, the lock may stay taken for its TTL.
+    /// `Conflict` if another holder still has it when the time is up. `Overloaded` if 100,000 calls
+    /// of this client are waiting for it. Otherwise as [`Bucket::put`].
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock> {
         self.lock_with(name, ttl, &LockOptions::default()).await
     }
@@ -125,24 +99,21 @@ impl Bucket {
         let deadline_ms = self.mono_ms().saturating_add(wait_ms);
         self.client.shared().check_open().map_err(refused)?;
         let start = self.begin_strong(&key, None, "`lock`").await?;
+        let slot = (start.bucket().number, key.clone());
+        let position = self.leases().join(slot, self.client.shared().clock)?;
         let claim = Claim {
             bucket: self.clone(),
             key,
-            holder: start.op,
-            value: format!("{}-{}", start.op.client, start.op.sequence).into(),
+            id: start.op,
             ttl_ms,
         };
-        let lease = claim.acquire(deadline_ms).await?;
-        let held = Arc::new(Held {
-            claim,
-            lease: Mutex::new(lease),
-        });
-        Ok(Lock {
-            token: lease.version.number,
-            renewal: self.spawn(Arc::clone(&held).keep()).abort_handle(),
-            held,
-            is_released: AtomicBool::new(false),
-        })
+        let (handle, lease) = Handle::acquire(claim, position, deadline_ms).await?;
+        let token = lease.version.number;
+        Ok(Lock { handle, token })
+    }
+
+    fn leases(&self) -> &Leases {
+        &self.client.shared().writes.leases
     }
 
     fn mono_ms(&self) -> u64 {
@@ -186,11 +157,11 @@ impl Lock {
     /// # Ok(()) }
     /// ```
     pub fn is_held(&self) -> bool {
-        let now_ms = self.held.claim.bucket.mono_ms();
-        !self.is_released.load(Ordering::Relaxed) && self.held.lease().is_held(now_ms)
+        self.handle.is_held()
     }
 
-    /// Stops renewing the lock and frees it. Further calls do nothing.
+    /// Stops renewing the lock and frees it. The release continues if this call is cancelled.
+    /// It can be called again, and succeeds only once the lock has been released.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -206,179 +177,14 @@ impl Lock {
     ///
     /// # Errors
     /// `Conflict` if the lock was lost, so another holder may have had it. Otherwise as
-    /// [`Bucket::put`]; the lock then expires after its TTL.
+    /// [`Bucket::put`]; after `Unavailable`, `Timeout` or `Overloaded`, the client keeps trying in
+    /// the background until the lock expires or the client is closed.
     pub async fn release(&self) -> Result<()> {
-        match self.stop() {
-            true => Arc::clone(&self.held).release().await,
-            false => Ok(()),
-        }
+        self.handle.release().await
     }
 
-    /// Stops the renewal. Returns whether this is the first call.
-    fn stop(&self) -> bool {
-        self.renewal.abort();
-        !self.is_released.swap(true, Ordering::Relaxed)
+    /// Releases the lock in the background, as dropping it does.
+    pub(crate) fn abandon(&self) {
+        self.handle.stop();
     }
-}
-
-impl Drop for Lock {
-    fn drop(&mut self) {
-        if self.stop() {
-            let release = Arc::clone(&self.held).release();
-            self.held.claim.bucket.spawn(release);
-        }
-    }
-}
-
-impl Claim {
-    /// Takes the lock. While it is busy, only reads are sent, which do not preempt its renewals.
-    async fn acquire(&self, deadline_ms: u64) -> Result<Lease> {
-        let mut result = self.write(Condition::Absent).await;
-        let mut tries = 0;
-        loop {
-            let now_ms = self.bucket.mono_ms();
-            let error = match result {
-                Ok(lease) if lease.is_held(now_ms) => return Ok(lease),
-                Ok(_) => {
-                    let why = "the lock expired before it was granted: use a longer TTL";
-                    Error::new(ErrorKind::Timeout, why).with_outcome(Outcome::NotApplied)
-                }
-                Err(error) if error.kind() == ErrorKind::Conflict => busy(),
-                Err(error) if is_transient(&error) => error,
-                Err(error) => return Err(error),
-            };
-            if now_ms >= deadline_ms {
-                return Err(error);
-            }
-            tries += 1;
-            sleep(retry_ms(&self.holder, tries).min(deadline_ms - now_ms)).await;
-            result = match self.read().await {
-                Ok(Holder::None) => self.write(Condition::Absent).await,
-                Ok(Holder::This(lease)) => Ok(lease),
-                Ok(Holder::Another) => Err(busy()),
-                Err(failed) => {
-                    Err(failed.with_outcome(error.outcome().unwrap_or(Outcome::Unknown)))
-                }
-            };
-        }
-    }
-
-    /// Writes the claim with a full TTL.
-    async fn write(&self, condition: Condition) -> Result<Lease> {
-        let bucket = &self.bucket;
-        let attempt = |_| async move {
-            let options = WriteOptions::default();
-            let start = bucket.begin_write(self.key.clone(), &options).await?;
-            let turn = bucket.turn(&start).await;
-            let _turn = turn.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-            let until_ms = bucket.mono_ms() + self.ttl_ms;
-            let change = Change::Set {
-                value: self.value.clone(),
-                expires_at_ms: Some(bucket.now_ms() + self.ttl_ms),
-                condition,
-            };
-            let deadline_ms = start.deadline_ms;
-            let operation = StrongOperation::new(start, Task::Write(change))?.fenced();
-            let version = bucket.drive(operation, deadline_ms).await?.written;
-            let version = version.unwrap_or_default();
-            Ok(Lease { version, until_ms })
-        };
-        bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)
-    }
-
-    /// Finds the holder. This settles a write of the claim whose outcome is unknown.
-    async fn read(&self) -> Result<Holder> {
-        // With a timeout of its own, it does not wait behind a burst.
-        let options = ReadOptions {
-            timeout: Some(self.bucket.client.shared().config.timeout),
-            ..ReadOptions::default()
-        };
-        Ok(match self.bucket.get_with(&self.key, &options).await? {
-            None => Holder::None,
-            Some(entry) if entry.value != self.value => Holder::Another,
-            Some(entry) => {
-                let expires_at_ms = entry.expires_at_ms.unwrap_or(u64::MAX);
-                let left_ms = expires_at_ms.saturating_sub(self.bucket.now_ms());
-                Holder::This(Lease {
-                    version: parse(&entry.version)?,
-                    until_ms: self.bucket.mono_ms() + left_ms.min(self.ttl_ms),
-                })
-            }
-        })
-    }
-
-    /// Renews a lease. `None`: the lock is lost.
-    async fn renew(&self, lease: Lease) -> Result<Option<Lease>> {
-        match self.write(Condition::Version(lease.version)).await {
-            Err(error) if error.kind() == ErrorKind::Conflict => Ok(match self.read().await? {
-                Holder::This(lease) => Some(lease),
-                Holder::None | Holder::Another => None,
-            }),
-            renewed => renewed.map(Some),
-        }
-    }
-}
-
-impl Held {
-    /// A lease is replaced as a whole, so poisoning needs no handling.
-    fn lease(&self) -> MutexGuard<'_, Lease> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Renews the lock until it is lost. A lease that has run out stays lost.
-    async fn keep(self: Arc<Self>) {
-        let (claim, mut failures) = (&self.claim, 0);
-        loop {
-            let lease = *self.lease();
-            sleep(match failures {
-                0 => lease.renew_in_ms(claim.ttl_ms, claim.bucket.mono_ms()),
-                _ => retry_ms(&claim.holder, failures),
-            })
-            .await;
-            let renewed = claim.renew(lease).await;
-            let is_in_time = lease.is_held(claim.bucket.mono_ms());
-            match renewed {
-                Ok(Some(renewed)) if is_in_time => (*self.lease(), failures) = (renewed, 0),
-                Err(error) if is_in_time && is_transient(&error) => failures += 1,
-                _ => break,
-            }
-        }
-        self.lease().until_ms = 0;
-    }
-
-    async fn release(self: Arc<Self>) -> Result<()> {
-        let Claim { bucket, key, .. } = &self.claim;
-        let mut version = self.lease().version;
-        loop {
-            match bucket.delete_if_version(key, &version.to_string()).await {
-                Err(error) if error.kind() == ErrorKind::Conflict => {}
-                released => return released.map(drop),
-            }
-            // The last renewal may have been applied after it was given up.
-            match self.claim.read().await? {
-                Holder::This(lease) if lease.version != version => version = lease.version,
-                _ => {
-                    let why = "the lock was lost before its release: it expired or was deleted, \
-                               and another holder may have had it";
-                    let error = Error::new(ErrorKind::Conflict, why);
-                    return Err(error.with_outcome(Outcome::NotApplied));
-                }
-            }
-        }
-    }
-}
-
-fn busy() -> Error {
-    let why = "the lock is held by another holder: try again later, or increase the timeout";
-    Error::new(ErrorKind::Conflict, why).with_outcome(Outcome::NotApplied)
-}
-
-/// Unlike [`Error::is_retryable`], this includes unknown outcomes, which [`Claim::read`] settles.
-fn is_transient(error: &Error) -> bool {
-    use ErrorKind::{Overloaded, Timeout, Unavailable};
-    matches!(error.kind(), Unavailable | Timeout | Overloaded)
-}
-
-async fn sleep(ms: u64) {
-    tokio::time::sleep(Duration::from_millis(ms)).await;
 }

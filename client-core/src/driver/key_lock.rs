@@ -8,6 +8,8 @@
 //! Waiters therefore do not wait long for a stalled holder. They move to a new queue and run
 //! alongside it.
 
+pub(crate) mod leases;
+
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::hash::KeyHash;
 use std::collections::HashMap;
@@ -30,6 +32,8 @@ const THINKING_MAX: Duration = Duration::from_millis(20);
 #[derive(Debug, Default)]
 pub(crate) struct KeyLocks {
     queues: Mutex<HashMap<KeyHash, Wanted>>,
+    /// The calls that wait for or hold a distributed lock, before they queue here to write.
+    pub(crate) leases: leases::Leases,
 }
 
 /// A queue, and the number of operations that hold or wait for its lock.

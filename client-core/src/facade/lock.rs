@@ -30,12 +30,28 @@ impl Lock {
         self.owned.get().is_ok_and(crate::Lock::is_held)
     }
 
-    /// See [`crate::Lock::release`].
+    /// See [`crate::Lock::release`]. The lock is released even if the future is never polled,
+    /// because a binding may cancel a call before it starts.
     ///
     /// # Errors
     /// As there.
     pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
-        let owned = Arc::clone(&self.owned);
-        async move { Box::pin(owned.get()?.release()).await }
+        let guard = AbandonOnDrop(self.clone());
+        async move { guard.0.owned.get()?.release().await }
+    }
+
+    /// Releases the lock in the background, although other handles of it remain.
+    pub fn abandon(&self) {
+        if let Ok(lock) = self.owned.get() {
+            lock.abandon();
+        }
+    }
+}
+
+struct AbandonOnDrop(Lock);
+
+impl Drop for AbandonOnDrop {
+    fn drop(&mut self) {
+        self.0.abandon();
     }
 }

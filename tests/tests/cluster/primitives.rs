@@ -1,5 +1,7 @@
 //! Counters, locks and bulk deletes over real server processes.
 
+mod locks;
+
 use annulet::{
     BucketOptions, Client, ErrorKind, IncrementOptions, LockOptions, Mode, Outcome, ScanOptions,
 };

@@ -135,7 +135,12 @@ class Bucket(BucketCalls):
 
     @staticmethod
     def _lock(operation):
-        return Lock(_run(operation))
+        try:
+            return Lock(_run(operation))
+        except BaseException:
+            # A signal handler may raise after the lock was granted.
+            operation.cancel()
+            raise
 
 
 class Session(SessionCalls):

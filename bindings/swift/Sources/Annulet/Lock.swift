@@ -17,7 +17,9 @@ public final class Lock: Sendable {
     /// Whether the lock is neither released nor known to be lost. It contacts no server.
     public var isHeld: Bool { native.isHeld() }
 
-    /// Stops renewing the lock and frees it, even in a cancelled task. Further calls do nothing.
+    /// Stops renewing the lock and frees it, even in a cancelled task. During an outage it throws,
+    /// and the client keeps trying in the background. It can be called again, and succeeds only
+    /// once the lock has been released.
     ///
     /// - Throws: ``AnnuletError`` of kind `conflict` if the lock was lost.
     public func release() async throws {
