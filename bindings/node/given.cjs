@@ -223,6 +223,7 @@ const TAKERS = {
   ca: text,
   cert: text,
   checkOneIn: whole,
+  circuitBreaker: flag,
   connectTimeoutMs: number,
   connectionsMax: whole,
   context: bytes,
@@ -301,6 +302,7 @@ const connecting = options(
   'connectionsMax',
   'idleAfterMs',
   'checkOneIn',
+  'circuitBreaker',
   'signal',
 )
 

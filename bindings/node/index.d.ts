@@ -289,6 +289,8 @@ export interface ConnectOptions extends CallOptions {
   idleAfterMs?: number | undefined
   /** One read at level `one` in so many looks whether the other owners agree; 0: none. */
   checkOneIn?: number | undefined
+  /** Fail calls at once after their replicas have been unreachable for `timeoutMs`. */
+  circuitBreaker?: boolean | undefined
 }
 
 /**

@@ -8,9 +8,11 @@
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
+//! - `breaker`: calls that fail fast in an outage
 //! - this file: the steps that these share
 
 mod basic;
+mod breaker;
 pub(crate) mod increment;
 #[cfg(feature = "json")]
 mod json;
@@ -37,6 +39,7 @@ use crate::session::State;
 use crate::statistics::add;
 use annulet_coordinator::client::{Call, Core, Now, OpContext, check_key};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
+use annulet_coordinator::policy::breaker::Access;
 use annulet_coordinator::read::{ReadDone, ReadOperation};
 use annulet_coordinator::session::{By, KEYS_MAX, Unsettled};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
@@ -166,9 +169,12 @@ impl Bucket {
     /// The bucket's mode. It contacts a node only if the cached view lacks the bucket.
     #[cfg(feature = "tower-sessions")]
     pub(crate) async fn mode(&self) -> Result<Mode> {
-        let any_key = Bytes::from_static(b"mode");
-        let start = self.begin_write(any_key, &WriteOptions::default()).await?;
-        Ok(start.bucket().mode)
+        self.client.shared().check_open()?;
+        let (level, timeout_ms) = (Some(Level::One), self.timeout_ms(None));
+        let start = self.begin(timeout_ms, |core, now| {
+            core.begin_scan(now, &self.name, level, timeout_ms)
+        });
+        Ok(start.await?.bucket().mode)
     }
 
     fn call(&self, key: Bytes, level: Option<Level>, timeout: Option<Duration>) -> Call<'_> {
@@ -232,6 +238,7 @@ impl Bucket {
                 begin()?
             }
         };
+        self.client.check_cluster()?;
         shared.confirm_time(&start).await?;
         // The op id contains the time.
         begin()
@@ -244,6 +251,7 @@ impl Bucket {
         if limit_ms == 0 || limit_ms < timeout_ms {
             return Err(unknown);
         }
+        self.client.check_cluster()?;
         shared.connect_by(called.mono_ms + limit_ms).await?;
         let deadline = shared.clock.instant(called.mono_ms + limit_ms);
         let look = shared.look_for_bucket(&self.name);
@@ -260,18 +268,27 @@ impl Bucket {
         }
     }
 
-    async fn begin_call(&self, side: Side, call: Call<'_>) -> Result<OpContext> {
-        let start = self.begin_key(side, call).await?;
+    async fn begin_call(&self, access: impl Into<Access>, call: Call<'_>) -> Result<OpContext> {
+        let start = self.begin_key(access, call).await?;
         if let Some(session) = &self.session {
             Box::pin(self.make_room(session, &start)).await?;
         }
         Ok(start)
     }
 
-    async fn begin_key(&self, side: Side, call: Call<'_>) -> Result<OpContext> {
+    async fn begin_key(&self, access: impl Into<Access>, call: Call<'_>) -> Result<OpContext> {
         check_key(&call.key)?;
         let timeout_ms = call.timeout_ms;
-        let start = self.begin(timeout_ms, |core, now| core.begin(now, side, call.clone()));
+        let access = access.into();
+        let side = match access {
+            Access::Read | Access::StaleRead => Side::Read,
+            Access::Write => Side::Write,
+        };
+        let start = self.begin(timeout_ms, |core, now| {
+            let start = core.begin(now, side, call.clone())?;
+            self.check_breaker(&start, access)?;
+            Ok(start)
+        });
         start.await
     }
 
@@ -331,7 +348,7 @@ impl Bucket {
     async fn begin_read(&self, key: Bytes, options: &ReadOptions) -> Result<OpContext> {
         self.client.shared().check_open()?;
         let call = self.call(key, options.level, options.timeout);
-        self.begin_call(Side::Read, call).await
+        self.begin_call(breaker::read_access(options), call).await
     }
 
     /// Counts a read, and its error.

@@ -11,6 +11,7 @@ use crate::session::Session;
 use crate::statistics::Statistics;
 use annulet_coordinator::Result;
 use annulet_coordinator::SendFailure;
+use annulet_coordinator::policy::breaker::Breaker;
 use annulet_protocol::codec;
 use annulet_protocol::hints::HintsReport;
 use annulet_protocol::ids::NodeId;
@@ -20,7 +21,7 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// Longest time that a server has to say how it is.
@@ -49,6 +50,7 @@ const PROBES_AT_ONCE: usize = 512;
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    has_breaker: bool,
 }
 
 /// A server and how it is.
@@ -170,7 +172,48 @@ impl Client {
     }
 
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
-        Self { shared }
+        Self {
+            shared,
+            has_breaker: false,
+        }
+    }
+
+    /// Turns the circuit breaker on or off for this handle, and for the clones, buckets and
+    /// sessions made from it afterwards. It is off by default.
+    ///
+    /// Once the replicas that a call's level needs have been unreachable for the client's timeout,
+    /// the call fails unsent with `Unavailable`. Background probes detect their recovery. While the
+    /// cluster makes no progress, no call queues longer than its timeout.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// let client = annulet::ConnectOptions::default().connect().await?;
+    /// let cache = client.with_circuit_breaker(true).bucket("default");
+    /// // In an outage, this is an immediate miss.
+    /// let page = cache.get("breaker:1").await.unwrap_or(None);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_circuit_breaker(mut self, enabled: bool) -> Self {
+        if enabled {
+            self.shared.enable_breaker();
+        }
+        self.has_breaker = enabled;
+        self
+    }
+
+    /// The circuit breaker, if this handle uses it.
+    pub(crate) fn breaker(&self) -> Option<MutexGuard<'_, Breaker>> {
+        self.has_breaker.then(|| self.shared.breaker())?
+    }
+
+    /// See [`Breaker::check_cluster`].
+    pub(crate) fn check_cluster(&self) -> Result<()> {
+        self.breaker().map_or(Ok(()), |mut breaker| {
+            breaker.check_cluster(&self.view(), self.shared.clock.mono_ms())
+        })
     }
 
     /// The name of the bucket that the URL or the profile gives, or else `default`.

@@ -4,6 +4,8 @@
 //! - [`hedge`]: when to send a hedged read
 //! - [`retry`]: the retry budget and backoff
 //! - [`admission`], [`throttle`]: load shedding when nodes are overloaded
+//! - [`breaker`]: failing fast while nodes are down
+//! - [`reconnect`]: when to replace connections that may be dead
 //! - [`pacing`]: how much of a burst is in flight at a time
 //! - [`batch_backoff`]: when to stop batching for a while
 //! - [`unknown_buckets`]: a negative cache of bucket lookups
@@ -11,8 +13,10 @@
 
 pub mod admission;
 pub mod batch_backoff;
+pub mod breaker;
 pub mod hedge;
 pub mod pacing;
+pub mod reconnect;
 pub mod replicas;
 pub mod retry;
 pub mod throttle;

@@ -406,7 +406,7 @@ fn are_absent(keys: &[PageKey], count: usize) -> bool {
 }
 
 /// The position of a cursor.
-fn position(cursor: &[u8]) -> KeyHash {
+pub fn position(cursor: &[u8]) -> KeyHash {
     let bytes = cursor.first_chunk::<8>().copied();
     KeyHash(bytes.map_or(0, u64::from_be_bytes))
 }

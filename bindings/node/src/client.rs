@@ -39,6 +39,7 @@ pub(crate) struct Settings {
     pub connections_max: Option<i64>,
     pub idle_after_ms: Option<f64>,
     pub check_one_in: Option<i64>,
+    pub circuit_breaker: bool,
 }
 
 /// Connects; gives a client.
@@ -61,6 +62,7 @@ pub(crate) fn connect(port: &Port, id: u32, settings: Settings, variables: Vec<(
         connections_max: settings.connections_max,
         idle_after_ms: settings.idle_after_ms,
         check_one_in: settings.check_one_in,
+        circuit_breaker: settings.circuit_breaker,
     };
     port.begin(id, facade::connect_with(options, variables));
 }

@@ -255,6 +255,7 @@ const OPTIONS = [
 const SETTINGS = [
   'profile', 'timeoutMs', 'level', 'zone', 'region', 'connectionsMax', 'idleAfterMs', 'checkOneIn',
   'signal', 'url', 'seeds', 'ca', 'cert', 'key', 'addressMap', 'lazy', 'connectTimeoutMs',
+  'circuitBreaker',
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',

@@ -141,7 +141,8 @@ class Runner {
 
   connect(step) {
     const names = ['timeout_ms', 'level', 'zone', 'region', 'connections_max', 'idle_after_ms']
-    const options = this.options(step, ...names, 'check_one_in', 'lazy', 'connect_timeout_ms')
+    names.push('check_one_in', 'lazy', 'connect_timeout_ms', 'circuit_breaker')
+    const options = this.options(step, ...names)
     const expand = (given) =>
       Array.isArray(given)
         ? given.map(expand)

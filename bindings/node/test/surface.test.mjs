@@ -94,7 +94,8 @@ test('options that are not given are left to the core', () => {
   const all = new Set([...interfaces.values()].flatMap((names) => [...names]))
   assert.ok(all.size > 15, `${all.size}`)
   const made = Object.entries(options(...all)()).filter(([, value]) => value !== undefined)
-  assert.deepEqual(Object.fromEntries(made), { lazy: false, mustExist: false, stale: false })
+  const flags = { circuitBreaker: false, lazy: false, mustExist: false, stale: false }
+  assert.deepEqual(Object.fromEntries(made), flags)
 })
 
 test('what the types need is named for whoever compiles, and asked of nobody else', () => {

@@ -46,6 +46,7 @@ pub(crate) fn connect(
     connections_max: Option<Whole>,
     idle_after: Option<Milliseconds>,
     check_one_in: Option<Whole>,
+    circuit_breaker: bool,
 ) -> Operation {
     Operation::new(facade::Client::connect(ConnectOptions {
         url,
@@ -64,6 +65,7 @@ pub(crate) fn connect(
         connections_max: connections_max.map(|most| most.0),
         idle_after_ms: idle_after.map(|ms| ms.0),
         check_one_in: check_one_in.map(|one_in| one_in.0),
+        circuit_breaker,
     }))
 }
 

@@ -175,7 +175,7 @@ class Runner:
 
     async def connect(self, step: Step) -> Any:
         names = ("level", "zone", "region", "connections_max", "check_one_in", "lazy")
-        options = {name: step[name] for name in names if name in step}
+        options = {name: step[name] for name in (*names, "circuit_breaker") if name in step}
         for name in ("url", "seeds", "ca", "cert", "key", "address_map"):
             if name in step:
                 options[name] = self.expanded(step[name])

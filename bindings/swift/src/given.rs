@@ -23,6 +23,7 @@ pub(crate) struct ConnectOptions {
     address_map: Option<HashMap<String, String>>,
     is_lazy: bool,
     connect_timeout_ms: Option<f64>,
+    circuit_breaker: bool,
 }
 
 /// See [`facade::ReadOptions`].
@@ -114,6 +115,7 @@ impl From<ConnectOptions> for facade::ConnectOptions {
             connections_max: given.connections_max,
             idle_after_ms: given.idle_after_ms,
             check_one_in: given.check_one_in,
+            circuit_breaker: given.circuit_breaker,
             url: given.url,
             seeds: given.seeds,
             ca: given.ca,

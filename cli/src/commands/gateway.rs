@@ -61,6 +61,9 @@ pub(crate) struct GatewayArgs {
     /// Timeout for each cluster operation. Defaults to the profile's timeout
     #[arg(long, value_name = "D", value_parser = timeout)]
     timeout: Option<Duration>,
+    /// During an outage, let each request wait for its timeout instead of failing at once
+    #[arg(long)]
+    no_circuit_breaker: bool,
 }
 
 const HELP: &str = "\
@@ -82,7 +85,12 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
     let address = connections::resolve(&args.listen).await?;
     check_exposure(address, has_tls, has_tokens)?;
     let listener = Listener::bind(address).await?;
-    let client = connect::client(common).await?;
+    annulet_server::raise_open_files();
+    let mut options = connect::options(common)?;
+    // The circuit breaker opens after the client's timeout.
+    options.timeout = args.timeout.or(options.timeout);
+    let client = options.connect().await?;
+    let client = client.with_circuit_breaker(!args.no_circuit_breaker);
     let signals = StopSignals::catch()?;
     let scheme = if has_tls { "https" } else { "http" };
     let url = format!("{scheme}://{}", listener.address());

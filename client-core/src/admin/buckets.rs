@@ -328,6 +328,8 @@ impl Client {
     /// `Closed` if the client was closed.
     pub async fn buckets(&self) -> Result<Vec<BucketPolicy>> {
         let shared = self.shared();
+        shared.check_open()?;
+        self.check_cluster()?;
         shared.ready().await?;
         let newer = self.view().ordinal() + 1;
         if let Err(why) = shared.refresh(newer).await {

@@ -105,15 +105,19 @@ impl Bucket {
     ) -> Result<Paced> {
         let shared = self.client.shared();
         let pacer = &shared.pacers[class as usize];
+        let (is_bounded, since_ms) = (self.client.breaker().is_some(), shared.clock.mono_ms());
         let permit = match permit {
             Some(permit) => permit,
-            None => pacer.acquire(load, self.wait_ms_max()).await?,
+            None => pacer.acquire(load, self.wait_ms_max(), is_bounded).await?,
         };
+        self.recheck_breaker(starts, class)?;
         // It keeps its permit while the replicas are overloaded. If it failed instead, so would
         // the whole queue behind it, in an instant.
         let mut attempt = 1;
         while let Err(overloaded) = self.admit(starts, class, attempt) {
-            if ADMIT_AGAIN * attempt > shared.config.timeout {
+            let next_ms = shared.clock.mono_ms() + ADMIT_AGAIN.as_millis() as u64;
+            let is_stalled = is_bounded && next_ms > pacer.stalled_ms(since_ms, is_bounded);
+            if is_stalled || ADMIT_AGAIN * attempt > shared.config.timeout {
                 return Err(overloaded);
             }
             attempt += 1;

@@ -68,6 +68,12 @@ impl Bucket {
         if shared.is_closed() {
             return false;
         }
+        if matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Unavailable) {
+            let timeout_ms = self.timeout_ms(attempt.timeout);
+            shared
+                .pool
+                .reset_if_silent(timeout_ms, shared.clock.mono_ms());
+        }
         let was_not_applied = error.outcome() != Some(Outcome::Unknown);
         let limit = self.left(attempt);
         let has_changed = match error.kind() {
@@ -80,6 +86,8 @@ impl Bucket {
                     && number(&shared.view()).is_some()
                     && (was_not_applied || is_replaced())
             }
+            // An open breaker looks for a newer view in the background.
+            ErrorKind::Unavailable if self.client.breaker().is_some_and(|b| b.is_open()) => false,
             ErrorKind::Unavailable => {
                 // A repeated write could overtake a later one, and this error allows the caller to
                 // retry.

@@ -42,6 +42,8 @@ pub(crate) trait Kind: PartialEq + Sized + Send + Sync + 'static {
 
     const SIDE: Side;
 
+    fn level(&self) -> Option<Level>;
+
     fn timeout(&self) -> Option<Duration>;
 
     fn with_timeout(&self, timeout: Option<Duration>) -> Self;
@@ -166,7 +168,8 @@ impl Bucket {
     ) {
         // Checked for each chunk: the bucket may have become known, or been replaced, meanwhile.
         let is_batch = (2..=KEYS_MAX).contains(&requests.len()) && self.can_batch(kind);
-        if !is_batch || !self.knows_time(kind.timeout()).await {
+        if !is_batch || self.rejects_any(kind, &requests) || !self.knows_time(kind.timeout()).await
+        {
             return Box::pin(self.run_unbatched(kind, requests, end_ms, tell, cancelled)).await;
         }
         match self.with_time_left(kind, end_ms) {

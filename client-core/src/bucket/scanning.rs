@@ -9,7 +9,7 @@ use crate::options::ReadOptions;
 use crate::scan::{Scan, ScanEntry, ScanOptions};
 use crate::statistics::add;
 use annulet_coordinator::scan::part::Part;
-use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation};
+use annulet_coordinator::scan::{PageLimits, ScanDone, ScanOperation, position};
 use annulet_coordinator::session::of_majority;
 use annulet_coordinator::{Error, Result};
 use annulet_protocol::bucket::Mode;
@@ -73,7 +73,10 @@ impl Bucket {
         let timeout_ms = self.timeout_ms(options.timeout);
         let start = self
             .begin(timeout_ms, |core, now| {
-                core.begin_scan(now, &self.name, level, timeout_ms)
+                let mut start = core.begin_scan(now, &self.name, level, timeout_ms)?;
+                start.hash = position(&after);
+                self.check_breaker(&start, Side::Read.into())?;
+                Ok(start)
             })
             .await?;
         if start.bucket().mode == Mode::Strong {

@@ -4,6 +4,7 @@
 use super::shared::Shared;
 use crate::net::host::Host;
 use crate::net::views;
+use annulet_coordinator::policy::breaker::Endpoint;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Table;
@@ -43,6 +44,11 @@ impl Bootstrap {
             addresses,
             ..Self::default()
         }
+    }
+
+    /// The addresses that an attempt asks.
+    pub(super) fn asked(&self) -> impl Iterator<Item = &String> {
+        self.addresses.iter().take(views::ASKED_MAX)
     }
 
     /// The value is replaced whole, so a poisoned lock is still good.
@@ -130,6 +136,7 @@ impl Shared {
         if self.is_connected() {
             return Ok(());
         }
+        self.expect_response(Endpoint::Seeds);
         let attempts = async {
             let mut turn = Arc::clone(&self.bootstrap.turn).lock_owned().await;
             while !self.is_connected() {

@@ -38,7 +38,12 @@ impl Pacer {
     ///
     /// # Errors
     /// `Overloaded` if the queue is full or too slow, and `Timeout` if no call is answered.
-    pub(crate) async fn acquire(self: &Arc<Self>, load: Load, limit_ms: u64) -> Result<Permit> {
+    pub(crate) async fn acquire(
+        self: &Arc<Self>,
+        load: Load,
+        limit_ms: u64,
+        is_bounded: bool,
+    ) -> Result<Permit> {
         let (since_ms, (sender, mut granted)) = (self.clock.mono_ms(), oneshot::channel());
         if !self.window().enqueue(load, sender, since_ms) {
             return Err(overloaded());
@@ -46,7 +51,8 @@ impl Pacer {
         // The last call in flight may have ended meanwhile.
         self.start_waiting(self.window());
         loop {
-            let (now_ms, stalled_ms) = (self.clock.mono_ms(), self.window().stalled_ms(since_ms));
+            let (now_ms, stalled_ms) =
+                (self.clock.mono_ms(), self.stalled_ms(since_ms, is_bounded));
             if now_ms >= since_ms + limit_ms {
                 return Err(overloaded());
             }
@@ -60,6 +66,15 @@ impl Pacer {
                 // The window drops a sender only after its receiver has gone.
                 return permit.map_err(|_| overloaded());
             }
+        }
+    }
+
+    /// When a waiting call gives up. `is_bounded`: after one timeout without progress.
+    pub(crate) fn stalled_ms(&self, since_ms: u64, is_bounded: bool) -> u64 {
+        if is_bounded {
+            self.window().timed_out_ms(since_ms)
+        } else {
+            self.window().stalled_ms(since_ms)
         }
     }
 
@@ -145,15 +160,28 @@ mod tests {
     async fn a_waiting_call_fails_if_no_call_is_answered() {
         let pacer = Pacer::new(Clock::start(), 8);
         let _stuck = pacer.try_acquire(WHOLE_WINDOW).unwrap();
-        let waited = pacer.acquire(WHOLE_WINDOW, 60_000).await;
+        let waited = pacer.acquire(WHOLE_WINDOW, 60_000, false).await;
         assert_eq!(waited.unwrap_err().kind(), ErrorKind::Timeout);
+    }
+
+    #[tokio::test]
+    async fn a_bounded_call_queues_for_one_timeout() {
+        let pacer = Pacer::new(Clock::start(), 100);
+        let _stuck = pacer.try_acquire(WHOLE_WINDOW).unwrap();
+        let mut waiting = Box::pin(pacer.acquire(WHOLE_WINDOW, 60_000, true));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        tokio::time::sleep(std::time::Duration::from_millis(102)).await;
+        assert_eq!(
+            waiting.now_or_never().unwrap().unwrap_err().kind(),
+            ErrorKind::Timeout
+        );
     }
 
     #[tokio::test]
     async fn cancelled_calls_leave_no_share_behind() {
         let pacer = Pacer::new(Clock::start(), 60_000);
         let first = pacer.try_acquire(WHOLE_WINDOW).unwrap();
-        let mut waiting = [0; 3].map(|_| Box::pin(pacer.acquire(WHOLE_WINDOW, 60_000)));
+        let mut waiting = [0; 3].map(|_| Box::pin(pacer.acquire(WHOLE_WINDOW, 60_000, false)));
         assert!(waiting.iter_mut().all(|w| w.now_or_never().is_none()));
         // One is cancelled while it waits, and one after it was granted its permit.
         let [early, late, last] = waiting;

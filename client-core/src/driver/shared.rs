@@ -21,6 +21,8 @@ use crate::system::Clock;
 use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::breaker::{Breaker, Endpoint};
+use annulet_coordinator::policy::reconnect::HEARTBEAT_MS;
 use annulet_coordinator::policy::retry::mix;
 use annulet_coordinator::policy::unknown_buckets::UnknownBuckets;
 use annulet_coordinator::policy::view_checks::ViewChecks;
@@ -37,8 +39,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How often idle connections are closed.
-const SWEEP: Duration = Duration::from_secs(5);
+/// How often idle connections are closed. Each sweep also shows that the process is not frozen.
+const SWEEP: Duration = Duration::from_millis(HEARTBEAT_MS);
 /// How often the files of the credentials are read again.
 const RELOAD_AGAIN: Duration = Duration::from_secs(5);
 /// How often the newest view is left for the next run, if it is another one.
@@ -61,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) pool: Pool,
+    /// Set once a handle enables the circuit breaker.
+    pub(super) breaker: OnceLock<Mutex<Breaker>>,
     pub(crate) core: Mutex<Core>,
     view: ArcSwap<View>,
     /// Held while a view is fetched, so that one fetch serves all who need it.
@@ -154,6 +158,7 @@ impl Shared {
             runtime: Handle::current(),
             counters: Counters::default(),
             pool: Pool::default(),
+            breaker: OnceLock::new(),
             core: Mutex::new(parts.core),
             view: ArcSwap::new(view),
             refreshing: tokio::sync::Mutex::default(),
@@ -421,6 +426,15 @@ impl Host for Shared {
             *self.ahead() = from.to_vec();
             self.refresh_for(epoch, None);
         }
+    }
+
+    fn note_request(self: &Arc<Self>, node: NodeId) {
+        self.pool.reset_if_thawed(self.clock.now());
+        self.expect_response(Endpoint::Node(node));
+    }
+
+    fn note_response(&self, node: NodeId) {
+        self.record_response(Endpoint::Node(node));
     }
 
     fn hear_long_reply(&self, class: Class, bytes: usize) {

@@ -38,9 +38,10 @@ pub async fn connect_with(
     options: ConnectOptions,
     variables: Vec<(String, String)>,
 ) -> Result<Client> {
+    let has_breaker = options.circuit_breaker;
     let prepared = read(options, variables, CONNECT_MAX).await?;
     // Servers are asked here, and no more once this is given up.
-    let client = prepared.connect().await?;
+    let client = prepared.connect().await?.with_circuit_breaker(has_breaker);
     Ok(Client {
         default_bucket: client.default_bucket().into(),
         owned: Arc::new(Owned::new(client)),

@@ -49,6 +49,8 @@ pub struct ConnectOptions {
     pub idle_after_ms: Option<f64>,
     /// See [`crate::Config::check_one_in`].
     pub check_one_in: Option<i64>,
+    /// See [`crate::Client::with_circuit_breaker`].
+    pub circuit_breaker: bool,
 }
 
 /// Options of a read, see [`crate::ReadOptions`].

@@ -73,6 +73,10 @@ pub(crate) struct NodeChannel {
     /// When the connection was opened, or its server answered last. Another one may answer, where a
     /// name led to it for a while: such a connection is as good as idle, and is closed in the end.
     used_ms: AtomicU64,
+    /// When the first request since the last response was sent; `u64::MAX` if there is none.
+    asked_ms: AtomicU64,
+    /// See [`NodeChannel::reset`].
+    is_reset: AtomicBool,
     /// Recent mean of a reply's bytes for each message in it.
     reply_bytes: AtomicU64,
     /// Whether the messages of its last request were done, and [quickly](QUICK_US).
@@ -128,6 +132,8 @@ impl NodeChannel {
             under_way: UnderWay::default(),
             open: AtomicBool::new(false),
             used_ms: AtomicU64::new(0),
+            asked_ms: AtomicU64::new(u64::MAX),
+            is_reset: AtomicBool::new(false),
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
         }
@@ -162,7 +168,20 @@ impl NodeChannel {
     /// Its connection, if it has one that is not being changed at this moment.
     pub(crate) fn connection(&self) -> Option<Connection> {
         let link = self.connection.try_lock().ok()?;
-        link.connection.clone().filter(|open| !open.is_closed())
+        let is_usable =
+            |open: &Connection| !open.is_closed() && !self.is_reset.load(Ordering::Relaxed);
+        link.connection.clone().filter(is_usable)
+    }
+
+    /// Makes the next request open a new connection, without backoff. Requests in flight continue.
+    pub(super) fn reset(&self) {
+        self.is_reset.store(true, Ordering::Relaxed);
+        self.asked_ms.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Since when its connection owes a response.
+    pub(super) fn silent_since_ms(&self) -> Option<u64> {
+        Some(self.asked_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
     }
 
     pub(crate) fn used_ms(&self) -> u64 {
@@ -172,6 +191,7 @@ impl NodeChannel {
     fn note_used(&self, host: &Arc<impl Host>) {
         let now_ms = host.clock().mono_ms();
         self.used_ms.store(now_ms, Ordering::Relaxed);
+        self.asked_ms.store(u64::MAX, Ordering::Relaxed);
     }
 
     /// Whether messages wait or are under way.
@@ -342,6 +362,10 @@ impl NodeChannel {
             SendFailure::NotSent(_) | SendFailure::Unanswered(_) => true,
             SendFailure::Rejected(..) => false,
         };
+        // A node that is starting or stopping rejects requests as `Unavailable`.
+        if matches!(failure, SendFailure::Rejected(e, _) if e.kind() != ErrorKind::Unavailable) {
+            host.note_response(self.node);
+        }
         if silent {
             add(&host.counters().unanswered, count_of(&sent));
         }
@@ -407,10 +431,14 @@ impl NodeChannel {
         sent: &[Sent],
         body: Body,
     ) -> Result<Bytes, SendFailure> {
+        host.note_request(self.node);
         let mut connection = self.connect(host).await?;
+        let now_ms = host.clock().mono_ms();
+        self.asked_ms.fetch_min(now_ms, Ordering::Relaxed);
         // Who sends much has not stopped, however long that takes.
         let arrives = |bytes: usize| {
             if bytes > AT_ONCE_BYTES_MAX {
+                host.note_response(self.node);
                 host.hear_long_reply(self.class, bytes);
                 let now = host.clock().now();
                 for message in sent {
@@ -425,10 +453,14 @@ impl NodeChannel {
     /// The open connection, or a new one. Opening it goes on when the time of who asked is over:
     /// it may take longer than any request has.
     async fn connect(self: &Arc<Self>, host: &Arc<impl Host>) -> Result<Connection, SendFailure> {
-        let known = self.connection.lock().await.known(host);
-        if let Some(known) = known {
+        let mut link = self.connection.lock().await;
+        if self.is_reset.swap(false, Ordering::Relaxed) {
+            (link.connection, link.away_until_ms) = (None, 0);
+        }
+        if let Some(known) = link.known(host) {
             return known;
         }
+        drop(link);
         let (channel, client) = (Arc::clone(self), Arc::clone(host));
         let opened = host
             .runtime()
@@ -506,6 +538,7 @@ impl NodeChannel {
             return Err(SendFailure::Unanswered(why));
         }
         self.note_used(host);
+        host.note_response(self.node);
         if reply.results.len() != count {
             let why = format!(
                 "received {} results for {count} operations",

@@ -4,11 +4,13 @@ use super::channel::NodeChannel;
 use super::connection::Connection;
 use super::host::{ConnectionSlot, Host};
 use annulet_coordinator::ByNode;
+use annulet_coordinator::client::Now;
 use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::reconnect::Reconnects;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 /// Where all connections are busy that there may be, another one waits for one to become idle: so
@@ -23,11 +25,19 @@ struct Server {
     channels: [Arc<NodeChannel>; Class::ALL.len()],
 }
 
+impl Server {
+    fn connection(&self) -> Option<Connection> {
+        let mut channels = self.channels.iter().filter(|channel| channel.is_open());
+        channels.find_map(|channel| channel.connection())
+    }
+}
+
 /// The channels to every node. A channel opens its connection when it first sends.
 #[derive(Debug, Default)]
 pub(crate) struct Pool {
     servers: RwLock<ByNode<Server>>,
     slots: ConnectionSlot,
+    reconnects: Mutex<Reconnects>,
     /// Held by who waits for a slot.
     turn: tokio::sync::Mutex<()>,
 }
@@ -75,11 +85,48 @@ impl Pool {
     pub(crate) fn connections(&self) -> HashMap<String, Connection> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         let open = servers.values().filter_map(|server| {
-            let mut channels = server.channels.iter().filter(|channel| channel.is_open());
-            let connection = channels.find_map(|channel| channel.connection())?;
+            let connection = server.connection()?;
             Some((server.address.clone(), connection))
         });
         open.collect()
+    }
+
+    /// Any open connection to this node.
+    pub(crate) fn connection(&self, node: NodeId) -> Option<Connection> {
+        let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
+        servers.get(&node)?.connection()
+    }
+
+    /// [Resets](NodeChannel::reset) the channels to this node.
+    pub(crate) fn reset_node(&self, node: NodeId) {
+        let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
+        let channels = servers.get(&node).into_iter().flat_map(|s| &s.channels);
+        channels.for_each(|channel| channel.reset());
+    }
+
+    /// Resets all channels if the process has been frozen since the last call of this.
+    pub(crate) fn reset_if_thawed(&self, now: Now) {
+        // The lock keeps other requests back until their channels are reset.
+        let mut reconnects = self.reconnects();
+        if reconnects.handle_heartbeat(now) {
+            self.channels().iter().for_each(|channel| channel.reset());
+        }
+    }
+
+    /// After a call with this timeout has failed, resets the channels that may be dead.
+    pub(crate) fn reset_if_silent(&self, timeout_ms: u64, now_ms: u64) {
+        let open = || self.channels().into_iter().filter(|c| c.is_open());
+        let oldest = || open().filter_map(|channel| channel.silent_since_ms()).min();
+        if let Some(since_ms) = self.reconnects().handle_failure(oldest, timeout_ms, now_ms) {
+            let silent = open().filter(|channel| channel.used_ms() <= since_ms);
+            silent.for_each(|channel| channel.reset());
+        }
+    }
+
+    fn reconnects(&self) -> MutexGuard<'_, Reconnects> {
+        self.reconnects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A slot for another connection. At the cap, idle ones make room for it. While all are busy
@@ -114,6 +161,7 @@ impl Pool {
 
     /// Closes connections that are idle, and the least recently used ones over the cap.
     pub(crate) fn sweep(&self, host: &Arc<impl Host>) {
+        self.reset_if_thawed(host.clock().now());
         self.close_idle(host, host.config().connections_max);
     }
 

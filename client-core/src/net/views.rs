@@ -31,7 +31,7 @@ const DELTAS_MAX: usize = 4;
 /// there in time.
 const STEPS_MAX: u64 = 100;
 /// Most servers that are asked for one view.
-const ASKED_MAX: usize = 16;
+pub(crate) const ASKED_MAX: usize = 16;
 
 /// A server that may be asked, by the connection that is open to it or by one for this alone.
 pub(crate) type Source = (String, Option<Connection>);

@@ -138,6 +138,12 @@ impl<W> Window<W> {
         self.answered_ms.max(since_ms) + self.timeout_ms * 5 / 2
     }
 
+    /// Replaces [`Window::stalled_ms`] for a call that must not queue longer than its timeout
+    /// while the cluster makes no progress.
+    pub fn timed_out_ms(&self, since_ms: u64) -> u64 {
+        self.answered_ms.max(since_ms) + self.timeout_ms
+    }
+
     /// Notes that a long reply to reads has begun to arrive.
     pub fn note_long_reply(&mut self, bytes: u64, now_ms: u64) {
         self.answered_ms = now_ms;

@@ -192,6 +192,7 @@ impl Runner<'_> {
             connections_max: whole("connections_max"),
             idle_after_ms: float(step, "idle_after_ms"),
             check_one_in: whole("check_one_in"),
+            circuit_breaker: flag(step, "circuit_breaker"),
         };
         let client = wait(Client::connect(options))?;
         let name = text(step, "client").unwrap_or_default().to_owned();

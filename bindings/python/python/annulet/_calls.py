@@ -44,6 +44,7 @@ def connect(
     connections_max: Any = None,
     idle_after: Any = None,
     check_one_in: Any = None,
+    circuit_breaker: bool = False,
 ) -> Any:
     """Connects to a cluster.
 
@@ -52,6 +53,7 @@ def connect(
     addresses to the addresses to dial. With `lazy`, no server is contacted before the first call.
     Otherwise this raises `Unavailable` if no server answers within `connect_timeout`, or in one
     attempt of five seconds without it. `timeout` and `level` are the defaults of later calls.
+    With `circuit_breaker`, calls fail at once after their replicas have been down for `timeout`.
     """
     return _annulet.connect(
         url,
@@ -70,6 +72,7 @@ def connect(
         connections_max,
         idle_after,
         check_one_in,
+        circuit_breaker,
     )
 
 

@@ -345,4 +345,5 @@ def connect(
     connections_max: int | None = None,
     idle_after: _Duration | None = None,
     check_one_in: int | None = None,
+    circuit_breaker: bool = False,
 ) -> Client: ...

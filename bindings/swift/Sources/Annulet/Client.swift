@@ -29,6 +29,7 @@ import Foundation
 ///   - addressMap: For each advertised address, the address to dial.
 ///   - lazy: Contact no node until the first call.
 ///   - connectTimeout: Retry for this long, at most 10 minutes; else make one attempt.
+///   - circuitBreaker: Fail calls at once after their replicas have been unreachable for `timeout`.
 /// - Throws: ``AnnuletError`` of kind `invalidInput` if an option or the profile cannot be used,
 ///   `timeout` if its files cannot be read within 5 seconds, `unavailable` if no server answers
 ///   within 5 more, `unauthorized` if they do not accept the profile.
@@ -37,14 +38,14 @@ public func connect(
     region: String? = nil, connectionsMax: Int? = nil, idleAfter: Duration? = nil,
     checkOneIn: Int? = nil, url: String? = nil, seeds: [String]? = nil, ca: String? = nil,
     cert: String? = nil, key: String? = nil, addressMap: [String: String]? = nil,
-    lazy: Bool = false, connectTimeout: Duration? = nil
+    lazy: Bool = false, connectTimeout: Duration? = nil, circuitBreaker: Bool = false
 ) async throws -> Client {
     let options = ConnectOptions(
         profile: profile, timeoutMs: timeout?.milliseconds, level: level?.rawValue, zone: zone,
         region: region, connectionsMax: connectionsMax.map(Int64.init),
         idleAfterMs: idleAfter?.milliseconds, checkOneIn: checkOneIn.map(Int64.init), url: url,
         seeds: seeds, ca: ca, cert: cert, key: key, addressMap: addressMap, isLazy: lazy,
-        connectTimeoutMs: connectTimeout?.milliseconds)
+        connectTimeoutMs: connectTimeout?.milliseconds, circuitBreaker: circuitBreaker)
     return Client(try await run { try await AnnuletCore.connect(token: $0, options: options) })
 }
 

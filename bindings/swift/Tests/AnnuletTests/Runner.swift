@@ -184,7 +184,8 @@ actor Runner {
             url: setting(step["url"]), seeds: step["seeds"]?.list?.compactMap(setting),
             ca: setting(step["ca"]), cert: setting(step["cert"]), key: setting(step["key"]),
             addressMap: pairs.map { Dictionary(uniqueKeysWithValues: $0) },
-            lazy: step["lazy"] == .flag(true), connectTimeout: duration(step, "connect_timeout_ms"))
+            lazy: step["lazy"] == .flag(true), connectTimeout: duration(step, "connect_timeout_ms"),
+            circuitBreaker: step["circuit_breaker"] == .flag(true))
     }
 
     private func act(_ step: Json) async throws -> Shown {

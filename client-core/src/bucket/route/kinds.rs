@@ -13,6 +13,7 @@ use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::write::WriteDone;
 use annulet_coordinator::read::ReadDone;
 use annulet_coordinator::{Error, Outcome, Result};
+use annulet_protocol::level::Level;
 use annulet_protocol::register::Condition;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -27,6 +28,10 @@ impl Kind for ReadOptions {
     type Output = Option<RawEntry>;
 
     const SIDE: Side = Side::Read;
+
+    fn level(&self) -> Option<Level> {
+        self.level
+    }
 
     fn timeout(&self) -> Option<Duration> {
         self.timeout
@@ -104,6 +109,10 @@ impl Kind for WriteOptions {
     type Output = Written;
 
     const SIDE: Side = Side::Write;
+
+    fn level(&self) -> Option<Level> {
+        self.level
+    }
 
     fn timeout(&self) -> Option<Duration> {
         self.timeout

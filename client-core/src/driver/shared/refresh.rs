@@ -217,6 +217,7 @@ impl Shared {
         let place = addresses.len().min(SERVERS_BEFORE_SEEDS);
         addresses.splice(place..place, seeds);
         addresses.extend(late);
+        self.pool.reset_if_thawed(self.clock.now());
         let mut open = self.pool.connections();
         let servers = addresses.into_iter().map(|address| {
             let connection = open.remove(&address);

@@ -1,0 +1,71 @@
+//! Checks calls against the circuit breaker: see [`annulet_coordinator::policy::breaker`].
+//!
+//! A call is checked before it waits or sends, and never between its phases. A rejected write is
+//! therefore certainly not applied.
+
+use super::Bucket;
+use super::route::Kind;
+use crate::net::host::Host;
+use crate::options::ReadOptions;
+use annulet_coordinator::Result;
+use annulet_coordinator::client::OpContext;
+use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::policy::breaker::Access;
+
+impl Bucket {
+    /// See [`crate::Client::with_circuit_breaker`].
+    #[cfg(feature = "tower-sessions")]
+    pub(crate) fn with_circuit_breaker(mut self, enabled: bool) -> Self {
+        self.client = self.client.with_circuit_breaker(enabled);
+        self
+    }
+
+    pub(super) fn check_breaker(&self, start: &OpContext, access: Access) -> Result<()> {
+        self.client.breaker().map_or(Ok(()), |mut breaker| {
+            breaker.check(start, access, self.client.shared().clock.mono_ms())
+        })
+    }
+
+    /// Whether the breaker rejects any of these requests, which then cannot run as one batch.
+    pub(super) fn rejects_any<K: Kind>(&self, kind: &K, requests: &[K::Request]) -> bool {
+        let shared = self.client.shared();
+        if !self
+            .client
+            .breaker()
+            .is_some_and(|b| b.has_down(shared.clock.mono_ms()))
+        {
+            return false;
+        }
+        let mut keys = requests.iter().map(K::key);
+        let first = keys.clone().find_map(|key| {
+            let call = self.call(key.clone(), kind.level(), None);
+            shared.core().begin(shared.clock.now(), K::SIDE, call).ok()
+        });
+        first.is_some_and(|mut start| {
+            keys.any(|key| {
+                start.hash = start.view.hash(start.bucket().number, key);
+                self.check_breaker(&start, K::SIDE.into()).is_err()
+            })
+        })
+    }
+
+    /// Checks a call again after it has queued, and fails it if none of its keys can succeed.
+    pub(super) fn recheck_breaker(&self, starts: &[&mut OpContext], class: Class) -> Result<()> {
+        let checks = starts.iter().map(|start| match class {
+            // A batch of reads has one context, without a key.
+            Class::Read if start.key.is_empty() => self.client.check_cluster(),
+            // The queue does not know the kind of read, so it assumes the least demanding one.
+            Class::Read => self.check_breaker(start, Access::StaleRead),
+            Class::Write | Class::Large => self.check_breaker(start, Access::Write),
+        });
+        checks.reduce(Result::or).unwrap_or(Ok(()))
+    }
+}
+
+pub(super) fn read_access(options: &ReadOptions) -> Access {
+    if options.stale {
+        Access::StaleRead
+    } else {
+        Access::Read
+    }
+}
