@@ -1,6 +1,6 @@
 //! Checks calls against the circuit breaker: see [`annulet_coordinator::policy::breaker`].
 //!
-//! A call is checked before it waits or sends, and never between its phases. A rejected write is
+//! An operation is checked before it sends, and never between its phases. A rejected write is
 //! therefore certainly not applied.
 
 use super::Bucket;

@@ -116,8 +116,11 @@ impl Pool {
     /// After a call with this timeout has failed, resets the channels that may be dead.
     pub(crate) fn reset_if_silent(&self, timeout_ms: u64, now_ms: u64) {
         let open = || self.channels().into_iter().filter(|c| c.is_open());
-        let oldest = || open().filter_map(|channel| channel.silent_since_ms()).min();
-        if let Some(since_ms) = self.reconnects().handle_failure(oldest, timeout_ms, now_ms) {
+        let silences = || open().filter_map(|channel| channel.silent_since_ms());
+        if let Some(since_ms) = self
+            .reconnects()
+            .handle_failure(silences, timeout_ms, now_ms)
+        {
             let silent = open().filter(|channel| channel.used_ms() <= since_ms);
             silent.for_each(|channel| channel.reset());
         }

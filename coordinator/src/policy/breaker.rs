@@ -62,6 +62,8 @@ pub struct Breaker {
     /// The time of the last tick. `None` while the driver is not ticking.
     ticked_ms: Option<u64>,
     is_open: bool,
+    /// When the first request since the last response from any endpoint was sent.
+    silent_since_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +85,7 @@ impl Breaker {
             down: 0,
             ticked_ms: None,
             is_open: false,
+            silent_since_ms: None,
         }
     }
 
@@ -91,6 +94,7 @@ impl Breaker {
         self.suspects
             .entry(endpoint)
             .or_insert(Suspect::new(now_ms));
+        self.silent_since_ms.get_or_insert(now_ms);
         let was_idle = self.ticked_ms.is_none();
         self.ticked_ms.get_or_insert(now_ms);
         was_idle
@@ -98,6 +102,7 @@ impl Breaker {
 
     /// Records a response to a request or a probe. Returns whether the endpoint was down.
     pub fn handle_response(&mut self, endpoint: Endpoint) -> bool {
+        self.silent_since_ms = None;
         let was_down = self.suspects.remove(&endpoint).is_some_and(|s| s.is_down);
         self.down -= usize::from(was_down);
         self.is_open &= !was_down;
@@ -148,6 +153,9 @@ impl Breaker {
         });
         let probes = probes.collect();
         self.is_open &= down >= self.down;
+        if down > self.down {
+            self.suspect_all_if_silent(view, now_ms);
+        }
         self.down = down;
         self.ticked_ms = (!self.suspects.is_empty()).then_some(now_ms);
         self.ticked_ms.map(|_| probes)
@@ -215,6 +223,18 @@ impl Breaker {
         Ok(())
     }
 
+    /// If no node responds, all are probed. Otherwise each set of replicas would cost a timeout.
+    fn suspect_all_if_silent(&mut self, view: &View, now_ms: u64) {
+        if self
+            .silent_since_ms
+            .is_some_and(|since_ms| now_ms >= since_ms + self.down_after_ms)
+        {
+            for member in view.members.iter().take(SURVEYED_MAX) {
+                self.handle_request(Endpoint::Node(member.id), now_ms);
+            }
+        }
+    }
+
     fn reject(&mut self, cause: &str) -> Error {
         self.is_open = true;
         let why = format!(
@@ -254,6 +274,8 @@ const DOWN_AFTER_MS_MIN: u64 = 100;
 const PROBES_MIN: u64 = 3;
 /// The interval between the probes of an endpoint that is down.
 const PROBE_MS: u64 = 500;
+/// The most nodes that are probed only because others are down.
+const SURVEYED_MAX: usize = 128;
 const TICK_MS_MAX: u64 = 50;
 const OUTDATED_MS: u64 = 2_000;
 

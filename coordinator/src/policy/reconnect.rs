@@ -26,12 +26,12 @@ impl Reconnects {
         })
     }
 
-    /// Takes a call that failed for lack of responses. `silent_since_ms` finds the oldest request
-    /// on an open connection that has been silent since. Returns a time if the connections without
-    /// a response after it are to be replaced.
-    pub fn handle_failure(
+    /// Takes a call that failed for lack of responses. `silences` lists since when each open
+    /// connection has owed a response. Returns a time if the connections without a response after
+    /// it are to be replaced.
+    pub fn handle_failure<I: IntoIterator<Item = u64>>(
         &mut self,
-        silent_since_ms: impl FnOnce() -> Option<u64>,
+        silences: impl FnOnce() -> I,
         timeout_ms: u64,
         now_ms: u64,
     ) -> Option<u64> {
@@ -39,7 +39,8 @@ impl Reconnects {
             return None;
         }
         let is_long = |since_ms: &u64| since_ms + SILENT_MS.min(timeout_ms / 2) <= now_ms;
-        let since_ms = silent_since_ms().filter(is_long);
+        // The latest, because a cancelled read may have left a much older one.
+        let since_ms = silences().into_iter().filter(is_long).max();
         self.next_ms = now_ms + since_ms.map_or(SEARCH_AGAIN_MS, |_| REPLACE_AGAIN_MS);
         since_ms
     }
@@ -79,10 +80,10 @@ mod tests {
     fn only_a_long_silence_replaces_connections_and_not_often() {
         let mut reconnects = Reconnects::default();
         let mut fail = |since_ms, now_ms| reconnects.handle_failure(|| since_ms, 400, now_ms);
-        assert_eq!(fail(None, 500), None);
-        assert_eq!(fail(Some(900), 1_000), None);
-        assert_eq!(fail(Some(900), 1_100), Some(900));
-        assert_eq!(fail(Some(1_200), 6_000), None);
-        assert_eq!(fail(Some(1_200), 6_100), Some(1_200));
+        assert_eq!(fail(vec![], 500), None);
+        assert_eq!(fail(vec![900], 1_000), None);
+        assert_eq!(fail(vec![5, 900, 1_050], 1_100), Some(900));
+        assert_eq!(fail(vec![1_200], 6_000), None);
+        assert_eq!(fail(vec![1_200], 6_100), Some(1_200));
     }
 }

@@ -15,6 +15,8 @@ impl Rig {
         for (index, id) in nodes.iter().enumerate() {
             assert_eq!(breaker.handle_request(node(*id), 0), index == 0);
         }
+        // Another node responds meanwhile.
+        breaker.handle_response(node(0));
         Self {
             breaker,
             view: View::clone(&view(1)),
@@ -127,6 +129,16 @@ fn scarce_probes_are_shared_and_no_node_is_down_without_them() {
         assert_eq!(rig.pass(1, 1)[0].endpoint, node(id));
     }
     assert!(rig.admits(Access::Read, Level::All));
+}
+
+#[test]
+fn total_silence_makes_every_member_a_suspect() {
+    let mut rig = Rig::without(&[1]);
+    rig.pass(2 * TIMEOUT_MS, 4);
+    assert!(rig.admits(Access::Read, Level::Quorum));
+    rig.breaker.handle_request(node(2), rig.now_ms);
+    rig.pass(2 * TIMEOUT_MS, 4);
+    assert!(rig.breaker.check_cluster(&rig.view, rig.now_ms).is_err());
 }
 
 #[test]
