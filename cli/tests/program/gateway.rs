@@ -280,6 +280,24 @@ fn the_gateway_tells_unknown_outcomes_from_unavailability() {
 }
 
 #[test]
+fn the_gateway_fails_fast_in_an_outage_unless_its_breaker_is_off() {
+    let dev = Dev::start();
+    let fast = Gateway::start(&dev, "--timeout 500ms");
+    let plain = Gateway::start(&dev, "--timeout 500ms --no-circuit-breaker");
+    let put = |gateway: &Gateway| gateway.call("PUT /v1/kv/default/k", &[], "v");
+    let is_rejected =
+        |gateway| String::from_utf8_lossy(&put(gateway).body).contains("circuit breaker");
+    let signal_all = |name| dev.servers.iter().for_each(|(pid, _)| signal(*pid, name));
+    signal_all("STOP");
+    let opened = (0..20).any(|_| is_rejected(&fast));
+    let (write, plain_opened) = (put(&fast), (0..3).any(|_| is_rejected(&plain)));
+    signal_all("CONT");
+    assert!(opened && !plain_opened);
+    assert_eq!(write.expect(503).json()["error"]["outcome"], "not_applied");
+    wait_until(|| put(&fast).status == 204);
+}
+
+#[test]
 fn the_gateway_checks_tokens_and_rights_and_reloads_its_credentials() {
     let dev = Dev::start();
     let place = &dev.place;

@@ -168,6 +168,8 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "start_repair",
             "summary",
             "view",
+            // In the packages it is an option of `connect`.
+            "with_circuit_breaker",
         ],
     ),
 ];

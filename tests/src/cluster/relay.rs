@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 /// Connections of one relay at a time; more wait to be accepted. Each holds at most
@@ -80,6 +80,7 @@ struct Link {
     target: String,
     conditions: watch::Sender<Conditions>,
     connections: AtomicU64,
+    forget: Notify,
     there: Road,
     back: Road,
 }
@@ -100,6 +101,7 @@ impl Relay {
             target: target.into(),
             conditions: watch::Sender::default(),
             connections: AtomicU64::new(0),
+            forget: Notify::new(),
             there: Road::default(),
             back: Road::default(),
         });
@@ -124,6 +126,11 @@ impl Relay {
     /// Opens, cuts or refuses.
     pub fn set(&self, passage: Passage) {
         self.change(|conditions| conditions.passage = passage);
+    }
+
+    /// Silences the open connections permanently, as a NAT that forgets them. New ones work.
+    pub fn forget(&self) {
+        self.link.forget.notify_waiters();
     }
 
     /// Delays both ways by as much.
@@ -188,9 +195,15 @@ async fn connection(mut client: TcpStream, link: &Link) {
             Passage::Refused => true,
         });
         tokio::select! {
-            _ = ends => false,
-            carried = carry(&mut client, &mut target, link, &torn) => carried.is_ok(),
+            biased;
+            () = link.forget.notified() => None,
+            _ = ends => Some(false),
+            carried = carry(&mut client, &mut target, link, &torn) => Some(carried.is_ok()),
         }
+    };
+    let Some(ended) = ended else {
+        // Both sockets of a forgotten connection stay open.
+        return std::future::pending().await;
     };
     if !ended {
         for end in [Some(client), target].into_iter().flatten() {
