@@ -4,6 +4,7 @@
 
 use crate::{Bucket, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
+use bytes::Bytes;
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{self, SessionStore};
 
@@ -11,6 +12,13 @@ use tower_sessions_core::session_store::{self, SessionStore};
 ///
 /// The bucket must have mode `lww` or `strong`. Only a strong bucket detects a collision of two
 /// session ids, which are random 128-bit numbers.
+///
+/// Only `create` adds a session. `save` does nothing if the session is deleted or expired, so a
+/// slow request does not undo a logout. That is exact in a strong bucket. In an `lww` bucket,
+/// `save` reads before it writes, and a logout between the two can still be undone.
+///
+/// Call `Session::cycle_id` before you insert into a session after `clear` or `flush`, because
+/// both keep the old id.
 #[derive(Clone, Debug)]
 pub struct Store {
     bucket: Bucket,
@@ -31,7 +39,8 @@ impl Store {
         Self { bucket }
     }
 
-    /// Writes a session. `Conflict` if it is new, the bucket is strong, and the id is taken.
+    /// Writes a session if it is new or still stored. `Conflict` if it is new, the bucket is
+    /// strong, and the id is taken.
     async fn write(&self, record: &Record, is_new: bool) -> crate::Result<()> {
         let at_ms = record.expiry_date.unix_timestamp_nanos() / 1_000_000;
         let options = WriteOptions {
@@ -40,17 +49,29 @@ impl Store {
         };
         let key = key(&record.id);
         let value = serde_json::to_vec(record)
+            .map(Bytes::from)
             .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
-        let written = match self.bucket.mode().await? {
+        let bucket = &self.bucket;
+        match bucket.mode().await? {
             Mode::Siblings => {
                 let why = "a siblings bucket would keep every version of a session: use a bucket \
                            of mode lww or strong";
                 return Err(Error::new(ErrorKind::InvalidInput, why));
             }
-            Mode::Strong if is_new => self.bucket.put_if_absent_with(key, value, &options).await,
-            Mode::Strong | Mode::Lww => self.bucket.put_with(key, value, &options).await,
-        };
-        written.map(drop)
+            Mode::Strong if is_new => {
+                bucket.put_if_absent_with(key, value, &options).await?;
+            }
+            Mode::Strong => {
+                let replace = |old: Option<&Bytes>| old.map(|_| value.clone());
+                bucket.update_with(key, replace, &options).await?;
+            }
+            Mode::Lww => {
+                if is_new || bucket.exists(&key).await? {
+                    bucket.put_with(key, value, &options).await?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,11 +1,14 @@
 //! The Rust example and its tower-sessions store, over real HTTP.
 
+use annulet::tower_sessions::Store;
 use annulet::{Bucket, BucketOptions, Mode, ScanEntry, ScanOptions, Ttl};
 use annulet_tests::cluster::{Cluster, PATIENCE, binary, connect_tcp};
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
+use tower_sessions_core::{Session, SessionStore};
 
 async fn sessions(bucket: &Bucket) -> Vec<ScanEntry> {
     let mut scan = bucket.scan(ScanOptions::default()).unwrap();
@@ -56,6 +59,29 @@ async fn a_session_expires_and_a_siblings_bucket_is_refused() {
     let login = Visitor::default().post(&app, "/login", "name=Ada").await;
     assert!(login.starts_with('5'), "{login}");
     assert_eq!(sessions(&admin.bucket("carts")).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn saving_a_loaded_session_does_not_undo_a_logout() {
+    let cluster = Cluster::start(3).await;
+    let client = cluster.client().await;
+    for name in ["default", "strong"] {
+        let store = Arc::new(Store::new(client.bucket(name)));
+        let login = Session::new(None, Arc::clone(&store), None);
+        login.insert("name", "Ada").await.unwrap();
+        login.save().await.unwrap();
+        let id = login.id().unwrap();
+
+        let slow = Session::new(Some(id), Arc::clone(&store), None);
+        slow.insert("theme", "dark").await.unwrap();
+        slow.save().await.unwrap();
+        let saved = store.load(&id).await.unwrap().unwrap();
+        assert_eq!(saved.data.len(), 2, "{name}");
+
+        login.flush().await.unwrap();
+        slow.save().await.unwrap();
+        assert!(store.load(&id).await.unwrap().is_none(), "{name}");
+    }
 }
 
 /// The example, as a process.
