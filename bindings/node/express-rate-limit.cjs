@@ -3,7 +3,8 @@
 // A store for express-rate-limit. express-rate-limit.d.ts documents it.
 
 const { flag } = require('./given.cjs')
-const { Connection, asObject, prefixOf, refuseSiblings } = require('./store.cjs')
+const { Connection, OutageLog, asObject, refuseSiblings } = require('./store.cjs')
+const { prefixOf, storedKey } = require('./store.cjs')
 
 /** @import { AnnuletError, Bucket, Mode } from './index.js' */
 
@@ -12,13 +13,15 @@ const WINDOW_MS_DEFAULT = 60_000
 
 class RateLimitStore {
   #connection
+  #log
   #windowMs = WINDOW_MS_DEFAULT
 
   /** @param {import('./express-rate-limit.js').RateLimitStoreOptions} [options] */
   constructor(options = {}) {
-    const { namespace, approximate, ...rest } = asObject(options)
+    const { namespace, approximate, logger, ...rest } = asObject(options)
     const refusal = flag('approximate', approximate) ? refuseSiblings : refuseInexact
     this.#connection = new Connection(rest, refusal)
+    this.#log = new OutageLog('rate-limit decrement', logger)
     this.prefix = prefixOf('rate-limit', namespace)
   }
 
@@ -29,7 +32,7 @@ class RateLimitStore {
 
   /** @param {string} key */
   async get(key) {
-    const entry = await (await this.#connection.bucket()).get(this.prefix + key)
+    const entry = await (await this.#connection.bucket()).get(this.#key(key))
     return entry === null ? undefined : info(Number(entry.text()), entry.expiresAtMs)
   }
 
@@ -38,7 +41,7 @@ class RateLimitStore {
     const { bucket, mode } = await this.#connection.open()
     const { value, expiresAtMs } =
       mode === 'strong'
-        ? await bucket.incrementDetailed(this.prefix + key, 1, { ttlMs: this.#windowMs })
+        ? await bucket.incrementDetailed(this.#key(key), 1, { ttlMs: this.#windowMs })
         : await this.#addApproximately(bucket, key, 1)
     // A decrement that arrives after a reset can take the count below zero.
     return info(Math.max(1, Number(value)), expiresAtMs)
@@ -46,19 +49,21 @@ class RateLimitStore {
 
   /** @param {string} key */
   async decrement(key) {
-    const { bucket, mode } = await this.#connection.open()
     try {
-      if (mode === 'strong') await bucket.increment(this.prefix + key, -1, { mustExist: true })
+      const { bucket, mode } = await this.#connection.open()
+      if (mode === 'strong') await bucket.increment(this.#key(key), -1, { mustExist: true })
       else await this.#addApproximately(bucket, key, -1)
     } catch (error) {
       // A conflict means that the window is over.
-      if (/** @type {AnnuletError} */ (error).code !== 'Conflict') throw error
+      if (/** @type {AnnuletError} */ (error).code === 'Conflict') return
+      // Older versions of express-rate-limit leave a rejection unhandled, and the process exits.
+      this.#log.ignore(error)
     }
   }
 
   /** @param {string} key */
   async resetKey(key) {
-    await (await this.#connection.bucket()).delete(this.prefix + key)
+    await (await this.#connection.bucket()).delete(this.#key(key))
   }
 
   async resetAll() {
@@ -69,6 +74,11 @@ class RateLimitStore {
     return this.#connection.close()
   }
 
+  /** @param {string} key */
+  #key(key) {
+    return storedKey(this.prefix, key)
+  }
+
   /**
    * A read and a write, between which other requests' counts can be lost.
    *
@@ -77,10 +87,10 @@ class RateLimitStore {
    * @param {number} by
    */
   async #addApproximately(bucket, key, by) {
-    const entry = await bucket.get(this.prefix + key)
+    const entry = await bucket.get(this.#key(key))
     const value = Number(entry?.text() ?? 0) + by
     const expiresAtMs = entry?.expiresAtMs ?? Date.now() + this.#windowMs
-    if (value >= 0) await bucket.put(this.prefix + key, String(value), { expiresAtMs })
+    if (value >= 0) await bucket.put(this.#key(key), String(value), { expiresAtMs })
     return { value, expiresAtMs }
   }
 }

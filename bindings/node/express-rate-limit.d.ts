@@ -1,4 +1,4 @@
-import type { StoreOptions } from './store.js'
+import type { Logger, StoreOptions } from './store.js'
 
 export interface RateLimitStoreOptions extends StoreOptions {
   /** Separates the counters of limiters that share a bucket. */
@@ -8,6 +8,8 @@ export interface RateLimitStoreOptions extends StoreOptions {
    * exceed the limit. In a `strong` bucket counting stays exact.
    */
   approximate?: boolean | undefined
+  /** Where failed decrements are logged. The default is `console`. */
+  logger?: Logger | undefined
 }
 
 export interface RateLimitInfo {
@@ -30,6 +32,7 @@ export declare class RateLimitStore {
   init(options: { windowMs: number }): void
   get(key: string): Promise<RateLimitInfo | undefined>
   increment(key: string): Promise<RateLimitInfo>
+  /** During an outage it logs the failure instead of rejecting. */
   decrement(key: string): Promise<void>
   resetKey(key: string): Promise<void>
   /** Deletes the counters of this namespace. It is not atomic. */

@@ -2,10 +2,12 @@
 'use strict'
 // A store for express-session. express-session.d.ts documents it.
 
-const { Connection, asObject, prefixOf } = require('./store.cjs')
+const { json } = require('./given.cjs')
+const { Connection, asObject, prefixOf, storedKey } = require('./store.cjs')
 
-/** @import { Bucket } from './index.js' */
-/** @typedef {{ cookie?: { expires?: Date | string | null } }} Data */
+/** @import { Bucket, ExpiryOptions, Mode } from './index.js' */
+/** @typedef {{ cookie?: { expires?: Date | string | null }, save?: unknown }} Data */
+/** @typedef {{ createSession(request: object, data: Data): Data }} Store */
 /** @typedef {(error: unknown, result?: unknown) => void} Callback */
 
 const DAY_MS = 86_400_000
@@ -14,7 +16,7 @@ const DAY_MS = 86_400_000
  * The caller passes the module, because a package that is installed as a link cannot resolve the
  * application's dependencies.
  *
- * @param {{ Store: new () => object }} session
+ * @param {{ Store: new () => Store }} session
  * @param {import('./express-session.js').SessionStoreOptions} [options]
  */
 function sessionStore(session, options = {}) {
@@ -25,55 +27,81 @@ function sessionStore(session, options = {}) {
   if (typeof ttlMs !== 'number') throw new TypeError('ttlMs must be a number')
   if (!(ttlMs >= 1)) throw new RangeError(`ttlMs must be at least 1, not ${ttlMs}`)
   const prefix = prefixOf('session', namespace)
-  return Object.assign(new session.Store(), methods(new Connection(rest), prefix, ttlMs))
+  const [store, connection] = [new session.Store(), new Connection(rest)]
+  const methods = sessionMethods(store, connection, prefix, ttlMs)
+  return Object.assign(store, methods, namespaceMethods(connection, prefix))
+}
+
+/**
+ * @param {Store} store
+ * @param {InstanceType<typeof Connection>} connection
+ * @param {string} prefix
+ * @param {number} ttlMs
+ */
+function sessionMethods(store, connection, prefix, ttlMs) {
+  const call = caller(connection)
+  const { createSession } = store
+  /**
+   * The ids of the session objects that were loaded or saved. express-session calls `set` for both
+   * new and existing sessions, and only a new one may create its key.
+   *
+   * @type {WeakMap<Data, string | undefined>}
+   */
+  const storedAs = new WeakMap()
+  /** @param {string} id */
+  const key = (id) => storedKey(prefix, id)
+  /** @param {Data} data */
+  const expiry = ({ cookie }) =>
+    cookie?.expires ? { expiresAtMs: new Date(cookie.expires) } : { ttlMs }
+
+  return {
+    /** @type {(id: string, callback?: Callback) => unknown} */
+    get: (id, callback) =>
+      call(callback, async (bucket) => {
+        const entry = await bucket.get(key(id))
+        if (entry === null) return null
+        const data = /** @type {Data} */ (entry.json())
+        // `touch` renews only the key. Saving the stored date again could expire the session.
+        if (data.cookie?.expires && entry.expiresAtMs !== null) {
+          data.cookie.expires = new Date(entry.expiresAtMs).toISOString()
+        }
+        storedAs.set(data, id)
+        return data
+      }),
+
+    /** @type {Store['createSession']} */
+    createSession: (request, data) => {
+      const session = createSession.call(store, request, data)
+      storedAs.set(session, storedAs.get(data))
+      return session
+    },
+
+    /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
+    set: (id, data, callback) =>
+      call(callback, async (bucket, mode) => {
+        if (storedAs.get(data) === id) await replace(key(id), data, expiry(data), bucket, mode)
+        else await bucket.putJson(key(id), data, expiry(data))
+        // A request can save its new session again, after a logout.
+        if (typeof data.save === 'function') storedAs.set(data, id)
+      }),
+
+    /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
+    touch: (id, data, callback) =>
+      call(callback, async (bucket) => void (await bucket.touch(key(id), expiry(data)))),
+
+    /** @type {(id: string, callback?: Callback) => unknown} */
+    destroy: (id, callback) =>
+      call(callback, async (bucket) => void (await bucket.delete(key(id)))),
+  }
 }
 
 /**
  * @param {InstanceType<typeof Connection>} connection
  * @param {string} prefix
- * @param {number} ttlMs
  */
-function methods(connection, prefix, ttlMs) {
-  /** @param {Data} data */
-  const expiry = ({ cookie }) =>
-    cookie?.expires ? { expiresAtMs: new Date(cookie.expires) } : { ttlMs }
-
-  /**
-   * Runs `act` and passes its result to the callback. Without a callback, returns a promise.
-   *
-   * @param {Callback | undefined} callback
-   * @param {(bucket: Bucket) => Promise<unknown>} act
-   */
-  function call(callback, act) {
-    const result = connection.bucket().then(act)
-    if (callback === undefined) return result
-    // Outside the promise, so that an exception in the callback is an ordinary uncaught one.
-    result.then(
-      (value) => process.nextTick(callback, null, value),
-      (error) => process.nextTick(callback, error),
-    )
-    return undefined
-  }
-
+function namespaceMethods(connection, prefix) {
+  const call = caller(connection)
   return {
-    /** @type {(id: string, callback?: Callback) => unknown} */
-    get: (id, callback) =>
-      call(callback, async (bucket) => (await bucket.get(prefix + id))?.json() ?? null),
-
-    /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
-    set: (id, data, callback) =>
-      call(callback, async (bucket) => {
-        await bucket.putJson(prefix + id, data, expiry(data))
-      }),
-
-    /** @type {(id: string, data: Data, callback?: Callback) => unknown} */
-    touch: (id, data, callback) =>
-      call(callback, async (bucket) => void (await bucket.touch(prefix + id, expiry(data)))),
-
-    /** @type {(id: string, callback?: Callback) => unknown} */
-    destroy: (id, callback) =>
-      call(callback, async (bucket) => void (await bucket.delete(prefix + id))),
-
     /** @type {(callback?: Callback) => unknown} */
     clear: (callback) => call(callback, async (bucket) => void (await bucket.deletePrefix(prefix))),
 
@@ -97,6 +125,41 @@ function methods(connection, prefix, ttlMs) {
       }),
 
     close: () => connection.close(),
+  }
+}
+
+/**
+ * Overwrites a session unless it is gone. Only a strong bucket checks and writes atomically.
+ *
+ * @param {string | Buffer} key
+ * @param {Data} data
+ * @param {ExpiryOptions} expiry
+ * @param {Bucket} bucket
+ * @param {Mode} mode
+ */
+async function replace(key, data, expiry, bucket, mode) {
+  const value = json(data)
+  if (mode === 'strong') await bucket.update(key, (old) => (old === null ? null : value), expiry)
+  else if (await bucket.exists(key)) await bucket.put(key, value, expiry)
+}
+
+/** @param {InstanceType<typeof Connection>} connection */
+function caller(connection) {
+  /**
+   * Runs `act` and passes its result to the callback. Without a callback, returns a promise.
+   *
+   * @param {Callback | undefined} callback
+   * @param {(bucket: Bucket, mode: Mode) => Promise<unknown>} act
+   */
+  return (callback, act) => {
+    const result = connection.open().then(({ bucket, mode }) => act(bucket, mode))
+    if (callback === undefined) return result
+    // Outside the promise, so that an exception in the callback is an ordinary uncaught one.
+    result.then(
+      (value) => process.nextTick(callback, null, value),
+      (error) => process.nextTick(callback, error),
+    )
+    return undefined
   }
 }
 

@@ -17,6 +17,9 @@ export type SessionStore<Store> = Store &
 /**
  * Creates a store for express-session, whose module is the first argument.
  *
+ * Saving a loaded session does nothing if it has been destroyed or has expired. In an `lww` bucket,
+ * a logout between that check and the write can still be undone.
+ *
  * ```js
  * app.use(session({ store: sessionStore(session), secret }))
  * ```

@@ -3,20 +3,39 @@
 // A store for Keyv. keyv.d.ts documents it.
 
 const { EventEmitter } = require('node:events')
-const { Connection, asObject, prefixOf } = require('./store.cjs')
+const given = require('./given.cjs')
+const { Connection, OutageLog, asObject, isHashed, prefixOf, storedKey } = require('./store.cjs')
+
+/** @import { Bucket } from './index.js' */
 
 class KeyvStore extends EventEmitter {
-  // Keyv offers `iterator()` only for the dialects on a fixed list, and uses the dialect for
+  // Keyv 5 offers `iterator()` only for the dialects on a fixed list, and uses the dialect for
   // nothing else.
-  opts = { dialect: 'etcd' }
+  opts = { dialect: 'postgres' }
   /** @type {string | undefined} */
   namespace
   #connection
+  #log
+  #isKeyv6 = false
 
   /** @param {import('./keyv.js').KeyvStoreOptions} [options] */
   constructor(options = {}) {
     super()
-    this.#connection = new Connection(asObject(options))
+    const { ignoreErrors, logger, ...rest } = asObject(options)
+    const log = new OutageLog('cache call', logger)
+    this.#log = given.flag('ignoreErrors', ignoreErrors) ? log : undefined
+    this.#connection = new Connection(rest)
+  }
+
+  /**
+   * Only Keyv 6 reads this, before it looks at the methods. It passes its namespace only to a store
+   * that has the batch writes. Keyv 5 must not see them: some of its releases give `setMany` other
+   * keys than `get`, and it expects another result from `deleteMany`.
+   */
+  get capabilities() {
+    this.#isKeyv6 = true
+    Object.assign(this, batchWrites(this))
+    return undefined
   }
 
   get #prefix() {
@@ -26,11 +45,13 @@ class KeyvStore extends EventEmitter {
   /** @param {string} key */
   async get(key) {
     try {
-      const bucket = await this.#connection.bucket()
-      return (await bucket.get(this.#prefix + key))?.text()
+      return await this.#call(key, undefined, async (bucket, stored) => {
+        const text = (await bucket.get(stored))?.text()
+        return text !== undefined && isHashed(stored) ? unpack(text)[1] : text
+      })
     } catch (error) {
-      // Keyv reports a failed read as a miss, and emits nothing itself.
-      this.emit('error', error)
+      // Keyv 5 emits nothing for a failed read.
+      if (!this.#isKeyv6) this.emit('error', error)
       throw error
     }
   }
@@ -47,19 +68,27 @@ class KeyvStore extends EventEmitter {
    * @param {number} [ttl]
    */
   async set(key, value, ttl) {
-    const bucket = await this.#connection.bucket()
-    if (ttl !== undefined && ttl < 0) await bucket.delete(this.#prefix + key)
-    else await bucket.put(this.#prefix + key, value, { ttlMs: ttl ? Math.ceil(ttl) : undefined })
+    return this.#call(key, false, async (bucket, stored) => {
+      const ttlMs = ttl ? Math.ceil(ttl) : undefined
+      if (ttl !== undefined && ttl < 0) await bucket.delete(stored)
+      else await bucket.put(stored, isHashed(stored) ? pack(key, value) : value, { ttlMs })
+      return true
+    })
   }
 
   /** @param {string} key */
   async has(key) {
-    return (await this.#connection.bucket()).exists(this.#prefix + key)
+    return this.#call(key, false, (bucket, stored) => bucket.exists(stored))
+  }
+
+  /** @param {string[]} keys */
+  async hasMany(keys) {
+    return Promise.all(keys.map((key) => this.has(key)))
   }
 
   /** @param {string} key */
   async delete(key) {
-    return (await this.#connection.bucket()).remove(this.#prefix + key)
+    return this.#call(key, false, (bucket, stored) => bucket.remove(stored))
   }
 
   async clear() {
@@ -69,13 +98,66 @@ class KeyvStore extends EventEmitter {
   async *iterator(namespace = this.namespace) {
     const prefix = prefixOf('keyv', namespace)
     for await (const entry of (await this.#connection.bucket()).scanEntries({ prefix })) {
-      yield [entry.key.toString().slice(prefix.length), entry.text()]
+      if (isHashed(entry.key)) yield unpack(entry.text())
+      else yield [entry.key.toString().slice(prefix.length), entry.text()]
     }
   }
 
   disconnect() {
     return this.#connection.close()
   }
+
+  /**
+   * Runs `act` on the stored form of a key. With `ignoreErrors`, an outage returns `fallback`.
+   *
+   * @template T
+   * @param {string} key
+   * @param {T} fallback
+   * @param {(bucket: Bucket, stored: string | Buffer) => Promise<T>} act
+   */
+  async #call(key, fallback, act) {
+    try {
+      return await act(await this.#connection.bucket(), storedKey(this.#prefix, key))
+    } catch (error) {
+      if (this.#log === undefined) throw error
+      this.#log.ignore(error)
+      return fallback
+    }
+  }
+}
+
+/**
+ * They are `async` because Keyv 6 classifies a store by that.
+ *
+ * @param {KeyvStore} store
+ */
+function batchWrites(store) {
+  return {
+    /** @param {{ key: string, value: string, ttl?: number }[]} entries */
+    setMany: async (entries) =>
+      Promise.all(entries.map(({ key, value, ttl }) => store.set(key, value, ttl))),
+    /** @param {string[]} keys */
+    deleteMany: async (keys) => Promise.all(keys.map((key) => store.delete(key))),
+  }
+}
+
+/**
+ * The value of a hashed key starts with the original key as a line of JSON, for `iterator`.
+ *
+ * @param {string} key
+ * @param {string} value
+ */
+function pack(key, value) {
+  return Buffer.concat([Buffer.from(`${JSON.stringify(key)}\n`), given.value(value)])
+}
+
+/**
+ * @param {string} text
+ * @returns {[key: string, value: string]}
+ */
+function unpack(text) {
+  const end = text.indexOf('\n')
+  return [JSON.parse(text.slice(0, end)), text.slice(end + 1)]
 }
 
 module.exports = { KeyvStore }

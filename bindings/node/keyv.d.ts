@@ -1,12 +1,20 @@
 /// <reference types="node" />
 
 import { EventEmitter } from 'node:events'
-import type { StoreOptions } from './store.js'
+import type { Logger, StoreOptions } from './store.js'
 
-export type KeyvStoreOptions = StoreOptions
+export interface KeyvStoreOptions extends StoreOptions {
+  /**
+   * During an outage, reads miss, and writes and deletes return `false`. The failures are logged.
+   * Configuration errors and failures of `clear` and `iterator` are never ignored.
+   */
+  ignoreErrors?: boolean | undefined
+  /** Where ignored failures are logged. The default is `console`. */
+  logger?: Logger | undefined
+}
 
 /**
- * A store for Keyv 5, and through it for cache-manager. Give each `Keyv` a store of its own.
+ * A store for Keyv 5 or 6, and through it for cache-manager. Give each `Keyv` a store of its own.
  *
  * ```js
  * const cache = new Keyv(new KeyvStore(), { namespace: 'pages' })
@@ -20,8 +28,10 @@ export declare class KeyvStore extends EventEmitter {
   namespace?: string | undefined
   get<Value>(key: string): Promise<Value | undefined>
   getMany<Value>(keys: string[]): Promise<(Value | undefined)[]>
-  set(key: string, value: string, ttl?: number): Promise<void>
+  /** Returns `false` if `ignoreErrors` hid a failure. */
+  set(key: string, value: string, ttl?: number): Promise<boolean>
   has(key: string): Promise<boolean>
+  hasMany(keys: string[]): Promise<boolean[]>
   /** Whether there was a value: exact in a strong bucket, and otherwise approximate. */
   delete(key: string): Promise<boolean>
   /** Deletes the keys of this namespace. It is not atomic. */

@@ -1,12 +1,22 @@
 // @ts-check
 'use strict'
-// What the adapters share: their connection, and the layout of their keys.
+// What the adapters share: their connection, the layout of their keys, and their log.
 
-const { connecting, words } = require('./given.cjs')
-const { connect } = require('./index.cjs')
+const { createHash } = require('node:crypto')
+const { called, connecting, words } = require('./given.cjs')
+const { AnnuletError, connect } = require('./index.cjs')
 
 /** @import { Bucket, Client, Mode } from './index.js' */
-/** @import { StoreOptions } from './store.js' */
+/** @import { Logger, StoreOptions } from './store.js' */
+
+const KEY_BYTES_MAX = 4096
+/** How much of a hashed key stays readable, unless its prefix is longer. */
+const READABLE_BYTES = 256
+/** Precedes a hash. UTF-8 never contains it, so no string can name another string's hashed key. */
+const HASH_MARKER = 0xff
+/** The errors of a cluster that is down or busy, as opposed to misconfigured. */
+const OUTAGE_CODES = ['Unavailable', 'Timeout', 'Overloaded']
+const LOG_INTERVAL_MS = 10_000
 
 /** A bucket that is opened at its first use, so an application can start before the servers. */
 class Connection {
@@ -81,6 +91,41 @@ class Connection {
   }
 }
 
+/** Logs the failures that a store does not pass on, at a bounded rate. */
+class OutageLog {
+  #subject
+  #logger
+  #count = 0
+  #loggedAtMs = -Infinity
+
+  /**
+   * @param {string} subject The kind of call that fails.
+   * @param {Logger} [logger]
+   */
+  constructor(subject, logger = console) {
+    called('logger.warn', logger?.warn)
+    this.#subject = subject
+    this.#logger = logger
+  }
+
+  /**
+   * Records an error of an outage, and throws any other.
+   *
+   * @param {unknown} error
+   */
+  ignore(error) {
+    if (!(error instanceof AnnuletError && OUTAGE_CODES.includes(error.code))) throw error
+    this.#count += 1
+    if (performance.now() - this.#loggedAtMs < LOG_INTERVAL_MS) return
+    this.#loggedAtMs = performance.now()
+    // The error's message may contain a key.
+    this.#logger.warn(
+      `annulet: ignored a ${this.#subject} that failed with ${error.code} ` +
+        `(${this.#count} so far): check \`annulet cluster status\``,
+    )
+  }
+}
+
 /** @param {Mode} mode */
 function refuseSiblings(mode) {
   if (mode !== 'siblings') return undefined
@@ -99,6 +144,27 @@ function prefixOf(adapter, namespace = '') {
 }
 
 /**
+ * The stored form of a key: a string, or bytes that end in a hash if the key is too long or has no
+ * UTF-8 encoding. Keys often come from visitors, so neither may be an error.
+ *
+ * @param {string} prefix
+ * @param {string} key
+ */
+function storedKey(prefix, key) {
+  const whole = prefix + key
+  if (Buffer.byteLength(whole) <= KEY_BYTES_MAX && !/\p{Surrogate}/u.test(whole)) return whole
+  const readable = Buffer.from(whole).subarray(0, Math.max(READABLE_BYTES, prefix.length))
+  // UTF-16 keeps unpaired surrogates distinct.
+  const hash = createHash('sha256').update(whole, 'utf16le').digest('hex')
+  return Buffer.concat([readable, Buffer.of(HASH_MARKER), Buffer.from(hash)])
+}
+
+/** @param {string | Buffer} stored A result of `storedKey`, or a key from a scan. */
+function isHashed(stored) {
+  return typeof stored !== 'string' && stored.includes(HASH_MARKER)
+}
+
+/**
  * Checks that an adapter's options are an object. A string may be a URL with a key in it, so the
  * error does not show it.
  *
@@ -110,4 +176,4 @@ function asObject(options) {
   throw new TypeError('options must be an object, such as `{ url }`')
 }
 
-module.exports = { Connection, asObject, prefixOf, refuseSiblings }
+module.exports = { Connection, OutageLog, asObject, isHashed, prefixOf, refuseSiblings, storedKey }

@@ -10,3 +10,8 @@ export interface StoreOptions extends Omit<ConnectOptions, 'lazy' | 'signal'> {
   /** An `lww` or `strong` bucket. The default is the client's `defaultBucket()`. */
   bucket?: string | undefined
 }
+
+/** Receives a warning, at most every 10 seconds, about the failures that a store ignores. */
+export interface Logger {
+  warn(message: string): unknown
+}

@@ -30,6 +30,8 @@ const counters = new RateLimitStore({ bucket: 'limits' })
 const sessions = sessionStore(session, { ttlMs: HALF_AN_HOUR_MS })
 
 const app = express()
+// Routes before the two stores keep answering while the cluster is down.
+app.get('/health', (_request, response) => response.sendStatus(200))
 app.use(rateLimit({ store: counters, windowMs: HALF_AN_HOUR_MS, limit: Number(LIMIT) }))
 app.use(
   session({
@@ -52,7 +54,8 @@ app.get('/', (request, response) => {
   else response.send(`hello ${name}`)
 })
 
-app.post('/login', express.urlencoded({ limit: '10kb' }), (request, response, next) => {
+const form = express.urlencoded({ extended: false, limit: '10kb' })
+app.post('/login', form, (request, response, next) => {
   const name = request.body?.name
   if (typeof name !== 'string') return response.status(400).send('the form needs one name')
   // A new session id prevents session fixation.
@@ -66,6 +69,14 @@ app.post('/login', express.urlencoded({ limit: '10kb' }), (request, response, ne
 
 app.post('/logout', (request, response, next) => {
   request.session.destroy((error) => (error ? next(error) : response.send('goodbye')))
+})
+
+// An outage fails the request but leaves the cookie, so the visitor stays logged in.
+app.use((error, _request, response, next) => {
+  const isOutage = ['Unavailable', 'Timeout', 'Overloaded'].includes(error.code)
+  if (!isOutage || response.headersSent) return next(error)
+  console.error(error.message)
+  response.status(503).type('text').send('try again later')
 })
 
 const server = app.listen(Number(process.argv[2] ?? 8080), '127.0.0.1', (error) => {

@@ -15,6 +15,7 @@ import { KeyvStore } from 'annulet/keyv'
 import { profile, scene, whileStopped } from './scene.mjs'
 
 const session = { Store: EventEmitter }
+const unreachable = { profile: scene.profiles.unreachable, timeoutMs: 100 }
 let client
 before(async () => {
   client = await connect({ profile, timeoutMs: 30_000 })
@@ -134,6 +135,9 @@ test('wrong options are refused at once, and secrets are not shown', () => {
     [() => new KeyvStore({ client, url: 'annulet://a:1' }), /`url` has no effect with `client`/],
     [() => new RateLimitStore({ approximate: 'no' }), /approximate must be true or false/],
     [() => new RateLimitStore({ namespace: 7 }), /namespace must be a string/],
+    [() => new KeyvStore({ ignoreErrors: 1 }), /ignoreErrors must be true or false/],
+    [() => new KeyvStore({ logger: console.warn }), /logger.warn must be a function/],
+    [() => sessionStore(session, { ignoreErrors: true }), /unknown option `ignoreErrors`/],
     [() => sessionStore({ client }), /must be the express-session module/],
     [() => sessionStore(session, { ttlMs: 0 }), /ttlMs must be at least 1/],
   ]
@@ -142,4 +146,97 @@ test('wrong options are refused at once, and secrets are not shown', () => {
   const stores = [new KeyvStore(options), new RateLimitStore(options)]
   stores.push(sessionStore(session, options))
   assert.doesNotMatch(inspect(stores, { depth: null, showHidden: true }), /secret/)
+})
+
+test('keys of any length stay apart, and are cleared with their namespace', async () => {
+  const [options, namespace] = [{ client, bucket: 'strong' }, 'n'.repeat(500)]
+  const cache = Object.assign(new KeyvStore(options), { namespace })
+  const sessions = sessionStore(session, { ...options, namespace })
+  const limits = new RateLimitStore({ ...options, namespace })
+  const long = 'x'.repeat(5_000)
+  const keys = [`${long}a`, `${long}b`, '鍵'.repeat(1_300), '\ud800', '\ud801', '\ufffd']
+  const read = (key) => Promise.all([cache, sessions, limits].map((store) => store.get(key)))
+  for (const key of keys) {
+    assert.deepEqual(await read(key), [undefined, null, undefined])
+    await Promise.all([cache.set(key, 'v'), sessions.set(key, { key }), limits.increment(key)])
+    const [value, data, { totalHits }] = await read(key)
+    assert.deepEqual([value, data, totalHits], ['v', { key }, 1])
+  }
+  await Promise.all([cache.delete(keys[0]), sessions.destroy(keys[0]), limits.resetKey(keys[0])])
+  assert.deepEqual(await read(keys[0]), [undefined, null, undefined])
+  await Promise.all([cache.clear(), sessions.clear(), limits.resetAll()])
+  for (const key of keys) assert.deepEqual(await read(key), [undefined, null, undefined])
+})
+
+test('a key is hashed only beyond the limit, in a fixed format', async () => {
+  const [store, bucket] = [new KeyvStore({ client, bucket: 'plain' }), client.bucket('plain')]
+  const longest = 'x'.repeat(4_096 - 'keyv::'.length)
+  await store.set(longest, 'v')
+  assert.equal((await bucket.get(`keyv::${longest}`)).text(), 'v')
+  await store.set(`${longest}x`, 'v')
+  const hash = '318a5d7d3220b24b437482c30816228f449093d97d4e368174ae32e58d29408c'
+  const hashed = Buffer.from(`keyv::${'x'.repeat(250)}\xff${hash}`, 'latin1')
+  assert.equal((await bucket.get(hashed)).text(), `"${longest}x"\nv`)
+})
+
+for (const bucket of ['plain', 'strong']) {
+  test(`a loaded session in bucket ${bucket} is saved only until it is destroyed`, async () => {
+    const store = sessionStore(session, { client, bucket, namespace: 'logout' })
+    await store.set('id', { step: 0 })
+    const [first, second] = [await store.get('id'), await store.get('id')]
+    await store.set('id', Object.assign(first, { step: 1 }))
+    await store.set('id', Object.assign(second, { step: 2 }))
+    assert.deepEqual(await store.get('id'), { step: 2 })
+    assert.ok((await client.bucket(bucket).get('session:logout:id')).expiresAtMs > Date.now())
+    await store.destroy('id')
+    await store.set('id', first)
+    assert.equal(await store.get('id'), null)
+    await store.set('another id', first)
+    assert.deepEqual(await store.get('another id'), { step: 1 })
+  })
+}
+
+test('a logout in a strong bucket wins over a concurrent save', async () => {
+  const store = sessionStore(session, { client, bucket: 'strong', namespace: 'concurrent' })
+  const race = async (_, id) => {
+    await store.set(id, {})
+    await Promise.all([store.set(id, await store.get(id)), store.destroy(id)])
+  }
+  await Promise.all(Array.from({ length: 30 }, race))
+  assert.equal(await store.length(), 0)
+})
+
+test('saving a renewed session keeps the renewed expiry', async () => {
+  const store = sessionStore(session, { client, bucket: 'plain', namespace: 'renewed' })
+  const [soon, later] = [600_000, 1_200_000].map((ms) => new Date(Date.now() + ms))
+  await store.set('id', { cookie: { expires: soon } })
+  await store.touch('id', { cookie: { expires: later } })
+  await store.set('id', await store.get('id'))
+  assert.equal((await client.bucket('plain').get('session:renewed:id')).expiresAtMs, +later)
+})
+
+test('ignoreErrors hides only outages, and logs them sparingly and without keys', async (t) => {
+  const lines = []
+  const options = { ignoreErrors: true, logger: { warn: (line) => lines.push(line) } }
+  const store = new KeyvStore({ ...unreachable, ...options })
+  t.after(() => store.disconnect())
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const calls = ['get', 'set', 'has', 'delete'].map((call) => store[call]('secret', 'secret'))
+  assert.deepEqual(await Promise.all(calls), [undefined, false, false, false])
+  nowMs += 10_000
+  await store.get('secret')
+  assert.deepEqual(lines.map((line) => /(\d+) so far/.exec(line)[1]), ['1', '5'])
+  assert.doesNotMatch(lines.join(), /secret/)
+  await assert.rejects(store.clear(), { name: 'AnnuletError' })
+  await assert.rejects(new KeyvStore({ client, bucket: 'none', ...options }).get('k'), /not exist/)
+})
+
+test('an outage fails an increment, but a decrement is only logged', async (t) => {
+  const logger = { warn: t.mock.fn() }
+  const store = new RateLimitStore({ ...unreachable, logger })
+  t.after(() => store.shutdown())
+  await assert.rejects(store.increment('k'), { name: 'AnnuletError' })
+  await store.decrement('k')
+  assert.equal(logger.warn.mock.callCount(), 1)
 })

@@ -2,16 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
+import { EventEmitter } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { promisify } from 'node:util'
 import { connect } from 'annulet'
 import { RateLimitStore } from 'annulet/express-rate-limit'
 import { sessionStore } from 'annulet/express-session'
-import express from 'express'
-import { rateLimit } from 'express-rate-limit'
-import session from 'express-session'
 import { scene } from '../scene.mjs'
+import { express, rateLimit, session, withFrameworks } from './frameworks.mjs'
 import { here, serve, startExample, visitor, waitFor } from './site.mjs'
 
 const HOUR_MS = 3_600_000
@@ -20,7 +19,12 @@ before(async () => {
   client = await connect({ timeoutMs: 30_000 })
   await client.createBucket('limits', { mode: 'strong' })
 })
-after(() => client.close())
+after(async () => {
+  // This file runs once for each set of versions, on the same cluster.
+  await client.deleteBucket('limits')
+  for (const bucket of ['plain', 'strong']) await client.bucket(bucket).clear()
+  await client.close()
+})
 
 /** Serves a site that shows its errors. */
 function site(t, middleware) {
@@ -34,11 +38,11 @@ function site(t, middleware) {
   return serve(t, app)
 }
 
-async function sessionSite(t, options, cookie) {
+async function sessionSite(t, options, cookie, routes = []) {
   const store = sessionStore(session, { client, ...options })
   const settings = { store, cookie, secret: 'secret', resave: false, saveUninitialized: false }
   const call = (name) => promisify(store[name])()
-  return { base: await site(t, session(settings)), call }
+  return { base: await site(t, [session(settings), routes]), call }
 }
 
 for (const bucket of ['plain', 'strong']) {
@@ -73,6 +77,45 @@ for (const bucket of ['plain', 'strong']) {
         return (await read()).expiresAtMs > first.expiresAtMs
       })
       assert.equal((await read()).text(), first.text())
+    })
+  }
+}
+
+/** What a slow request does to its session before it pauses. */
+const SLOW_REQUESTS = {
+  renews: () => {},
+  changes: ({ session }) => (session.seen = true),
+  'reloads and changes': async (request) => {
+    await promisify(request.session.reload).call(request.session)
+    request.session.seen = true
+  },
+  'creates, saves and changes': async (request) => {
+    await promisify(request.session.regenerate).call(request.session)
+    await promisify(request.session.save).call(request.session)
+    request.session.name = 'Ada'
+  },
+}
+
+for (const bucket of ['plain', 'strong']) {
+  for (const [name, act] of Object.entries(SLOW_REQUESTS)) {
+    test(`a request that ${name} a session in bucket ${bucket} undoes no logout`, async (t) => {
+      const steps = new EventEmitter()
+      const routes = express.Router().get('/slow', async (request, response) => {
+        await act(request)
+        steps.once('resume', () => response.end('done'))
+        response.flushHeaders()
+      })
+      const options = { bucket, namespace: `race ${name}` }
+      const [one, two] = [await sessionSite(t, options, {}, routes), await sessionSite(t, options)]
+      const visit = visitor()
+      await visit(`${one.base}/login`, {})
+      const slow = await fetch(`${one.base}/slow`, { headers: { cookie: visit.cookie } })
+      visit.cookie = slow.headers.get('set-cookie')?.split(';')[0] ?? visit.cookie
+      await visit(`${two.base}/logout`, {})
+      steps.emit('resume')
+      assert.equal(await slow.text(), 'done')
+      assert.deepEqual(await visit(two.base), [200, 'nobody'])
+      assert.equal(await two.call('length'), 0)
     })
   }
 }
@@ -142,6 +185,13 @@ test('a skipped request is taken off the count', async (t) => {
   assert.equal((await visit(base))[0], 200)
 })
 
+test('a visitor with a long key is limited like any other', async (t) => {
+  const keyGenerator = (request) => request.query.user
+  const base = await limitedSite(t, { namespace: 'long' }, { limit: 1, keyGenerator })
+  const status = async (end) => (await visitor()(`${base}/?user=${'x'.repeat(5_000)}${end}`))[0]
+  assert.deepEqual([await status('a'), await status('a'), await status('b')], [200, 429, 200])
+})
+
 test('an lww bucket fails requests with the fix, unless counts may be approximate', async (t) => {
   const visit = visitor()
   const [status, text] = await visit(await limitedSite(t, { bucket: 'plain' }, { limit: 1 }))
@@ -166,6 +216,12 @@ test('the example keeps a login across its restart, and exits by itself', async 
   assert.deepEqual(await visit(base), [401, 'who are you?'])
 })
 
+test('the example serves its health page during an outage, and 503 elsewhere', async (t) => {
+  const { base } = await startExample(t, { ANNULET_PROFILE: scene.profiles.unreachable })
+  assert.deepEqual(await visitor()(`${base}/health`), [200, 'OK'])
+  assert.deepEqual(await visitor()(base), [503, 'try again later'])
+})
+
 test("the README's adapter examples run", async () => {
   const readme = readFileSync(new URL('../../README.md', here), 'utf8')
   const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
@@ -186,7 +242,7 @@ test("the README's adapter examples run", async () => {
       })
     `
     const options = { cwd: here, env: { ...process.env, SECRET: 'secret' }, timeout: 60_000 }
-    const args = ['--input-type=module', '--eval', script]
+    const args = ['--input-type=module', '--eval', withFrameworks(script)]
     const printed = await promisify(execFile)(process.execPath, args, options)
     assert.deepEqual({ ...printed }, { stdout: 'ok\n', stderr: '' })
   }

@@ -1,46 +1,16 @@
 // The example site, in several processes, while each server in turn is killed and restarted.
 
 import assert from 'node:assert/strict'
-import { appendFileSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { after, test } from 'node:test'
-import { connect } from 'annulet'
-import { scene } from '../scene.mjs'
-import { start, startExample, visitor, waitFor } from './site.mjs'
+import { test } from 'node:test'
+import { startCluster } from './cluster.mjs'
+import { startExample, visitor } from './site.mjs'
 
-const [annulet] = scene.move
 const SITES = 3
 const VISITORS = 12
 /** Above what the visitors send during the failures, so that it is reached after them. */
 const LIMIT = 1_400
 /** Requests of each visitor while a server is killed, and again while it restarts. */
 const REQUESTS = 15
-
-const directory = mkdtempSync(join(tmpdir(), 'annulet-failover-'))
-after(() => rmSync(directory, { recursive: true }))
-
-/** Creates a cluster with `annulet dev`, and returns its servers as processes of this test. */
-async function startCluster(t) {
-  const dev = await start(t, [annulet, 'dev', '--port', '0', '--dir', directory], /^ready /)
-  const profile = join(directory, 'profile.toml')
-  // Far above what a busy machine needs, since no request may fail.
-  appendFileSync(profile, 'timeout_ms = 30000\n')
-  const client = await connect({ profile })
-  t.after(() => client.close())
-  await client.createBucket('limits', { mode: 'strong' })
-  await dev.stop()
-  const serve = (node) => {
-    const config = join(directory, `node-${node + 1}`, 'server.toml')
-    const stdio = ['ignore', 'pipe', 'ignore']
-    return start(t, [annulet, 'serve', '--config', config], /^listening/, { stdio })
-  }
-  const servers = await Promise.all([0, 1, 2].map(serve))
-  const write = () => client.bucket('default').put('probe', 'v', { level: 'all' })
-  const allUp = () => waitFor('all servers', () => write().then(Boolean, () => false))
-  await allUp()
-  return { profile, client, servers, serve, allUp }
-}
 
 test('logins and an exact rate limit survive killed servers', { timeout: 600_000 }, async (t) => {
   const { profile, client, servers, serve, allUp } = await startCluster(t)

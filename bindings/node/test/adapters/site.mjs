@@ -6,9 +6,13 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { setTimeout } from 'node:timers/promises'
+import { send } from '../scene.mjs'
+import { withFrameworks } from './frameworks.mjs'
 
 export const here = new URL('.', import.meta.url)
-const example = readFileSync(new URL('../../../../examples/node/sessions.mjs', here), 'utf8')
+const example = withFrameworks(
+  readFileSync(new URL('../../../../examples/node/sessions.mjs', here), 'utf8'),
+)
 
 /** Starts a process and reads its output up to a line that matches `ready`. */
 export async function start(t, [program, ...args], ready, options = {}) {
@@ -16,13 +20,15 @@ export async function start(t, [program, ...args], ready, options = {}) {
   const exited = once(child, 'exit')
   const stop = async (signal = 'SIGTERM') => {
     child.kill(signal)
+    // A frozen process handles the signal only once it continues.
+    child.kill('SIGCONT')
     return (await exited)[0]
   }
   t.after(() => stop())
   const lines = []
   for await (const line of createInterface(child.stdout)) {
     lines.push(line)
-    if (ready.test(line)) return { lines, stop }
+    if (ready.test(line)) return { lines, stop, signal: (name) => send(child.pid, name) }
   }
   assert.fail(`${program} exited before it was ready: ${lines.join('\n')}`)
 }

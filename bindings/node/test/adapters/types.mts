@@ -1,15 +1,23 @@
 // The adapters fit their frameworks' types. `tsc` checks this file, and nothing runs it.
 
+import { trace } from '@opentelemetry/api'
 import { connect } from 'annulet'
 import { RateLimitStore } from 'annulet/express-rate-limit'
 import { sessionStore } from 'annulet/express-session'
 import { KeyvStore } from 'annulet/keyv'
+import { instrument } from 'annulet/opentelemetry'
 import { rateLimit } from 'express-rate-limit'
 import session from 'express-session'
 import Keyv, { type KeyvStoreAdapter } from 'keyv'
+import Keyv6 from 'keyv-newest'
 
 const adapter: KeyvStoreAdapter = new KeyvStore({ url: 'annulet://kv-1:7400/cache' })
 new Keyv<number>(adapter, { namespace: 'pages' })
+new Keyv6<number>(new KeyvStore({ ignoreErrors: true, logger: console }), { namespace: 'pages' })
+new Keyv6({ store: new KeyvStore() })
+
+instrument(trace)
+instrument(trace.getTracerProvider())
 
 const store = sessionStore(session, { client: await connect(), ttlMs: 60_000 })
 session({ store, secret: 'secret' })
