@@ -36,7 +36,8 @@ class Connection {
    */
   constructor({ client, bucket, ...settings }, refusal = refuseSiblings) {
     const [setting] = Object.keys(settings)
-    this.#settings = connecting(settings)
+    const { circuitBreaker = true } = settings
+    this.#settings = connecting({ ...settings, circuitBreaker })
     if (client !== undefined && typeof client?.defaultBucket !== 'function') {
       throw new TypeError('client must be the result of `await connect()`')
     }

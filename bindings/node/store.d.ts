@@ -9,6 +9,8 @@ export interface StoreOptions extends Omit<ConnectOptions, 'lazy' | 'signal'> {
   client?: Client | undefined
   /** An `lww` or `strong` bucket. The default is the client's `defaultBucket()`. */
   bucket?: string | undefined
+  /** As in `connect`, but the default is `true`. A shared `client` keeps its own setting. */
+  circuitBreaker?: boolean | undefined
 }
 
 /** Receives a warning, at most every 10 seconds, about the failures that a store ignores. */

@@ -25,7 +25,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// A store in this bucket.
+    /// A store in this bucket, with the circuit breaker on.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -36,6 +36,23 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn new(bucket: Bucket) -> Self {
+        Self { bucket }.with_circuit_breaker(true)
+    }
+
+    /// Turns the [circuit breaker](crate::Client::with_circuit_breaker) on or off for this store.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// let store = annulet::tower_sessions::Store::new(client.bucket("default"));
+    /// let store = store.with_circuit_breaker(false);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn with_circuit_breaker(self, enabled: bool) -> Self {
+        let bucket = self.bucket.with_circuit_breaker(enabled);
         Self { bucket }
     }
 

@@ -240,3 +240,19 @@ test('an outage fails an increment, but a decrement is only logged', async (t) =
   await store.decrement('k')
   assert.equal(logger.warn.mock.callCount(), 1)
 })
+
+test('every store has the circuit breaker, unless it is turned off', async (t) => {
+  const [cache, limits] = [new KeyvStore(unreachable), new RateLimitStore(unreachable)]
+  const sessions = sessionStore(session, unreachable)
+  const without = sessionStore(session, { ...unreachable, circuitBreaker: false })
+  t.after(() => Promise.all([cache.disconnect(), limits.shutdown()]))
+  t.after(() => Promise.all([sessions.close(), without.close()]))
+  const failsFast = (store) => store.get('k').catch(({ message }) => message.includes('breaker'))
+  const deadline = Date.now() + 30_000
+  for (const store of [cache, limits, sessions]) {
+    do {
+      assert.ok(Date.now() < deadline, 'the circuit breaker did not open')
+      assert.equal(await failsFast(without), false)
+    } while (!(await failsFast(store)))
+  }
+})
