@@ -107,8 +107,13 @@ async fn a_lock_whose_grant_was_never_confirmed_is_freed() {
 
 #[tokio::test]
 async fn a_release_fails_during_an_outage_and_completes_after_it() {
+    tokio::join!(check_outage(false), check_outage(true));
+}
+
+async fn check_outage(has_breaker: bool) {
     let cluster = with_relays().await;
-    let (_client, bucket) = connect(&cluster, Duration::from_millis(500)).await;
+    let (client, _) = connect(&cluster, Duration::from_millis(500)).await;
+    let bucket = client.with_circuit_breaker(has_breaker).bucket("strong");
     let lock = bucket.lock_with("job", TTL, &WAIT).await.unwrap();
     (0..3).for_each(|node| cluster.relay(node).set(Passage::Refused));
     let mut errors = vec![
