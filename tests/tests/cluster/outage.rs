@@ -1,5 +1,6 @@
 //! The circuit breaker, and connections that are dropped without a reset.
 
+use annulet::tower_sessions::Store;
 use annulet::{
     Bucket, Client, ConnectOptions, Error, ErrorKind, Level, Outcome, ReadOptions, Result,
     ScanOptions, Ttl,
@@ -11,6 +12,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::time::Duration;
+use tower_sessions_core::SessionStore;
+use tower_sessions_core::session::Id;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -210,6 +213,24 @@ async fn queued_writes_fail_unsent_when_the_cluster_stops() {
         );
         assert_eq!(error.outcome(), Some(Outcome::NotApplied), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_session_store_has_the_breaker_although_its_client_does_not() {
+    let mut cluster = Cluster::start(1).await;
+    let bucket = cluster
+        .client_with(|config| config.timeout = TIMEOUT)
+        .await
+        .bucket("single");
+    let store = Store::new(bucket.clone());
+    cluster.kill(0);
+    let fails_fast = async |store: &Store| {
+        let error = store.load(&Id(1)).await.unwrap_err();
+        error.to_string().contains("circuit breaker")
+    };
+    until("the breaker opens", async || fails_fast(&store).await).await;
+    assert!(!is_rejected(&bucket.get("k").await));
+    assert!(!fails_fast(&store.with_circuit_breaker(false)).await);
 }
 
 /// A plain client whose connections of every class have been dropped silently.
