@@ -125,7 +125,10 @@ export declare class Lock implements AsyncDisposable {
   readonly token: bigint
   /** Whether the lock is neither released nor known to be lost. It contacts no server. */
   readonly isHeld: boolean
-  /** Frees the lock, or rejects with `Conflict` if it was lost. Further calls do nothing. */
+  /**
+   * Frees the lock, or rejects with `Conflict` if it was lost. After a failure in an outage, the
+   * client keeps trying, and another call succeeds once the lock has been released.
+   */
   release(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
 }

@@ -409,6 +409,8 @@ impl Client {
     /// this waits until they have it, or somebody keeps it for them, at most a second, then closes
     /// the connections. One that is still busy is closed some seconds after that is over.
     ///
+    /// Within the same second it finishes releases of locks. A held lock is no longer renewed.
+    ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> annulet::Result<()> {
@@ -431,12 +433,9 @@ impl Client {
         let drained = async {
             loop {
                 self.shared.hurry();
-                if !self
-                    .shared
-                    .pool
-                    .channels()
-                    .iter()
-                    .any(|channel| channel.is_busy())
+                let channels = self.shared.pool.channels();
+                if !self.shared.writes.leases.is_busy()
+                    && !channels.iter().any(|channel| channel.is_busy())
                 {
                     break;
                 }

@@ -235,7 +235,8 @@ class LockCalls:
         return self._native.is_held()
 
     def release(self):
-        """Frees the lock. Raises `Conflict` if it was lost. Further calls do nothing."""
+        """Frees the lock. Raises `Conflict` if it was lost. After a failure in an outage, the
+        client keeps trying, and another call succeeds once the lock has been released."""
         return self._run(self._native.release())
 
 

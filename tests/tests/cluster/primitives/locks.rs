@@ -177,3 +177,14 @@ async fn a_looping_holder_lets_another_client_have_the_lock() {
     looping.abort();
     assert!(overtaken <= 8, "overtaken {overtaken} times in 8 waits");
 }
+
+#[tokio::test]
+async fn close_waits_for_a_background_release() {
+    let cluster = Cluster::start(3).await;
+    let (client, bucket) = connect(&cluster, PATIENCE).await;
+    let lock = bucket.lock("job", TTL).await.unwrap();
+    // This drains the connections, so that only the release can delay the second call.
+    client.close().await;
+    drop(lock);
+    assert!(client.close().now_or_never().is_none());
+}
