@@ -5,6 +5,8 @@
 use crate::{Bucket, Error, ErrorKind, Mode, Ttl, WriteOptions};
 use async_trait::async_trait;
 use bytes::Bytes;
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tower_sessions_core::session::{Id, Record};
 use tower_sessions_core::session_store::{self, SessionStore};
 
@@ -13,15 +15,40 @@ use tower_sessions_core::session_store::{self, SessionStore};
 /// The bucket must have mode `lww` or `strong`. Only a strong bucket detects a collision of two
 /// session ids, which are random 128-bit numbers.
 ///
-/// Only `create` adds a session. `save` does nothing if the session is deleted or expired, so a
-/// slow request does not undo a logout. That is exact in a strong bucket. In an `lww` bucket,
-/// `save` reads before it writes, and a logout between the two can still be undone.
-///
-/// Call `Session::cycle_id` before you insert into a session after `clear` or `flush`, because
-/// both keep the old id.
+/// `save` does not recreate a session that this store has loaded or created, so a slow request does
+/// not undo a logout. That is exact in a strong bucket. In an `lww` bucket, `save` reads before it
+/// writes, and a logout between the two can still be undone. The store remembers at least its
+/// 50,000 most recent sessions for this.
 #[derive(Clone, Debug)]
 pub struct Store {
     bucket: Bucket,
+    seen: Arc<Mutex<Seen>>,
+}
+
+/// The ids of recently loaded or created sessions, in two generations.
+#[derive(Default)]
+struct Seen([HashSet<Id>; 2]);
+
+const GENERATION_MAX: usize = 50_000;
+
+impl Seen {
+    fn insert(&mut self, id: Id) {
+        if self.0[0].len() >= GENERATION_MAX {
+            self.0[1] = std::mem::take(&mut self.0[0]);
+        }
+        self.0[0].insert(id);
+    }
+
+    fn contains(&self, id: &Id) -> bool {
+        self.0.iter().any(|ids| ids.contains(id))
+    }
+}
+
+/// Session ids are secrets.
+impl std::fmt::Debug for Seen {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Seen")
+    }
 }
 
 impl Store {
@@ -36,7 +63,8 @@ impl Store {
     /// # Ok(()) }
     /// ```
     pub fn new(bucket: Bucket) -> Self {
-        Self { bucket }.with_circuit_breaker(true)
+        let seen = Arc::default();
+        Self { bucket, seen }.with_circuit_breaker(true)
     }
 
     /// Turns the [circuit breaker](crate::Client::with_circuit_breaker) on or off for this store.
@@ -53,10 +81,14 @@ impl Store {
     #[must_use]
     pub fn with_circuit_breaker(self, enabled: bool) -> Self {
         let bucket = self.bucket.with_circuit_breaker(enabled);
-        Self { bucket }
+        Self { bucket, ..self }
     }
 
-    /// Writes a session if it is new or still stored. `Conflict` if it is new, the bucket is
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes a session unless it has been deleted. `Conflict` if it is new, the bucket is
     /// strong, and the id is taken.
     async fn write(&self, record: &Record, is_new: bool) -> crate::Result<()> {
         let at_ms = record.expiry_date.unix_timestamp_nanos() / 1_000_000;
@@ -69,6 +101,7 @@ impl Store {
             .map(Bytes::from)
             .map_err(|error| Error::new(ErrorKind::InvalidInput, error.to_string()))?;
         let bucket = &self.bucket;
+        let must_exist = !is_new && self.seen().contains(&record.id);
         match bucket.mode().await? {
             Mode::Siblings => {
                 let why = "a siblings bucket would keep every version of a session: use a bucket \
@@ -78,12 +111,12 @@ impl Store {
             Mode::Strong if is_new => {
                 bucket.put_if_absent_with(key, value, &options).await?;
             }
-            Mode::Strong => {
+            Mode::Strong if must_exist => {
                 let replace = |old: Option<&Bytes>| old.map(|_| value.clone());
                 bucket.update_with(key, replace, &options).await?;
             }
-            Mode::Lww => {
-                if is_new || bucket.exists(&key).await? {
+            Mode::Strong | Mode::Lww => {
+                if !must_exist || bucket.exists(&key).await? {
                     bucket.put_with(key, value, &options).await?;
                 }
             }
@@ -98,7 +131,11 @@ impl SessionStore for Store {
         loop {
             match self.write(record, true).await {
                 Err(error) if error.kind() == ErrorKind::Conflict => record.id = Id::default(),
-                written => return written.map_err(backend),
+                Err(error) => return Err(backend(error)),
+                Ok(()) => {
+                    self.seen().insert(record.id);
+                    return Ok(());
+                }
             }
         }
     }
@@ -109,6 +146,9 @@ impl SessionStore for Store {
 
     async fn load(&self, id: &Id) -> session_store::Result<Option<Record>> {
         let entry = self.bucket.get(key(id)).await.map_err(backend)?;
+        if entry.is_some() {
+            self.seen().insert(*id);
+        }
         let record = entry.map(|entry| entry.json()).transpose();
         record.map_err(|error| session_store::Error::Decode(error.to_string()))
     }

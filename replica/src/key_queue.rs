@@ -53,7 +53,7 @@ impl<R> KeyQueues<R> {
             return answers;
         }
         let turn_ms = u64::from(asked.turn_ms.min(TURN_MS_MAX));
-        let Some(queue) = self.0.get_mut(&hash) else {
+        let Some(queue) = self.0.get_mut(&hash).filter(|queue| queue.is_busy(now_ms)) else {
             return vec![(request, self.open(hash, asked.ticket, turn_ms, now_ms))];
         };
         if queue.holder == asked.ticket && now_ms < queue.expires_ms {
@@ -100,7 +100,7 @@ impl<R> KeyQueues<R> {
         };
         if queue.expires_ms <= now_ms {
             let Some(next) = queue.waiters.pop_front() else {
-                self.0.remove(&hash);
+                // The queue stays until its room is needed, for the sake of its ballot.
                 return answers;
             };
             (queue.holder, queue.expires_ms) = (next.ticket, now_ms + next.turn_ms);
@@ -121,9 +121,13 @@ impl<R> KeyQueues<R> {
     }
 
     fn open(&mut self, hash: KeyHash, holder: OpId, turn_ms: u64, now_ms: u64) -> Answer {
+        let ballot = self
+            .0
+            .remove(&hash)
+            .map(|idle| idle.ballot)
+            .unwrap_or_default();
         if self.0.len() >= KEYS_MAX {
-            self.0
-                .retain(|_, queue| now_ms < queue.expires_ms || !queue.waiters.is_empty());
+            self.0.retain(|_, queue| queue.is_busy(now_ms));
         }
         if self.0.len() >= KEYS_MAX {
             return full();
@@ -131,18 +135,23 @@ impl<R> KeyQueues<R> {
         let queue = KeyQueue {
             holder,
             expires_ms: now_ms + turn_ms,
-            ballot: Ballot::default(),
+            ballot,
             waiters: VecDeque::new(),
         };
         self.0.insert(hash, queue);
         Answer::Queued(Queued {
             granted: true,
-            ..Queued::default()
+            rivals: 0,
+            ballot,
         })
     }
 }
 
 impl<R> KeyQueue<R> {
+    fn is_busy(&self, now_ms: u64) -> bool {
+        now_ms < self.expires_ms || !self.waiters.is_empty()
+    }
+
     fn grant(&self) -> Answer {
         Answer::Queued(Queued {
             granted: true,
@@ -198,7 +207,7 @@ mod tests {
         let late = queues.handle_timer(KEY, 1 + POLL_MS);
         assert_eq!(grants(late), [(4, true), (5, false)]);
         assert_eq!(queues.handle_timer(KEY, 1_000), []);
-        assert!(queues.0.is_empty());
+        assert!(!queues.0[&KEY].is_busy(1_000));
     }
 
     #[test]

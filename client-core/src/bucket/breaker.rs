@@ -56,7 +56,7 @@ impl Bucket {
             Class::Read if start.key.is_empty() => self.client.check_cluster(),
             // The queue does not know the kind of read, so it assumes the least demanding one.
             Class::Read => self.check_breaker(start, Access::StaleRead),
-            Class::Write | Class::Large => self.check_breaker(start, Access::Write),
+            Class::Write | Class::Large | Class::Queue => self.check_breaker(start, Access::Write),
         });
         checks.reduce(Result::or).unwrap_or(Ok(()))
     }

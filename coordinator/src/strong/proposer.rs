@@ -157,9 +157,13 @@ impl Proposer {
         };
     }
 
-    /// Forgets a key's reservation and contention level, when a turn on it begins.
-    pub(super) fn reset(&mut self, slot: &Slot) {
-        self.replace(slot, None);
+    /// Begins a turn on a key. A reservation stays only if the previous turn ended with it.
+    pub(super) fn begin_turn(&mut self, slot: &Slot, previous: Ballot) {
+        let reservation = self.replace(slot, None);
+        self.replace(
+            slot,
+            reservation.filter(|reserved| reserved.next == previous),
+        );
         self.known(slot).crowd = 0;
     }
 

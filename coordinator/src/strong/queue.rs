@@ -335,7 +335,7 @@ impl StrongOperation {
         if queued.rivals > 0 {
             core.hot_keys.entry(hash, now_ms).hot_until_ms = now_ms + HOT_MS;
         }
-        core.proposer.reset(&self.slot());
+        core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
         self.highest = self.highest.max(queued.ballot);
         let slice_ms = match now_ms + timeout_ms / 2 < self.start.deadline_ms {

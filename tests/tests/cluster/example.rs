@@ -81,6 +81,13 @@ async fn saving_a_loaded_session_does_not_undo_a_logout() {
         login.flush().await.unwrap();
         slow.save().await.unwrap();
         assert!(store.load(&id).await.unwrap().is_none(), "{name}");
+
+        // A login that clears the session of a stale cookie never loads it.
+        let stale = Session::new(Some(Default::default()), Arc::clone(&store), None);
+        stale.clear().await;
+        stale.insert("name", "Ada").await.unwrap();
+        stale.save().await.unwrap();
+        assert!(store.load(&stale.id().unwrap()).await.unwrap().is_some());
     }
 }
 
