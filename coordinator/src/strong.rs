@@ -69,6 +69,9 @@ use votes::Votes;
 
 /// How long an owner is waited for once another round came first.
 const OUTBID_MS: u64 = 20;
+/// The same for an answer that may decide a write's outcome. Clients that take turns fill the key's
+/// log so fast that a later read might not.
+const DECIDING_MS: u64 = 200;
 /// An owner that has not answered a step of a round for so long may have stopped, and so may a
 /// client that has begun one and gone no further.
 const STOPPED_MS: u64 = 500;
@@ -125,6 +128,7 @@ pub struct StrongOperation {
     combined: Option<Combined>,
     waiting: hot_key::Waiting,
     place: Place,
+    may_queue: bool,
     /// See [`StrongOperation::in_update`].
     is_update: bool,
     /// See [`StrongOperation::fenced`].
@@ -213,6 +217,7 @@ impl StrongOperation {
             combined: None,
             waiting: hot_key::Waiting::default(),
             place: Place::Outside,
+            may_queue: false,
             is_update: false,
             is_fenced: false,
             contended_ms: None,

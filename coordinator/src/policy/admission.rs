@@ -41,6 +41,8 @@ impl Class {
             Operation::Accept(accept) => Self::of_value(accept.value.len()),
             Operation::Learn(learn) => Self::of_value(learn.value.len()),
             Operation::Queue(_) => Self::Queue,
+            // A preempted write must learn its outcome at once, and has only this connection open.
+            Operation::ReadRegister(read) if read.with_log => Self::Write,
             Operation::WriteMany(_) => Self::Write,
             // They wait for disks and other nodes, and must not hold up reads.
             Operation::Pull(_) | Operation::Settle(_) => Self::Write,

@@ -3,7 +3,7 @@
 use super::increment::COUNTER_BYTES_MAX;
 use super::prepare::PROMPT_MS;
 use super::queue::Place;
-use super::{OUTBID_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
+use super::{DECIDING_MS, OUTBID_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
 use crate::attempts::OwnerState;
 use crate::client::{Core, Now};
 use crate::lww::write::may_have_arrived;
@@ -206,6 +206,7 @@ impl StrongOperation {
     fn patience_ms(&self) -> u64 {
         match self.phase {
             Phase::Look | Phase::Fetch => self.owners.patience_ms(),
+            Phase::Accept if self.outbid && self.carries() && self.may_queue => DECIDING_MS,
             // It is waited for to see whether it refuses as well.
             Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS,
             _ => STOPPED_MS,

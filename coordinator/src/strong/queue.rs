@@ -28,8 +28,8 @@ const FAILED_MS: u64 = 1_000;
 const UNSUPPORTED_MS: u64 = 60_000;
 /// A turn expires after this many milliseconds, plus twice the duration of the client's last one.
 const TURN_MS: u64 = 150;
-/// The time slices of all waiting clients add up to this, or to a quarter of the timeout.
-const CYCLE_MS: u64 = 500;
+/// The time slices of all waiting clients add up to this, or to 3/8 of the timeout.
+const CYCLE_MS: u64 = 750;
 const SLICE_MS_MAX: u64 = 20;
 /// How long a turn stays parked for the next write of a loop, and for the next step of an update.
 const LOOP_MS: u64 = 2;
@@ -143,6 +143,7 @@ impl StrongOperation {
 
     /// Takes over the turn that the client's previous operation on the key has parked.
     pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
+        self.may_queue = !core.hot_keys.is_disabled;
         let key = core.hot_keys.keys.get_mut(&self.start.hash);
         let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
             return;
@@ -164,7 +165,7 @@ impl StrongOperation {
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         let has_turn = matches!(self.place, Place::Holding(turn) if now_ms < turn.expires_ms);
         let is_wanted = (is_hot || self.contended_ms.is_some()) && self.tried.is_none();
-        if !is_wanted || has_turn || hot.is_disabled || now_ms >= self.last_turn_ms() {
+        if !is_wanted || has_turn || !self.may_queue || now_ms >= self.last_turn_ms() {
             return None;
         }
         self.start.owners().all().find(|node| {
@@ -340,7 +341,7 @@ impl StrongOperation {
         self.highest = self.highest.max(queued.ballot);
         let slice_ms = match now_ms + timeout_ms / 2 < self.start.deadline_ms {
             true => CYCLE_MS
-                .min(timeout_ms / 4)
+                .min(timeout_ms * 3 / 8)
                 .div_ceil(u64::from(queued.rivals) + 1),
             false => 0,
         };

@@ -148,3 +148,14 @@ fn a_write_that_gets_no_turn_is_not_applied_and_names_contention() {
     assert!(error.message().contains("contention"), "{error}");
     assert_eq!(rig.cancelled.len(), 1);
 }
+
+#[test]
+fn a_preempted_write_waits_for_the_slow_refusal_that_decides_its_outcome() {
+    let mut rig = put(after_a_turn(0));
+    for node in [1, 2] {
+        rig.answer(node, outbid(HIGH + 1_000));
+    }
+    rig.pass(5 * OUTBID_MS);
+    rig.answer(3, outbid(HIGH + 1_000));
+    assert_eq!(rig.sent_since(3), [(1, "queue")]);
+}
