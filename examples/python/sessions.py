@@ -1,4 +1,4 @@
-"""A Django site that keeps its sessions and a rate limit in Annulet.
+"""A Django site that keeps its sessions, a cache and a rate limit in Annulet.
 
     pip install django limits gunicorn
     annulet dev &
@@ -7,8 +7,11 @@
     curl -c jar -d name=Ada http://127.0.0.1:8000/login
     curl -b jar http://127.0.0.1:8000/
     curl -b jar http://127.0.0.1:8000/search
+    curl http://127.0.0.1:8000/news
 
 All workers share the sessions and the counters, and both survive the loss of one server.
+While the whole cluster is down, pages that need a session answer 503, the others keep working, and
+no one is logged out.
 A real site would also check passwords, enable CSRF protection and use HTTPS.
 """
 
@@ -16,12 +19,16 @@ from __future__ import annotations
 
 import os
 import secrets
+import time
 
+import annulet
 from annulet.limits import AnnuletStorage
 from django.conf import settings
+from django.core.cache import cache
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
+from django.utils.deprecation import MiddlewareMixin
 from django.views.decorators.http import require_POST
 from limits import parse
 from limits.strategies import FixedWindowRateLimiter
@@ -32,10 +39,20 @@ URL = os.environ.get("CACHE_URL", "annulet:///web")
 SEARCHES = parse(os.environ.get("SEARCH_LIMIT", "10/minute"))
 
 settings.configure(
-    CACHES={"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": URL}},
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    CACHES={
+        "default": {
+            "BACKEND": "annulet.django.AnnuletCache",
+            "LOCATION": URL,
+            # A failed cache call is a miss. This never applies to sessions.
+            "OPTIONS": {"IGNORE_EXCEPTIONS": True},
+        }
+    },
+    SESSION_ENGINE="annulet.django_sessions",
     SESSION_COOKIE_AGE=1800,
-    MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
+    MIDDLEWARE=[
+        "django.contrib.sessions.middleware.SessionMiddleware",
+        f"{__name__}.Outages",
+    ],
     ALLOWED_HOSTS=["127.0.0.1", "localhost"],
     ROOT_URLCONF=__name__,
     SECRET_KEY=os.environ.get("SECRET_KEY") or secrets.token_urlsafe(),
@@ -45,6 +62,17 @@ limiter = FixedWindowRateLimiter(AnnuletStorage(URL))
 
 def text(body: str, status: int = 200) -> HttpResponse:
     return HttpResponse(body, status=status, content_type="text/plain; charset=utf-8")
+
+
+class Outages(MiddlewareMixin):
+    def process_exception(
+        self, request: HttpRequest, error: Exception
+    ) -> HttpResponse | None:
+        if isinstance(
+            error, annulet.Unavailable | annulet.Timeout | annulet.Overloaded
+        ):
+            return text("try again later", 503)
+        return None
 
 
 @require_POST
@@ -78,10 +106,20 @@ def search(request: HttpRequest) -> HttpResponse:
     return text("no results")
 
 
+def news(request: HttpRequest) -> HttpResponse:
+    return text(f"no news as of {cache.get_or_set('news', time.ctime, 60)}")
+
+
+def about(request: HttpRequest) -> HttpResponse:
+    return text("this page needs no store")
+
+
 urlpatterns = [
     path("", home),
     path("login", login),
     path("logout", logout),
     path("search", search),
+    path("news", news),
+    path("about", about),
 ]
 application = get_wsgi_application()

@@ -7,6 +7,8 @@ import pickle
 from typing import Any
 
 import annulet.sync
+import flask
+import flask_caching
 import pytest
 from annulet.cachelib import AnnuletCache as CachelibCache
 from annulet.django import AnnuletCache as DjangoCache
@@ -144,7 +146,20 @@ def test_an_adapter_is_created_without_servers(scene: dict[str, Any]) -> None:
         storage.incr("k", 60)
 
 
-def test_a_cache_that_was_used_can_be_sent_to_another_process() -> None:
-    cache = CachelibCache(STRONG, key_prefix="pickled")
+@pytest.mark.parametrize("options", [{}, {"key_prefix": "pages"}])
+def test_the_cachelib_backend_warns_if_flask_caching_gives_it_no_prefix(
+    options: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    config = {
+        "CACHE_TYPE": "annulet.cachelib.AnnuletCache",
+        "CACHE_OPTIONS": {"url": STRONG, **options},
+    }
+    assert flask_caching.Cache(flask.Flask("site"), config=config).set("warned", 1)
+    assert ("CACHE_KEY_PREFIX" in caplog.text) == (not options)
+
+
+@pytest.mark.parametrize("ignore", [False, True])
+def test_a_cache_that_was_used_can_be_sent_to_another_process(ignore: bool) -> None:
+    cache = CachelibCache(STRONG, key_prefix="pickled", ignore_exceptions=ignore)
     cache.set("k", "v")
     assert pickle.loads(pickle.dumps(cache)).get("k") == "v"

@@ -1,6 +1,6 @@
 """The example site and the README's examples work.
 
-`adapter_tests` runs the site under Gunicorn, and the README's framework examples.
+`adapter_tests` runs the site under Gunicorn, and the manual's framework examples.
 `test_testing` runs its testing examples.
 """
 
@@ -35,6 +35,7 @@ def test_the_example_site_keeps_sessions_and_limits_searches(profile: str) -> No
 
         browser = Client(headers={{"host": "localhost"}})
         assert browser.get("/").status_code == 401
+        assert browser.get("/news").status_code == browser.get("/about").status_code == 200
         assert browser.post("/login").status_code == 400
         assert browser.post("/login", {{"name": "<b>Ada"}}).status_code == 200
         home = browser.get("/")

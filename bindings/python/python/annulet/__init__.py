@@ -7,8 +7,9 @@
     await client.close()
 
 `annulet.sync` has the same calls for programs without `asyncio`. `annulet.django`,
-`annulet.cachelib` and `annulet.limits` are adapters for those frameworks. `annulet.testing` starts
-a local cluster for tests.
+`annulet.django_sessions`, `annulet.cachelib`, `annulet.flask_caching`, `annulet.flask_session` and
+`annulet.limits` are adapters for those frameworks. `annulet.tracing` records OpenTelemetry spans.
+`annulet.testing` starts a local cluster for tests.
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if the package is imported before it starts.
 """

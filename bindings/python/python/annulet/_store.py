@@ -6,18 +6,25 @@ Each operation is written once, as a coroutine. Those of a blocking `Store` neve
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
+from hashlib import sha256
 from typing import Any, TypeVar, cast
 from urllib.parse import quote
 
-from . import Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls
+from . import DELETE, Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls, sync
 from ._blocking import wait
 
 _T = TypeVar("_T")
 
 # The shortest TTL that the client accepts, in seconds.
 _TTL_MIN = 0.001
+# The longest key that the client accepts.
+_KEY_BYTES_MAX = 4096
+# How much of a longer key stays readable, after the prefix.
+_KEY_BYTES_KEPT = 256
+# How many keys a selective `clear` deletes in one call.
+_CLEAR_BATCH = 1000
 # Parts of the client's messages. The conformance cases and the adapter tests depend on them.
 _NOT_STRONG = "requires a bucket of mode strong"
 _NOT_INTEGER = "not a 64-bit integer"
@@ -70,62 +77,98 @@ class Store:
         self._blocking = blocking
         self._connection = _Connection.shared(settings)
         # Quoted, so that no prefix is the start of another.
-        self._prefix = f"{framework.name}/{quote(prefix, safe='')}/"
+        self._prefix = f"{framework.name}/{quote(prefix, safe='')}/".encode()
 
     async def get(self, key: str) -> Entry | None:
-        return await self._bucket().get(self._prefix + key)
+        return await self._bucket().get(self._key(key))
 
     async def exists(self, key: str) -> bool:
-        return await self._bucket().exists(self._prefix + key)
+        return await self._bucket().exists(self._key(key))
 
-    async def set(self, key: str, value: bytes, ttl: float) -> None:
+    async def set(self, key: str, value: bytes, ttl: float) -> bool:
+        """Returns `True`, or `False` if a subclass has ignored an error."""
+        await self._put(key, value, ttl)
+        return True
+
+    async def replace(self, key: str, value: bytes, ttl: float) -> bool:
+        """Stores a value only if the key has one, and returns whether it did.
+
+        Outside a strong bucket, this undoes a delete between its read and its write.
+        """
         if ttl <= 0:
-            await self._bucket().delete(self._prefix + key)
-        else:
-            ttl = max(ttl, _TTL_MIN)
-            self._refuse_siblings(await self._bucket().put(self._prefix + key, value, ttl=ttl))
+            return await self.remove(key)
+        if not self._connection.is_not_strong:
+            try:
+                written = await self._bucket().update(
+                    self._key(key),
+                    lambda old: DELETE if old is None else value,
+                    ttl=max(ttl, _TTL_MIN),
+                )
+                return written is not None
+            except InvalidInput as error:
+                if _NOT_STRONG not in error.message:
+                    raise
+                self._connection.is_not_strong = True
+        return await self.exists(key) and await self.set(key, value, ttl)
 
     async def touch(self, key: str, ttl: float) -> bool:
         if ttl <= 0:
             return await self.remove(key)
-        return await self._bucket().touch(self._prefix + key, ttl=max(ttl, _TTL_MIN)) is not None
+        return await self._bucket().touch(self._key(key), ttl=max(ttl, _TTL_MIN)) is not None
 
     async def remove(self, key: str) -> bool:
-        return await self._bucket().remove(self._prefix + key)
+        return await self._bucket().remove(self._key(key))
 
     async def get_many(self, keys: Iterable[str]) -> list[Entry | None]:
-        return _checked(await self._bucket().multi_get(self._prefix + key for key in keys))
+        return await self._each(self._bucket().multi_get, [self._key(key) for key in keys])
 
-    async def set_many(self, values: Mapping[str, bytes], ttl: float) -> None:
+    async def set_many(self, values: Mapping[str, bytes], ttl: float) -> dict[str, bool]:
+        """Returns the result of `set` for each key."""
         if ttl <= 0:
-            await self.delete_many(values)
-            return
-        entries = [(self._prefix + key, value) for key, value in values.items()]
-        results = await self._bucket().multi_put(entries, ttl=max(ttl, _TTL_MIN))
-        for written in _checked(results):
+            return await self.delete_many(list(values))
+        entries = [(self._key(key), value) for key, value in values.items()]
+        results = await self._each(self._bucket().multi_put, entries, ttl=max(ttl, _TTL_MIN))
+        for written in filter(None, results):
             self._refuse_siblings(written)
+        return dict(zip(values, map(bool, results), strict=True))
 
-    async def delete_many(self, keys: Iterable[str]) -> None:
-        _checked(await self._bucket().multi_delete(self._prefix + key for key in keys))
+    async def delete_many(self, keys: list[str]) -> dict[str, bool]:
+        """Returns whether the delete succeeded, for each key."""
+        results = await self._each(self._bucket().multi_delete, [self._key(key) for key in keys])
+        return dict(zip(keys, map(bool, results), strict=True))
 
-    async def clear(self) -> int:
-        return await self._bucket().delete_prefix(self._prefix)
+    async def clear(self, keep: str | None = None) -> int | None:
+        """Deletes all keys except those that contain `keep`, and returns how many."""
+        if keep is None:
+            return await self._bucket().delete_prefix(self._prefix)
+        marker, batch, deleted = keep.encode(), [], 0
+        async for key in self._bucket().scan(prefix=self._prefix):
+            if marker not in key:
+                batch.append(key)
+            if len(batch) == _CLEAR_BATCH:
+                deleted += len(_checked(await self._bucket().multi_delete(batch)))
+                batch = []
+        return deleted + len(_checked(await self._bucket().multi_delete(batch)))
+
+    def may_share_keys(self, other: Store) -> bool:
+        """Compares prefixes and bucket names, because two URLs can name one cluster."""
+        return self._prefix == other._prefix and self._bucket().name == other._bucket().name
 
     async def add(self, key: str, value: bytes, ttl: float) -> bool:
         """Stores a value unless the key has one, and returns whether it did."""
         if ttl > 0 and self._is_exact():
             try:
                 ttl = max(ttl, _TTL_MIN)
-                await self._bucket().put_if_absent(self._prefix + key, value, ttl=ttl)
+                await self._bucket().put_if_absent(self._key(key), value, ttl=ttl)
                 return True
             except Conflict:
                 return False
             except InvalidInput as error:
                 self._approximate_or_raise("adding a key", error)
-        if await self.exists(key):
+        if await self._bucket().exists(self._key(key)):
             return False
         if ttl > 0:
-            await self.set(key, value, ttl)
+            await self._put(key, value, ttl)
         return True
 
     async def increment(self, key: str, by: int, ttl: float | None) -> int:
@@ -134,7 +177,7 @@ class Store:
         if self._is_exact():
             try:
                 return await self._bucket().increment(
-                    self._prefix + key, by, ttl=ttl, must_exist=ttl is None
+                    self._key(key), by, ttl=ttl, must_exist=ttl is None
                 )
             except Conflict:
                 raise KeyError(key) from None
@@ -147,11 +190,11 @@ class Store:
         return await self._increment_approximately(key, by, ttl)
 
     async def _increment_approximately(self, key: str, by: int, ttl: float | None) -> int:
-        entry = await self.get(key)
+        entry = await self._bucket().get(self._key(key))
         if entry is None:
             if ttl is None:
                 raise KeyError(key)
-            await self.set(key, b"%d" % by, ttl)
+            await self._put(key, b"%d" % by, ttl)
             return by
         try:
             count = int(entry.value) + by
@@ -159,10 +202,32 @@ class Store:
             raise _not_integer(key) from None
         ttl = float("inf") if entry.expires_at is None else None
         put = self._bucket().put(
-            self._prefix + key, b"%d" % count, ttl=ttl, expires_at=entry.expires_at
+            self._key(key), b"%d" % count, ttl=ttl, expires_at=entry.expires_at
         )
         self._refuse_siblings(await put)
         return count
+
+    async def _put(self, key: str, value: bytes, ttl: float) -> None:
+        if ttl <= 0:
+            await self._bucket().delete(self._key(key))
+        else:
+            ttl = max(ttl, _TTL_MIN)
+            self._refuse_siblings(await self._bucket().put(self._key(key), value, ttl=ttl))
+
+    async def _each(self, call: Callable[..., Any], items: list[Any], **options: Any) -> list[Any]:
+        """Makes a multi-key call."""
+        return _checked(await call(items, **options))
+
+    def _key(self, key: str) -> bytes:
+        # A visitor can send a lone surrogate, for example in JSON.
+        encoded = key.encode("utf-8", "surrogatepass")
+        if len(self._prefix) + len(encoded) > _KEY_BYTES_MAX:
+            # UTF-8 has no byte 0xff, so no short key can equal a hashed one.
+            encoded = b"%b\xff%b" % (
+                encoded[:_KEY_BYTES_KEPT],
+                sha256(encoded).hexdigest().encode(),
+            )
+        return self._prefix + encoded
 
     def _bucket(self) -> Bucket:
         return self._connection.bucket(self._blocking)
@@ -218,7 +283,7 @@ class _Connection:
             client = _calls.connect(**self._settings).wait()
             name = client.default_bucket()
             native = client.bucket(name)
-            self._buckets = (Bucket(native, name), cast(Bucket, _BlockingBucket(native, name)))
+            self._buckets = (Bucket(native, name), cast(Bucket, BlockingBucket(native, name)))
             self._process = process
         return self._buckets[blocking]
 
@@ -229,14 +294,35 @@ class _Connection:
 _CONNECTIONS: dict[str, _Connection] = {}
 
 
-class _BlockingBucket(_calls.BucketCalls):
+class _BlockingScan(sync.Scan[Any]):
+    """A scan for `async for` that blocks instead of suspending."""
+
+    __slots__ = ()
+
+    def __aiter__(self) -> _BlockingScan:
+        return self
+
+    async def __anext__(self) -> Any:
+        try:
+            return next(self)
+        except StopIteration:
+            raise StopAsyncIteration from None
+
+
+class BlockingBucket(_calls.BucketCalls):
     """A bucket whose calls are coroutines that block instead of suspending."""
 
     __slots__ = ()
 
+    _scan = _BlockingScan
+
     @staticmethod
     async def _run(operation: Any) -> Any:
         return wait(operation)
+
+    @staticmethod
+    async def _drive(steps: Any) -> Any:
+        return cast(Any, sync.Bucket)._drive(steps)
 
 
 def _checked(results: Iterable[_T | Error]) -> list[_T]:

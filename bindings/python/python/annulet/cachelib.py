@@ -1,4 +1,4 @@
-"""A cachelib cache, for Flask-Caching and Flask-Session.
+"""A cachelib cache. `annulet.flask_caching` and `annulet.flask_session` build on it.
 
 cache = AnnuletCache("annulet:///web")
 """
@@ -6,6 +6,7 @@ cache = AnnuletCache("annulet:///web")
 from __future__ import annotations
 
 import math
+import sys
 from datetime import timedelta
 from typing import Any
 
@@ -13,6 +14,7 @@ from cachelib import BaseCache
 from cachelib.serializers import BaseSerializer, RedisSerializer
 
 from . import Entry
+from ._lenient import LOG, lenient_if
 from ._store import Framework, Store, finish
 
 __all__ = ["AnnuletCache"]
@@ -23,6 +25,7 @@ _CACHELIB = Framework("cachelib", RuntimeError, "approximate=True")
 class AnnuletCache(BaseCache):
     """A cache in the bucket that `url` names.
 
+    With `ignore_exceptions`, a call that fails in an outage is logged and treated as a miss.
     `options` are `approximate` and the options of `annulet.connect`.
     """
 
@@ -35,10 +38,20 @@ class AnnuletCache(BaseCache):
         default_timeout: int | timedelta = 300,
         key_prefix: str | None = None,
         ignore_delete_many_errors: bool = True,
+        *,
+        ignore_exceptions: bool = False,
         **options: Any,
     ) -> None:
-        super().__init__(default_timeout, ignore_delete_many_errors)
-        self._store = Store(_CACHELIB, url, key_prefix or "", options, blocking=True)
+        # Not `super()`: before 2.5, Flask-Caching's base class takes other arguments.
+        BaseCache.__init__(self, default_timeout, ignore_delete_many_errors)
+        self._strict = Store(_CACHELIB, url, key_prefix or "", options, blocking=True)
+        self._store = lenient_if(ignore_exceptions, "ignore_exceptions", self._strict, _is_session)
+        if key_prefix is None and sys._getframe(1).f_globals.get("__name__") == "flask_caching":
+            LOG.warning(
+                "Flask-Caching does not pass CACHE_KEY_PREFIX to annulet.cachelib, so applications "
+                "in one bucket share their entries: set CACHE_TYPE to "
+                "annulet.flask_caching.AnnuletCache"
+            )
 
     def get(self, key: str) -> Any:
         return self._loads(finish(self._store.get(str(key))))
@@ -51,9 +64,7 @@ class AnnuletCache(BaseCache):
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         data = self.serializer.dumps(value)
-        if data is not None:
-            finish(self._store.set(str(key), data, self._ttl(timeout)))
-        return data is not None
+        return data is not None and finish(self._store.set(str(key), data, self._ttl(timeout)))
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         data = self.serializer.dumps(value)
@@ -64,20 +75,19 @@ class AnnuletCache(BaseCache):
     ) -> list[Any]:
         dumped = {key: self.serializer.dumps(value) for key, value in mapping.items()}
         values = {str(key): data for key, data in dumped.items() if data is not None}
-        finish(self._store.set_many(values, self._ttl(timeout)))
-        return [key for key, data in dumped.items() if data is not None]
+        stored = finish(self._store.set_many(values, self._ttl(timeout)))
+        return [key for key in mapping if stored.get(str(key))]
 
     def delete(self, key: str) -> bool:
         return finish(self._store.remove(str(key)))
 
     def delete_many(self, *keys: str) -> list[Any]:
-        finish(self._store.delete_many(map(str, keys)))
-        return list(keys)
+        deleted = finish(self._store.delete_many([str(key) for key in keys]))
+        return [key for key in keys if deleted[str(key)]]
 
     def clear(self) -> bool:
         """Deletes the entries with this cache's `key_prefix`."""
-        finish(self._store.clear())
-        return True
+        return finish(self._store.clear()) is not None
 
     def inc(self, key: str, delta: int = 1) -> int:
         """A new counter gets the default timeout, and an existing one keeps its expiry time."""
@@ -91,3 +101,8 @@ class AnnuletCache(BaseCache):
 
     def _ttl(self, timeout: int | timedelta | None) -> float:
         return self._normalize_timeout(timeout) or math.inf
+
+
+def _is_session(key: str) -> bool:
+    # Flask-Session's default `SESSION_KEY_PREFIX`.
+    return key.startswith("session:")

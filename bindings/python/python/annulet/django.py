@@ -1,8 +1,8 @@
-"""A Django cache backend, which also stores sessions.
+"""A Django cache backend. `annulet.django_sessions` stores sessions in it.
 
     CACHES = {"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": "annulet:///web"}}
 
-`OPTIONS` takes `approximate` and the options of `annulet.connect`.
+`OPTIONS` takes `IGNORE_EXCEPTIONS`, `approximate` and the options of `annulet.connect`.
 """
 
 from __future__ import annotations
@@ -10,13 +10,17 @@ from __future__ import annotations
 import math
 import pickle
 from collections.abc import Callable, Iterable, Mapping
+from importlib import import_module
 from typing import Any, TypeVar
 
 from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.cache import caches
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 
 from . import Entry
+from ._lenient import lenient_if
 from ._store import Framework, Store, finish
 
 __all__ = ["AnnuletCache"]
@@ -26,6 +30,8 @@ _T = TypeVar("_T")
 _DJANGO = Framework("django", ImproperlyConfigured, '"OPTIONS": {"approximate": True}')
 # Options of Django's own backends. Annulet expires entries, but never evicts them.
 _IGNORED_OPTIONS = ("MAX_ENTRIES", "CULL_FREQUENCY")
+# Part of every key of the session engines `cache`, `cached_db` and `annulet.django_sessions`.
+_SESSION_MARKER = "django.contrib.sessions.cache"
 
 
 class AnnuletCache(BaseCache):
@@ -35,8 +41,11 @@ class AnnuletCache(BaseCache):
         super().__init__(params)
         given = params.get("OPTIONS", {})
         options = {name: given[name] for name in given if name not in _IGNORED_OPTIONS}
-        self._sync = Store(_DJANGO, location, str(self.key_prefix), options, blocking=True)
-        self._async = Store(_DJANGO, location, str(self.key_prefix), options, blocking=False)
+        ignore = options.pop("IGNORE_EXCEPTIONS", False)
+        self._strict_sync = Store(_DJANGO, location, str(self.key_prefix), options, blocking=True)
+        self._strict_async = Store(_DJANGO, location, str(self.key_prefix), options, blocking=False)
+        self._sync = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_sync, _is_session)
+        self._async = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_async, _is_session)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         entry = finish(self._sync.get(self.make_and_validate_key(key, version)))
@@ -131,8 +140,8 @@ class AnnuletCache(BaseCache):
         timeout: float | None = DEFAULT_TIMEOUT,
         version: int | None = None,
     ) -> list[Any]:
-        finish(self._sync.set_many(self._values(data, version), self._ttl(timeout)))
-        return []
+        stored = finish(self._sync.set_many(self._values(data, version), self._ttl(timeout)))
+        return self._failed(data, version, stored)
 
     async def aset_many(
         self,
@@ -141,8 +150,7 @@ class AnnuletCache(BaseCache):
         version: int | None = None,
     ) -> list[Any]:
         values = await _from_async(self._values, data, version)
-        await self._async.set_many(values, self._ttl(timeout))
-        return []
+        return self._failed(data, version, await self._async.set_many(values, self._ttl(timeout)))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         finish(self._sync.delete_many(self._keys(keys, version)))
@@ -151,17 +159,49 @@ class AnnuletCache(BaseCache):
         await self._async.delete_many(self._keys(keys, version))
 
     def clear(self) -> None:
-        """Deletes the entries with this cache's `KEY_PREFIX`, in all versions."""
-        finish(self._sync.clear())
+        """Deletes the entries with this cache's `KEY_PREFIX`, in all versions.
+
+        The sessions of `annulet.django_sessions` remain.
+        """
+        finish(self._sync.clear(self._session_marker()))
 
     async def aclear(self) -> None:
-        await self._async.clear()
+        await self._async.clear(self._session_marker())
 
     async def _incr(self, store: Store, key: Any, delta: int, version: int | None) -> int:
         try:
             return await store.increment(self.make_and_validate_key(key, version), delta, None)
         except KeyError:
             raise ValueError(f"Key '{key}' not found") from None
+
+    def _session_marker(self) -> str | None:
+        """Text in the keys of the sessions that `clear` must keep, if there are any."""
+        try:
+            name = settings.SESSION_ENGINE
+        except ImproperlyConfigured:
+            # The backend also works without a Django project.
+            return None
+        engine = import_module(name).SessionStore
+        if not getattr(engine, "_survives_clear", False):
+            return None
+        cache = caches[settings.SESSION_CACHE_ALIAS]
+        if not (isinstance(cache, AnnuletCache) and self._sync.may_share_keys(cache._sync)):
+            return None
+        marker: str = engine.cache_key_prefix
+        if not marker or marker not in cache.make_key(marker + "0" * 32):
+            raise ImproperlyConfigured(
+                "cannot clear the cache, because its KEY_FUNCTION hides which keys are sessions: "
+                "point SESSION_CACHE_ALIAS at a copy of this cache's settings, and give this "
+                "cache another KEY_PREFIX"
+            )
+        return marker
+
+    def _failed(
+        self, keys: Iterable[Any], version: int | None, stored: dict[str, bool]
+    ) -> list[Any]:
+        if all(stored.values()):
+            return []
+        return [key for key in keys if not stored[self.make_key(key, version)]]
 
     def _keys(self, keys: Iterable[Any], version: int | None) -> list[str]:
         return [self.make_and_validate_key(key, version) for key in keys]
@@ -182,6 +222,10 @@ async def _from_async(convert: Callable[..., _T], *arguments: Any) -> _T:
         return convert(*arguments)
     except SynchronousOnlyOperation:
         return await sync_to_async(convert)(*arguments)
+
+
+def _is_session(key: str) -> bool:
+    return _SESSION_MARKER in key
 
 
 def _found(keys: list[Any], entries: list[Entry | None]) -> dict[Any, Any]:

@@ -55,7 +55,7 @@ class AnnuletStorage(storage.Storage):
     def check(self) -> bool:
         return finish(_is_healthy(self._store))
 
-    def reset(self) -> int:
+    def reset(self) -> int | None:
         return finish(self._store.clear())
 
     def clear(self, key: str) -> None:
@@ -94,7 +94,7 @@ class AsyncAnnuletStorage(aio.storage.Storage):
     async def check(self) -> bool:
         return await _is_healthy(self._store)
 
-    async def reset(self) -> int:
+    async def reset(self) -> int | None:
         return await self._store.clear()
 
     async def clear(self, key: str) -> None:

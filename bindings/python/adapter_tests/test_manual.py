@@ -1,19 +1,17 @@
-"""The framework examples of the package's README, each followed by a check."""
+"""The framework examples of the manual, each followed by a check."""
 
 from __future__ import annotations
 
 import re
 import sys
-from pathlib import Path
 from textwrap import dedent
 
 import annulet.sync
 import pytest
-from harness import execute
+from harness import ROOT, execute
 
-README = (Path(__file__).parents[1] / "README.md").read_text()
-SECTION = README.split("\n## Frameworks\n")[1].split("\n## ")[0]
-EXAMPLES = re.findall(r"```python\n(.*?)```", SECTION, re.DOTALL)
+PAGE = (ROOT / "docs/python-frameworks.md").read_text()
+EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 APP = "import flask\napp = flask.Flask('example')\n"
 
 # A word of the example, the start of the keys that it stores, and the check.
@@ -23,7 +21,8 @@ CHECKS = {
         """
         from django.conf import settings
         settings.configure(CACHES=CACHES, SESSION_ENGINE=SESSION_ENGINE, SECRET_KEY="test")
-        from django.contrib.sessions.backends.cache import SessionStore
+        from importlib import import_module
+        SessionStore = import_module(SESSION_ENGINE).SessionStore
         session = SessionStore()
         session["name"] = "Ada"
         session.save()
@@ -31,7 +30,7 @@ CHECKS = {
         """,
     ),
     "flask_caching": (
-        "cachelib/",
+        "cachelib/pages/",
         """
         calls = []
         @cache.memoize()
@@ -63,6 +62,8 @@ CHECKS = {
         def home():
             return "ok"
         assert [app.test_client().get("/").status_code for _ in range(3)] == [200, 200, 429]
+        long_key = {"REMOTE_ADDR": "x" * 5000}
+        assert app.test_client().get("/", environ_base=long_key).status_code == 200
         """,
     ),
 }

@@ -1,0 +1,112 @@
+"""Flask-Session, with a save that does not undo a concurrent logout.
+
+    app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=AnnuletCache("annulet:///web"))
+    Session(app)
+
+The settings and the stored sessions are those of `flask_session.Session`.
+"""
+
+from __future__ import annotations
+
+from abc import ABC
+from contextlib import suppress
+from datetime import timedelta
+from typing import Any, NoReturn
+
+import flask_session  # type: ignore[import-untyped]
+from flask import Flask, Request, Response
+from flask.sessions import SessionMixin
+from flask_session.cachelib import CacheLibSessionInterface  # type: ignore[import-untyped]
+
+from . import Error
+from ._store import finish
+from .cachelib import AnnuletCache
+
+__all__ = ["Session"]
+
+
+class Session(flask_session.Session):  # type: ignore[misc]
+    """Use this in place of `flask_session.Session`."""
+
+    def init_app(self, app: Flask) -> None:
+        cache = app.config.get("SESSION_CACHELIB")
+        kind = app.config.setdefault("SESSION_TYPE", "cachelib")
+        if str(kind).lower() != "cachelib" or not isinstance(cache, AnnuletCache):
+            raise RuntimeError(
+                'cannot store sessions in Annulet: set SESSION_TYPE to "cachelib" and '
+                "SESSION_CACHELIB to an annulet.cachelib.AnnuletCache"
+            )
+        super().init_app(app)
+        app.session_interface = _Interface(app.session_interface)
+
+
+class _Interface(CacheLibSessionInterface, ABC):  # type: ignore[misc]
+    cache: AnnuletCache
+
+    def __init__(self, configured: object) -> None:
+        self.__dict__.update(vars(configured))
+
+    def open_session(self, app: Flask, request: Request) -> Any:
+        try:
+            session = super().open_session(app, request)
+        except Error as error:
+            return _Unreadable(error)
+        # Empty sessions are never stored, so an empty one is new.
+        if session:
+            session._loaded = (session.sid, self._dumps(session))
+        return session
+
+    def save_session(self, app: Flask, session: Any, response: Response) -> None:
+        # A deleted session sets no cookie, which could replace the cookie of a new login.
+        with suppress(_Deleted):
+            if not isinstance(session, _Unreadable):
+                super().save_session(app, session, response)
+
+    def _retrieve_session_data(self, store_id: str) -> Any:
+        return self.cache._loads(finish(self.cache._strict.get(store_id)))
+
+    def _delete_session(self, store_id: str) -> None:
+        finish(self.cache._strict.remove(store_id))
+
+    def _upsert_session(self, session_lifetime: timedelta, session: Any, store_id: str) -> None:
+        store, ttl = self.cache._strict, self.cache._ttl(session_lifetime)
+        value = self._dumps(session)
+        loaded_id, loaded_value = getattr(session, "_loaded", (None, None))
+        if session.sid != loaded_id:
+            write = store.set(store_id, value, ttl)
+        elif value == loaded_value:
+            # Writing the old contents would undo a logout that only removed the user from them.
+            write = store.touch(store_id, ttl)
+        else:
+            write = store.replace(store_id, value, ttl)
+        if not finish(write):
+            raise _Deleted
+
+    def _dumps(self, session: Any) -> bytes:
+        value = self.cache.serializer.dumps(dict(session))
+        if value is None:
+            raise TypeError("cannot save the session: it has a value that cannot be serialized")
+        return value
+
+
+class _Deleted(Exception):
+    """The session was deleted after this request loaded it."""
+
+
+class _Unreadable(SessionMixin):
+    """Raises the error of a failed load when it is used.
+
+    Flask loads the session for every request, including those that do not need it.
+    """
+
+    def __init__(self, error: Error) -> None:
+        self._error = error
+
+    def _raise(self, *_arguments: object) -> NoReturn:
+        raise self._error
+
+    __getitem__ = __setitem__ = __delitem__ = __iter__ = __len__ = _raise
+
+    @property
+    def sid(self) -> NoReturn:
+        raise self._error
