@@ -15,6 +15,7 @@ from annulet.django import AnnuletCache as DjangoCache
 from annulet.limits import AnnuletStorage, AsyncAnnuletStorage
 from django.core.exceptions import ImproperlyConfigured
 from limits.errors import ConfigurationError, StorageError
+from servers import stopped
 from test_processes import run
 
 STRONG = "annulet:///strong?timeout_ms=30000"
@@ -144,6 +145,27 @@ def test_an_adapter_is_created_without_servers(scene: dict[str, Any]) -> None:
     assert not storage.check()
     with pytest.raises(StorageError):
         storage.incr("k", 60)
+
+
+@pytest.mark.parametrize("has_breaker", [True, False])
+def test_adapters_stop_waiting_for_a_hung_cluster_by_default(
+    scene: dict[str, Any], has_breaker: bool
+) -> None:
+    def is_rejected(adapter: Any) -> bool:
+        with pytest.raises((annulet.Timeout, annulet.Unavailable)) as failure:
+            adapter.get("k")
+        return "circuit breaker" in failure.value.message
+
+    options = {"profile": scene["profiles"]["lonely"], "timeout": 0.1}
+    options |= {} if has_breaker else {"circuit_breaker": False}
+    adapters = [
+        django_cache("", "", **options),
+        CachelibCache(**options),
+        AnnuletStorage(**options),
+    ]
+    with stopped(scene):
+        assert any(map(is_rejected, adapters * (20 if has_breaker else 1))) == has_breaker
+        assert list(map(is_rejected, adapters)) == [has_breaker] * 3
 
 
 @pytest.mark.parametrize("options", [{}, {"key_prefix": "pages"}])

@@ -69,7 +69,7 @@ class Store:
         *,
         blocking: bool,
     ) -> None:
-        settings = {**options, "url": url or None, "lazy": True}
+        settings = {"circuit_breaker": True, **options, "url": url or None, "lazy": True}
         self._is_approximate = settings.pop("approximate", False)
         if not isinstance(self._is_approximate, bool):
             raise TypeError("approximate must be True or False")
@@ -222,11 +222,9 @@ class Store:
         # A visitor can send a lone surrogate, for example in JSON.
         encoded = key.encode("utf-8", "surrogatepass")
         if len(self._prefix) + len(encoded) > _KEY_BYTES_MAX:
+            digest = sha256(encoded).hexdigest().encode()
             # UTF-8 has no byte 0xff, so no short key can equal a hashed one.
-            encoded = b"%b\xff%b" % (
-                encoded[:_KEY_BYTES_KEPT],
-                sha256(encoded).hexdigest().encode(),
-            )
+            encoded = encoded[:_KEY_BYTES_KEPT] + b"\xff" + digest
         return self._prefix + encoded
 
     def _bucket(self) -> Bucket:

@@ -55,8 +55,8 @@ class AnnuletStorage(storage.Storage):
     def check(self) -> bool:
         return finish(_is_healthy(self._store))
 
-    def reset(self) -> int | None:
-        return finish(self._store.clear())
+    def reset(self) -> int:
+        return finish(self._store.clear()) or 0
 
     def clear(self, key: str) -> None:
         finish(self._store.remove(key))
@@ -94,8 +94,8 @@ class AsyncAnnuletStorage(aio.storage.Storage):
     async def check(self) -> bool:
         return await _is_healthy(self._store)
 
-    async def reset(self) -> int | None:
-        return await self._store.clear()
+    async def reset(self) -> int:
+        return await self._store.clear() or 0
 
     async def clear(self, key: str) -> None:
         await self._store.remove(key)
