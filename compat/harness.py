@@ -273,6 +273,10 @@ class Cluster:
         for node in nodes:
             self._processes.pop(node).wait(PATIENCE)
 
+    def send_signal(self, number: int, *nodes: int) -> None:
+        for node in nodes:
+            self._processes[node].send_signal(number)
+
     def connection(self, node: int) -> http.client.HTTPSConnection:
         certs = self.root / "certs"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

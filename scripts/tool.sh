@@ -23,6 +23,7 @@ actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
 minio) source=conda package=minio-server ;;
+python3.13) source=conda package=python=3.13 ;;
 valkey-server) source=conda package=valkey-server=9.1 ;;
 kvrocks) source=conda package=kvrocks=2.14 ;;
 kubernetes-validate) source=pypi package=kubernetes-validate==1.37.0 ;;
@@ -61,6 +62,11 @@ install_tool() {
     esac
 }
 
+# pyenv puts a shim on the PATH that fails unless its version is selected.
+if [[ $program == python* ]] && ! "$program" --version &>/dev/null; then
+    PATH=$cache/$program/bin:$PATH
+    [[ -x $cache/$program/bin/$program ]] || { ! $find_only && install_tool >&2; } || exit 1
+fi
 PATH=$PATH:$cache/$program/bin:$cache/$program/usr/bin
 command -v "$program" >/dev/null || $find_only || install_tool >&2
 command -v "$program"

@@ -17,12 +17,13 @@ EXCLUDED = {
 
 @pytest.fixture(scope="session", autouse=True)
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with the strong bucket `web` and the lww bucket `default`."""
+    """Three nodes with the strong buckets `web` and `strong`, and the lww `default` and `plain`."""
     build, root = Build.current(), tmp_path_factory.mktemp("adapters") / "cluster"
     lay_out(build, root)
     with Cluster(build, root) as cluster, pytest.MonkeyPatch.context() as patch:
         cluster.start(*NODES)
-        cluster.cli("bucket", "create", "web", "--mode", "strong")
+        for name, mode in {"web": "strong", "strong": "strong", "plain": "lww"}.items():
+            cluster.cli("bucket", "create", name, "--mode", mode)
         patch.setenv("ANNULET_PROFILE", str(cluster.profile))
         yield cluster
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from annulet.django import AnnuletCache
+from annulet.django_sessions import SessionStore
 from asgiref.sync import async_to_sync
 from cache import tests as cache_tests
 from django.core.cache import caches
@@ -52,6 +53,16 @@ class AsyncTests(CacheTests, TestCase):
 
 @using(LWW, approximate=True)
 class ApproximateTests(CacheTests, TestCase):
+    pass
+
+
+@using(STRONG)
+class EngineTests(session_tests.SessionTestsMixin, TestCase):
+    backend = SessionStore
+
+
+@using(LWW, approximate=True)
+class ApproximateEngineTests(EngineTests):
     pass
 
 

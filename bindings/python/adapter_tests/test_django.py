@@ -28,6 +28,6 @@ def test_the_suites_of_django_pass(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
     (count,) = re.findall(r"(?m)^Ran (\d+) tests", done.stderr)
     print(f"Django ran {count} tests")
-    assert int(count) > 290
+    assert int(count) > 400
     assert set(re.findall(r"(?m)^(\w+) \(.* skipped ", done.stderr)) == EXCLUDED
     assert done.stderr.count(" skipped ") == 3 * len(EXCLUDED)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import importlib.util
 import os
 import sys
-from importlib.metadata import version
 from pathlib import Path
 from types import ModuleType
 from unittest.mock import patch
@@ -16,8 +15,10 @@ LWW = "annulet:///default?timeout_ms=30000"
 
 
 def directory(package: str) -> Path:
-    """The tests of the installed version of a package."""
-    return Path(os.environ["UPSTREAM_SOURCES"], f"{package}-{version(package)}", "tests")
+    """The tests of a package."""
+    found = Path(os.environ["UPSTREAM_SOURCES"]).glob("*/tests")
+    (tests,) = (path for path in found if path.parent.name.lower().startswith(f"{package}-"))
+    return tests
 
 
 def load(package: str, file: str, imports: dict[str, ModuleType] | None = None) -> ModuleType:
