@@ -7,12 +7,15 @@ import pickle
 from typing import Any
 
 import annulet.sync
+import flask
+import flask_caching
 import pytest
 from annulet.cachelib import AnnuletCache as CachelibCache
 from annulet.django import AnnuletCache as DjangoCache
 from annulet.limits import AnnuletStorage, AsyncAnnuletStorage
 from django.core.exceptions import ImproperlyConfigured
 from limits.errors import ConfigurationError, StorageError
+from servers import stopped
 from test_processes import run
 
 STRONG = "annulet:///strong?timeout_ms=30000"
@@ -144,7 +147,41 @@ def test_an_adapter_is_created_without_servers(scene: dict[str, Any]) -> None:
         storage.incr("k", 60)
 
 
-def test_a_cache_that_was_used_can_be_sent_to_another_process() -> None:
-    cache = CachelibCache(STRONG, key_prefix="pickled")
+@pytest.mark.parametrize("has_breaker", [True, False])
+def test_adapters_stop_waiting_for_a_hung_cluster_by_default(
+    scene: dict[str, Any], has_breaker: bool
+) -> None:
+    def is_rejected(adapter: Any) -> bool:
+        with pytest.raises((annulet.Timeout, annulet.Unavailable)) as failure:
+            adapter.get("k")
+        return "circuit breaker" in failure.value.message
+
+    options = {"profile": scene["profiles"]["lonely"], "timeout": 0.1}
+    options |= {} if has_breaker else {"circuit_breaker": False}
+    adapters = [
+        django_cache("", "", **options),
+        CachelibCache(**options),
+        AnnuletStorage(**options),
+    ]
+    with stopped(scene):
+        assert any(map(is_rejected, adapters * (20 if has_breaker else 1))) == has_breaker
+        assert list(map(is_rejected, adapters)) == [has_breaker] * 3
+
+
+@pytest.mark.parametrize("options", [{}, {"key_prefix": "pages"}])
+def test_the_cachelib_backend_warns_if_flask_caching_gives_it_no_prefix(
+    options: dict[str, str], caplog: pytest.LogCaptureFixture
+) -> None:
+    config = {
+        "CACHE_TYPE": "annulet.cachelib.AnnuletCache",
+        "CACHE_OPTIONS": {"url": STRONG, **options},
+    }
+    assert flask_caching.Cache(flask.Flask("site"), config=config).set("warned", 1)
+    assert ("CACHE_KEY_PREFIX" in caplog.text) == (not options)
+
+
+@pytest.mark.parametrize("ignore", [False, True])
+def test_a_cache_that_was_used_can_be_sent_to_another_process(ignore: bool) -> None:
+    cache = CachelibCache(STRONG, key_prefix="pickled", ignore_exceptions=ignore)
     cache.set("k", "v")
     assert pickle.loads(pickle.dumps(cache)).get("k") == "v"

@@ -56,7 +56,7 @@ class AnnuletStorage(storage.Storage):
         return finish(_is_healthy(self._store))
 
     def reset(self) -> int:
-        return finish(self._store.clear())
+        return finish(self._store.clear()) or 0
 
     def clear(self, key: str) -> None:
         finish(self._store.remove(key))
@@ -95,7 +95,7 @@ class AsyncAnnuletStorage(aio.storage.Storage):
         return await _is_healthy(self._store)
 
     async def reset(self) -> int:
-        return await self._store.clear()
+        return await self._store.clear() or 0
 
     async def clear(self, key: str) -> None:
         await self._store.remove(key)
