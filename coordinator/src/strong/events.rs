@@ -206,7 +206,9 @@ impl StrongOperation {
     fn patience_ms(&self) -> u64 {
         match self.phase {
             Phase::Look | Phase::Fetch => self.owners.patience_ms(),
-            Phase::Accept if self.outbid && self.carries() && self.may_queue => DECIDING_MS,
+            Phase::Accept if self.outbid && self.may_queue && self.carries() && !self.exposed => {
+                DECIDING_MS
+            }
             // It is waited for to see whether it refuses as well.
             Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS,
             _ => STOPPED_MS,

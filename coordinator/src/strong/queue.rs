@@ -31,6 +31,9 @@ const TURN_MS: u64 = 150;
 /// The time slices of all waiting clients add up to this, or to 3/8 of the timeout.
 const CYCLE_MS: u64 = 750;
 const SLICE_MS_MAX: u64 = 20;
+/// A key gets no time slices until it has been hot for this long. The writes that were preempted
+/// when the crowd arrived must find their outcomes in its log first.
+const SLOW_START_MS: u64 = 400;
 /// How long a turn stays parked for the next write of a loop, and for the next step of an update.
 const LOOP_MS: u64 = 2;
 const UPDATE_MS: u64 = 50;
@@ -49,6 +52,7 @@ pub struct HotKeys {
 
 #[derive(Debug, Default)]
 struct HotKey {
+    hot_since_ms: u64,
     hot_until_ms: u64,
     /// When the last operation with a turn ended, and how long that turn had lasted by then.
     ended_ms: u64,
@@ -117,6 +121,14 @@ impl HotKeys {
             }
         }
         self.keys.entry(hash).or_default()
+    }
+
+    fn mark_hot(&mut self, hash: KeyHash, now_ms: u64) {
+        let key = self.entry(hash, now_ms);
+        if key.hot_until_ms <= now_ms {
+            key.hot_since_ms = now_ms;
+        }
+        key.hot_until_ms = now_ms + HOT_MS;
     }
 
     fn avoid(&mut self, node: NodeId, now_ms: u64, for_ms: u64) {
@@ -229,9 +241,7 @@ impl StrongOperation {
         match response {
             Ok(Answer::Queued(queued)) if queued.granted => self.hold(core, now, node, *queued),
             Ok(Answer::Queued(_)) => {
-                core.hot_keys
-                    .entry(self.start.hash, now.mono_ms)
-                    .hot_until_ms = now.mono_ms + HOT_MS;
+                core.hot_keys.mark_hot(self.start.hash, now.mono_ms);
                 self.note_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, (node, true), effects);
             }
@@ -290,7 +300,7 @@ impl StrongOperation {
         let (hash, now_ms) = (self.start.hash, now.mono_ms);
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
-            core.hot_keys.entry(hash, now_ms).hot_until_ms = now_ms + HOT_MS;
+            core.hot_keys.mark_hot(hash, now_ms);
         }
         let (Some(result), Place::Holding(mut turn)) = (result, self.place) else {
             return;
@@ -300,10 +310,11 @@ impl StrongOperation {
         }
         let key = core.hot_keys.entry(hash, now_ms);
         (key.ended_ms, key.took_ms) = (now_ms, now_ms.saturating_sub(turn.granted_ms));
+        let has_slice = key.took_ms < turn.slice_ms && now_ms >= key.hot_since_ms + SLOW_START_MS;
         let park_ms = match result {
             _ if retries => Some(UPDATE_MS),
             Ok(()) if self.is_read() => self.is_update.then_some(UPDATE_MS),
-            Ok(()) if key.is_looping && key.took_ms < turn.slice_ms => Some(LOOP_MS),
+            Ok(()) if key.is_looping && has_slice => Some(LOOP_MS),
             Ok(()) | Err(_) => None,
         };
         let until_ms = park_ms.map(|ms| now_ms + ms);
@@ -334,7 +345,7 @@ impl StrongOperation {
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
         let (hash, now_ms, timeout_ms) = (self.start.hash, now.mono_ms, self.start.timeout_ms);
         if queued.rivals > 0 {
-            core.hot_keys.entry(hash, now_ms).hot_until_ms = now_ms + HOT_MS;
+            core.hot_keys.mark_hot(hash, now_ms);
         }
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();

@@ -47,7 +47,9 @@ impl StrongOperation {
     fn wants_look(&self, node: NodeId) -> bool {
         // Once a quorum has answered and does not agree, another one may complete one that does.
         let answered = self.quorum.is_met(|node| self.votes.has(node));
-        answered || self.quorum.wants(node, |node| self.counts(node))
+        // A write needs its outcome before the log forgets it, so it uses the fastest replicas.
+        let is_urgent = self.exposed && self.may_queue;
+        answered || is_urgent || self.quorum.wants(node, |node| self.counts(node))
     }
 
     /// Whether enough owners may still show one register, with those that can be asked.

@@ -86,11 +86,17 @@ fn the_next_write_queues_only_if_others_wanted_the_key() {
 }
 
 #[test]
-fn a_loop_keeps_its_turn_until_it_ends() {
+fn a_loop_keeps_its_turn_after_a_slow_start_and_until_it_ends() {
     let mut rig = put(after_a_turn(1));
     rig.answer(1, grant(1));
     finish_round(&mut rig);
+    assert_eq!(last(&rig), (1, "release"));
     let mut rig = put(rig.core);
+    rig.pass(400);
+    rig.answer(1, grant(1));
+    finish_round(&mut rig);
+    let mut rig = put(rig.core);
+    rig.pass(400);
     for node in [1, 2, 3] {
         rig.answer(node, ACCEPTED);
     }
@@ -158,4 +164,15 @@ fn a_preempted_write_waits_for_the_slow_refusal_that_decides_its_outcome() {
     rig.pass(5 * OUTBID_MS);
     rig.answer(3, outbid(HIGH + 1_000));
     assert_eq!(rig.sent_since(3), [(1, "queue")]);
+}
+
+#[test]
+fn a_write_that_one_replica_accepted_asks_all_for_its_outcome_instead_of_queueing() {
+    let mut rig = put(after_a_turn(0));
+    rig.answer(1, ACCEPTED);
+    for node in [2, 3] {
+        rig.answer(node, outbid(HIGH + 1_000));
+    }
+    rig.pass(10);
+    assert_eq!(rig.sent_since(3), [1, 2, 3].map(|node| (node, "look")));
 }
