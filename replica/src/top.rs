@@ -1,7 +1,7 @@
 //! A bounded sample of a node's hottest and largest keys.
 //!
 //! Requests are counted with the Misra-Gries algorithm (1982): a count is too low by at most one in
-//! [`COUNTERS_MAX`] of all requests. Sizes come from the counted keys and from a part of each bucket.
+//! [`COUNTERS_MAX`] of all requests. Sizes come from the counted keys and a part of each bucket.
 
 use crate::storage::layout::{self, StoredValue};
 use crate::storage::{Family, Span, Store, StoreError};

@@ -15,6 +15,7 @@ use annulet_protocol::session::Token;
 use annulet_protocol::siblings::Siblings;
 use annulet_protocol::status::CompactReply;
 use annulet_protocol::survey::{ClusterSummary, SurveyReply, SurveyRequest};
+use annulet_protocol::top::TopKeys;
 use annulet_simulator::versions::{NEWS, Tree, Variant, is_kind, later};
 use annulet_tests::decoders::{DECODERS, Shape, seeds};
 use serde::Serialize;
@@ -61,6 +62,7 @@ const MESSAGES: &[(&str, Rewrite)] = &[
     ("quarantine_request", |bytes| {
         again(QuarantineRequest::decode(bytes))
     }),
+    ("top_keys", |bytes| again(TopKeys::decode(bytes))),
     ("quarantine_reply", |bytes| {
         again(QuarantineReply::decode(bytes))
     }),

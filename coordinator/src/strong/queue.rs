@@ -216,7 +216,9 @@ impl StrongOperation {
         // A silent node must leave time for a round without a turn.
         let patience_ms = match has_answered {
             true => POLL_MS + STOPPED_MS,
-            false => (POLL_MS + STOPPED_MS).min(u64::from(self.start.budget_ms(now.mono_ms)) / 2),
+            false => {
+                (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
+            }
         };
         self.place = Place::Waiting {
             has_answered,

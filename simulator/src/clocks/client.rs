@@ -49,6 +49,8 @@ impl Client {
             skew_ms,
             suspended_ms: 0,
         };
+        // Calls run one at a time here, so these nodes have no queues.
+        client.core.hot_keys.is_disabled = true;
         let seed = cluster.rng.random_range(0..cluster.nodes.len());
         let (time_ms, took_ms, now) = (cluster.reported_ms(seed), 0, client.now(cluster));
         let time = &mut client.core.clock.time;

@@ -39,6 +39,10 @@ fn last(rig: &StrongRig) -> (u64, &'static str) {
     rig.sent_since(rig.sent.len() - 1)[0]
 }
 
+fn last_two(rig: &StrongRig) -> [u64; 2] {
+    [2, 1].map(|back| rig.sent[rig.sent.len() - back].node.0)
+}
+
 fn grant(rivals: u32) -> Answer {
     let (granted, ballot) = (true, ballot(HIGH + 100));
     Answer::Queued(Queued {
@@ -58,7 +62,7 @@ fn preempted() -> StrongRig {
 }
 
 fn finish_round(rig: &mut StrongRig) {
-    for node in asked(rig).into_iter().take(2) {
+    for node in last_two(rig) {
         rig.promise(node, &shows(5, &SHORT, None));
     }
     for node in [1, 2, 3] {
@@ -111,7 +115,7 @@ fn an_update_reads_and_writes_in_one_turn_and_an_abandoned_one_releases_it() {
         let mut rig = begin(after_a_turn(1), read(), true);
         assert_eq!(rig.sent_since(0), [(1, "queue")]);
         rig.answer(1, grant(1));
-        for node in asked(&rig) {
+        for node in last_two(&rig) {
             rig.answer(node, answer(shows(5, &SHORT, None)));
         }
         assert_eq!(rig.value(), Some(SHORT));
