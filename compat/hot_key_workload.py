@@ -36,4 +36,6 @@ if __name__ == "__main__":
     context = multiprocessing.get_context("fork")
     start = context.Barrier(int(processes))
     with context.Pool(int(processes)) as pool:
-        print(json.dumps([one for some in pool.map(work, range(int(processes)), 1) for one in some]))
+        print(
+            json.dumps([one for some in pool.map(work, range(int(processes)), 1) for one in some])
+        )

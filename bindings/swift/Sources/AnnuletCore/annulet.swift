@@ -2464,10 +2464,11 @@ public struct ConnectOptions: Equatable, Hashable {
     public var addressMap: [String: String]?
     public var isLazy: Bool
     public var connectTimeoutMs: Double?
+    public var circuitBreaker: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(profile: String?, timeoutMs: Double?, level: String?, zone: String?, region: String?, connectionsMax: Int64?, idleAfterMs: Double?, checkOneIn: Int64?, url: String?, seeds: [String]?, ca: String?, cert: String?, key: String?, addressMap: [String: String]?, isLazy: Bool, connectTimeoutMs: Double?) {
+    public init(profile: String?, timeoutMs: Double?, level: String?, zone: String?, region: String?, connectionsMax: Int64?, idleAfterMs: Double?, checkOneIn: Int64?, url: String?, seeds: [String]?, ca: String?, cert: String?, key: String?, addressMap: [String: String]?, isLazy: Bool, connectTimeoutMs: Double?, circuitBreaker: Bool) {
         self.profile = profile
         self.timeoutMs = timeoutMs
         self.level = level
@@ -2484,6 +2485,7 @@ public struct ConnectOptions: Equatable, Hashable {
         self.addressMap = addressMap
         self.isLazy = isLazy
         self.connectTimeoutMs = connectTimeoutMs
+        self.circuitBreaker = circuitBreaker
     }
 
     
@@ -2517,7 +2519,8 @@ public struct FfiConverterTypeConnectOptions: FfiConverterRustBuffer {
                 key: FfiConverterOptionString.read(from: &buf), 
                 addressMap: FfiConverterOptionDictionaryStringString.read(from: &buf), 
                 isLazy: FfiConverterBool.read(from: &buf), 
-                connectTimeoutMs: FfiConverterOptionDouble.read(from: &buf)
+                connectTimeoutMs: FfiConverterOptionDouble.read(from: &buf), 
+                circuitBreaker: FfiConverterBool.read(from: &buf)
         )
     }
 
@@ -2538,6 +2541,7 @@ public struct FfiConverterTypeConnectOptions: FfiConverterRustBuffer {
         FfiConverterOptionDictionaryStringString.write(value.addressMap, into: &buf)
         FfiConverterBool.write(value.isLazy, into: &buf)
         FfiConverterOptionDouble.write(value.connectTimeoutMs, into: &buf)
+        FfiConverterBool.write(value.circuitBreaker, into: &buf)
     }
 }
 
