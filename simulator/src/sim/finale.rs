@@ -259,10 +259,8 @@ impl World {
                 // A value that expired long ago is gone here sooner and there later.
                 let values = all.iter().flatten().filter_map(|copy| copy.value.as_ref());
                 let values: BTreeSet<_> = values.collect();
-                let newest = all
-                    .iter()
-                    .filter_map(|copy| copy.as_ref())
-                    .map(|copy| copy.head);
+                // A dead record that awaits its purge still supersedes older ones.
+                let newest = healthy.iter().filter_map(held).map(|copy| copy.head);
                 let newest = newest.chain(self.quarantined_overdue(&storage_key));
                 let newest = newest.max_by(Head::freshness);
                 if !all.is_empty() {
