@@ -21,6 +21,8 @@ use std::sync::Arc;
 const PROMPT_MS: u64 = 250;
 /// The least number of nodes that are asked, if the cluster has that many.
 const ASKED_MIN: usize = 5;
+/// The same after a check that no node answered.
+const ASKED_AGAIN_MIN: usize = 64;
 /// The key that is read for an operation without one.
 const ANY_KEY: Bytes = Bytes::from_static(b"time");
 
@@ -28,7 +30,7 @@ const ANY_KEY: Bytes = Bytes::from_static(b"time");
 pub fn is_ready(core: &mut Core, start: &OpContext, now: Now) -> bool {
     match core.clock.time.confidence(now) {
         Confidence::Confirmed => true,
-        Confidence::OneNode => needs_one_node(start),
+        Confidence::OneNode => needs_one_node(start) && core.clock.time.has_sample(),
         Confidence::Unchecked => false,
     }
 }
@@ -108,9 +110,16 @@ impl TimeCheck {
 impl Coordinator for TimeCheck {
     type Done = ();
 
-    fn start(&mut self, _: &mut Core, now: Now) -> Effects<()> {
+    fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
+        let time = &mut core.clock.time;
+        let was_unanswered = time.confidence(now) == Confidence::OneNode && !time.has_sample();
+        let asked = if was_unanswered {
+            ASKED_AGAIN_MIN
+        } else {
+            ASKED_MIN
+        };
         let (start, replicas) = (&self.start, self.start.owners());
-        let more = ASKED_MIN.saturating_sub(replicas.count());
+        let more = asked.saturating_sub(replicas.count());
         let others = replicas.fallbacks(&start.view, start.hash, start.home.unwrap_or(0), more);
         let others = others.into_iter().filter(|node| !replicas.contains(*node));
         self.awaited = replicas.all().chain(others).collect();
@@ -188,6 +197,20 @@ mod tests {
         let time = &mut rig.core.clock.time;
         time.handle_sample(NodeId(node), Sample { time_ms, took_ms }, rig.now);
         rig.answer(node, WRITTEN);
+    }
+
+    #[test]
+    fn no_level_proceeds_until_some_node_has_told_its_time() {
+        let mut core = core();
+        let start = begin(&mut core, Side::Write, Level::Available);
+        let mut rig = Rig::new(
+            core,
+            TimeCheck::new(start.clone(), prompt_until_ms(&start, NOW)),
+        );
+        rig.pass(PROMPT_MS);
+        assert!(!is_ready(&mut rig.core, &start, rig.now));
+        hear(&mut rig, 1);
+        assert!(is_ready(&mut rig.core, &start, rig.now));
     }
 
     #[test]
