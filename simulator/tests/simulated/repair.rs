@@ -16,7 +16,7 @@ const SEEDS: Seeds = Seeds {
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,
-    covered: 120,
+    covered: 200,
     missing: Coverage::missing_of_repair,
 };
 
