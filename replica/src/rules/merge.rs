@@ -225,8 +225,8 @@ impl Replica {
 fn refuse_overdue(moment: Moment<'_>, write: &Write, held: Option<&Head>) -> Option<Refusal> {
     let head = &write.record.head;
     let is_new = || held.is_none_or(|held| head.freshness(held).is_gt());
-    let first_hand = (write.source == Source::FirstHand).then(|| head.newest())?;
-    refuse_overdue_at_replica(moment, write.bucket, first_hand).filter(|_| is_new())
+    let written = (write.source == Source::FirstHand).then(|| head.newest())?;
+    refuse_overdue_at_replica(moment, write.bucket, written).filter(|_| is_new())
 }
 
 /// What a touch does to a record.

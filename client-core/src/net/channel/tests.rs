@@ -107,7 +107,7 @@ async fn more_connections_than_configured_are_opened_one_by_one_while_all_are_bu
         let shared = Arc::clone(shared);
         tokio::spawn(async move { channel.connect(&shared).await });
     }
-    // Nobody answers, so all are busy for as long as their sockets are kept.
+    // The server never responds, so each connection stays busy while its socket is open.
     let mut sockets = Vec::new();
     while sockets.len() < 16 {
         sockets.push(server.accept().await.expect("a connection"));
