@@ -496,6 +496,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         | RefusalKind::Closed
         | RefusalKind::Full
         | RefusalKind::Forbidden
+        | RefusalKind::Quota
         | RefusalKind::Unreachable
         | RefusalKind::Unsupported
         | RefusalKind::Other => Verdict::Lost,
@@ -525,6 +526,7 @@ fn is_passing(kind: RefusalKind) -> bool {
         | RefusalKind::Closed
         | RefusalKind::Unsupported
         | RefusalKind::Forbidden
+        | RefusalKind::Quota
         | RefusalKind::Other => false,
     }
 }
@@ -556,7 +558,7 @@ pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
             ErrorKind::InvalidInput
         }
         RefusalKind::Conflict => ErrorKind::Conflict,
-        RefusalKind::Overloaded | RefusalKind::Full => ErrorKind::Overloaded,
+        RefusalKind::Overloaded | RefusalKind::Full | RefusalKind::Quota => ErrorKind::Overloaded,
         RefusalKind::TooLate => ErrorKind::Timeout,
         RefusalKind::StaleEpoch
         | RefusalKind::Behind

@@ -12,6 +12,7 @@ use crate::bounded;
 use crate::ids::NodeId;
 use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REVOKED_MAX};
 use crate::revocation::{self, Revoke, RevokedCertificate};
+use crate::size_limit::{BucketLimit, SizeLimit};
 use crate::view::{Member, View};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -26,8 +27,10 @@ pub const REVOCATION: u32 = PURGE;
 pub const SURVEY: u32 = PURGE;
 /// Adds automatic removal of dead nodes, in the same release.
 pub const AUTO_REMOVE: u32 = PURGE;
+/// Adds size limits of buckets.
+pub const SIZE_LIMIT: u32 = 3;
 /// The highest level that this version supports.
-pub const SUPPORTED: u32 = PURGE;
+pub const SUPPORTED: u32 = SIZE_LIMIT;
 
 /// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +52,13 @@ pub struct Features {
     revoked: Vec<RevokedCertificate>,
     #[serde(default, skip_serializing_if = "AutoRemove::is_default")]
     auto_remove: Box<AutoRemove>,
+    /// Sorted by bucket number.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
+    )]
+    limits: Vec<BucketLimit>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +74,7 @@ impl Default for Features {
             graces: Vec::new(),
             revoked: Vec::new(),
             auto_remove: Box::default(),
+            limits: Vec::new(),
         }
     }
 }
@@ -80,6 +91,15 @@ impl Features {
         if ms != GRACE_MS {
             let at = self.graces.partition_point(|grace| grace.bucket < bucket);
             self.graces.insert(at, Grace { bucket, ms });
+        }
+    }
+
+    /// Sets or removes a bucket's size limit. Only epochs and tests call it.
+    pub fn set_size_limit(&mut self, number: u32, limit: Option<SizeLimit>) {
+        self.limits.retain(|one| one.number != number);
+        if limit.is_some() {
+            let at = self.limits.partition_point(|one| one.number < number);
+            self.limits.insert(at, BucketLimit { number, limit });
         }
     }
 
@@ -111,6 +131,7 @@ impl Features {
             graces,
             revoked,
             auto_remove,
+            limits,
         } = self;
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
@@ -125,6 +146,17 @@ impl Features {
             return Err(format!(
                 "automatic removal requires feature level {AUTO_REMOVE}"
             ));
+        }
+        if *level < SIZE_LIMIT && !limits.is_empty() {
+            return Err(format!("a size limit requires feature level {SIZE_LIMIT}"));
+        }
+        if !limits.is_sorted_by(|a, b| a.number < b.number) {
+            return Err("size limits are not sorted by bucket number".into());
+        }
+        for &BucketLimit { number, limit } in limits {
+            let missing = || format!("bucket number {number} or its size limit does not exist");
+            let (limit, bucket) = limit.zip(view.bucket(number)).ok_or_else(missing)?;
+            limit.check(bucket)?;
         }
         auto_remove.validate(view)?;
         revocation::validate(revoked)?;
@@ -152,6 +184,13 @@ impl View {
         let graces = &self.tip.features.graces;
         let at = graces.binary_search_by_key(&bucket, |grace| grace.bucket);
         at.map_or(GRACE_MS, |at| graces[at].ms)
+    }
+
+    /// The size limit of the bucket with this number, if it has one.
+    pub fn size_limit(&self, bucket: u32) -> Option<SizeLimit> {
+        let limits = &self.tip.features.limits;
+        let at = limits.binary_search_by_key(&bucket, |one| one.number);
+        limits[at.ok()?].limit
     }
 
     /// The revoked certificates, sorted by id.

@@ -14,6 +14,7 @@
 //! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
 //! - [`session`]: session tokens, which record what a client has seen
 //! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
+//! - [`size_limit`]: quotas and the limits of evicting buckets
 //! - [`view`]: the nodes, partition table and buckets of one epoch
 //! - [`features`]: the cluster's feature level, and the settings that depend on it
 //! - [`placement`]: the partition table
@@ -58,6 +59,7 @@ pub mod revocation;
 pub mod scan;
 pub mod session;
 pub mod siblings;
+pub mod size_limit;
 pub mod status;
 pub mod survey;
 pub mod time;

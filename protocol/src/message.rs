@@ -413,6 +413,8 @@ named! {
         Forbidden = "forbidden",
         /// The nodes that a delegated operation needs did not answer: ask another replica.
         Unreachable = "unreachable",
+        /// The write would grow a bucket that has reached its quota.
+        Quota = "quota",
         /// A reason that this version does not know.
         Other = "other",
     }

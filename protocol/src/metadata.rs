@@ -23,6 +23,7 @@ use crate::limits::{
 use crate::metadata::recovery::{Seal, Stands};
 use crate::names::tagged;
 use crate::revocation::Revoke;
+use crate::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit};
 use crate::view::{Member, MemberState, View};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -181,6 +182,8 @@ tagged! {
         Deleted(BucketGone) = "deleted",
         /// Its grace period changes. Requires feature level [`PURGE`](crate::features::PURGE).
         Grace(BucketGrace) = "grace",
+        /// Its size limit changes.
+        Limit(BucketLimit) = "limit",
     }
 }
 
@@ -482,6 +485,10 @@ tagged! {
         CreateWithGrace(CreateWithGrace) = "create_with_grace",
         /// Like `Set`, with a grace period.
         SetWithGrace(SetWithGrace) = "set_with_grace",
+        /// Like `Create`, with a size limit.
+        CreateWithLimit(CreateWithLimit) = "create_with_limit",
+        /// Like `Set`, with a size limit.
+        SetWithLimit(SetWithLimit) = "set_with_limit",
     }
 }
 

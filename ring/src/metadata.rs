@@ -32,18 +32,20 @@ mod members;
 mod preference_lists;
 pub mod proposer;
 pub mod recovery;
+mod size_limit;
 #[cfg(test)]
 mod tests;
 pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
-use annulet_protocol::features::{AUTO_REMOVE, PURGE, REVOCATION};
+use annulet_protocol::features::{AUTO_REMOVE, PURGE, REVOCATION, SIZE_LIMIT};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
     self, BucketChange, BucketGone, BucketGrace, EpochId, EpochRecord, ListChange,
 };
+use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{MemberState, Tip, View};
 pub use command::{
     Rejection, activate, default_grace_ms, propose, propose_join, propose_member, propose_removals,
@@ -225,6 +227,12 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             bucket_mut(view, *number)?;
             view.buckets.retain(|bucket| bucket.number != *number);
             view.tip.features.set_grace_ms(*number, GRACE_MS);
+            view.tip.features.set_size_limit(*number, None);
+        }
+        BucketChange::Limit(BucketLimit { number, limit }) => {
+            features::require(view, "a size limit", SIZE_LIMIT)?;
+            bucket_mut(view, *number)?;
+            view.tip.features.set_size_limit(*number, *limit);
         }
         BucketChange::Grace(BucketGrace { number, grace_ms }) => {
             features::require(view, "a grace period", PURGE)?;

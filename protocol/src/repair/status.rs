@@ -135,6 +135,19 @@ pub struct BucketShare {
     pub keys: u64,
     /// The bytes of those keys and their values.
     pub bytes: u64,
+    /// The records without a value that await purging: tombstones, and the headers of expired and
+    /// evicted values.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub headers: u64,
+    /// The values that the node has chosen for eviction since it started. One replica counts each.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub evictions: u64,
+    /// The reads of an evicting bucket that have found a value on the node since it started.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub hits: u64,
+    /// The reads of an evicting bucket that have found none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub misses: u64,
 }
 
 /// The progress of a full repair on one node.

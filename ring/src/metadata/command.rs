@@ -1,6 +1,6 @@
 //! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
-use super::{ApplyError, apply, features, voters};
+use super::{ApplyError, apply, features, size_limit, voters};
 use annulet_protocol::auto_remove::{AutoRemoveChange, Removal, Removals};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::features::PURGE;
@@ -12,6 +12,7 @@ use annulet_protocol::metadata::{
     BucketChange, BucketCommand, BucketGone, BucketGrace, BucketSettings, CreateWithGrace,
     DeleteBucket, EpochRecord, MemberChange, MemberSettings, SetBucket, SetWithGrace,
 };
+use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
 
@@ -345,6 +346,7 @@ fn unknown() -> Rejection {
 }
 
 fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
+    let mut new_limit = None;
     let ((number, change), grace_ms) = match command {
         BucketCommand::Create(bucket) => {
             let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);
@@ -357,6 +359,17 @@ fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChan
         BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }) => {
             (changed(view, set)?, Some(*grace_ms))
         }
+        BucketCommand::CreateWithLimit(create) => {
+            new_limit = Some(Some(create.limit));
+            let grace_ms = size_limit::initial_grace_ms(create);
+            (created(view, &create.bucket)?, grace_ms)
+        }
+        BucketCommand::SetWithLimit(set) => {
+            let (number, change) = changed(view, &set.set)?;
+            let (limit, grace_ms) = size_limit::after_change(view, number, set)?;
+            new_limit = Some(limit);
+            ((number, change), grace_ms)
+        }
         BucketCommand::Delete(DeleteBucket { name, number }) => {
             let number = named(view, name, *number)?.number;
             ((number, BucketChange::Deleted(BucketGone { number })), None)
@@ -364,7 +377,8 @@ fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChan
         BucketCommand::Unknown => return Err(unknown()),
     };
     let grace = grace_ms.map(|grace_ms| BucketChange::Grace(BucketGrace { number, grace_ms }));
-    Ok([change].into_iter().chain(grace).collect())
+    let limit = new_limit.map(|limit| BucketChange::Limit(BucketLimit { number, limit }));
+    Ok([change].into_iter().chain(limit).chain(grace).collect())
 }
 
 /// The number of a new bucket, and the change that creates it.

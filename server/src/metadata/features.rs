@@ -4,7 +4,7 @@
 use super::propose::{self, NotMade};
 use crate::http::State;
 use crate::{peers, random};
-use annulet_protocol::features::PURGE;
+use annulet_protocol::features::{PURGE, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::Hello;
 use annulet_protocol::metadata::BucketCommand;
@@ -73,6 +73,9 @@ pub(super) async fn try_raise(state: &Arc<State>) {
 /// [`NotMade`], with the nodes to upgrade if the command needs a higher level.
 pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Result<(), NotMade> {
     let is_required = match command {
+        BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
+            return reach(state, SIZE_LIMIT, Some("a size limit")).await;
+        }
         BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => true,
         BucketCommand::Create(bucket) if default_grace_ms(bucket).is_some() => false,
         BucketCommand::Create(_)

@@ -276,7 +276,9 @@ fn reply(
         Some(BucketChange::Created(bucket)) => (bucket.number, Some(bucket.clone())),
         Some(BucketChange::Set(settings)) => (settings.number, None),
         Some(BucketChange::Deleted(gone)) => (gone.number, None),
-        Some(BucketChange::Grace(_) | BucketChange::Unknown) | None => return Err(NotMade::Failed),
+        Some(BucketChange::Grace(_) | BucketChange::Limit(_) | BucketChange::Unknown) | None => {
+            return Err(NotMade::Failed);
+        }
     };
     let name = match &request.command {
         BucketCommand::Create(bucket) => &bucket.name,
@@ -284,6 +286,8 @@ fn reply(
         BucketCommand::Delete(delete) => &delete.name,
         BucketCommand::CreateWithGrace(create) => &create.bucket.name,
         BucketCommand::SetWithGrace(change) => &change.set.name,
+        BucketCommand::CreateWithLimit(create) => &create.bucket.name,
+        BucketCommand::SetWithLimit(change) => &change.set.name,
         BucketCommand::Unknown => "",
     };
     let bucket = view.bucket(number).cloned().or(made);
