@@ -11,6 +11,7 @@
 //! - [`hints`]: storing, delivering and quarantining hints
 //! - [`rebalance`]: streaming the token ranges that a node gains, and draining those that it loses
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
+//! - [`capacity`]: usage against size limits, eviction, and early removal of expired values
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
 //! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
 //! - [`top`]: a sample of the hottest and largest keys
@@ -18,6 +19,7 @@
 #![warn(missing_docs)]
 
 pub mod acceptor;
+pub mod capacity;
 pub mod hints;
 pub mod key_queue;
 pub mod metadata;

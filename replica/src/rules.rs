@@ -13,6 +13,7 @@
 //! | what is owned no more, or not yet, goes | `drop_range` |
 //! | a write at or below the `closed` mark is not stored | `late` |
 //! | writes that are not handed off yet are reported to the replicas | `pending` |
+//! | a bucket at its quota does not grow | `quota` |
 //! | replicas compare ranges and exchange records | `anti_entropy` |
 //! | promises and what is accepted of a strong bucket's keys | `strong` |
 //!
@@ -29,6 +30,7 @@ mod mutation;
 mod page;
 mod pending;
 mod place;
+mod quota;
 mod rebalance;
 mod siblings;
 mod strong;
@@ -66,6 +68,7 @@ pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
 pub(crate) use pending::Rescued;
 use place::Place;
+pub use quota::FullQuota;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
 pub(crate) use strong::can_read_register;
@@ -127,6 +130,8 @@ pub struct Moment<'a> {
     pub clock_trusted: bool,
     /// Whether the disk is so full that only deletes, repairs and what frees room are taken.
     pub disk_full: bool,
+    /// The quotas that this node's shares have reached.
+    pub full_quotas: &'a [FullQuota],
     /// The server's view.
     pub view: &'a View,
     /// What that gives the server to own and what it has still to empty.

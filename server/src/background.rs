@@ -3,10 +3,11 @@
 //! decisions; this module supplies timers, threads and connections.
 //!
 //! # Layout
-//! - this file: starting the tasks, the sweep, and access to the store
+//! - this file: starting the tasks, and access to the store
 //! - [`hints`]: hinted handoff; [`rebalance`]: streaming and draining; [`repair`]: anti-entropy,
 //!   siblings and corruption
 //! - [`delegate`]: read repair and Paxos rounds for read-only clients
+//! - `sweep`: removal of expired values; `size_limits`: quotas and eviction
 //! - `deleted`: removal of deleted buckets
 //! - `health`: write stalls and background errors of the store; [`space`]: compaction
 //! - `request`: operations sent to other nodes; `safe_to_stop`: whether this node can be stopped
@@ -19,14 +20,15 @@ mod rebalance;
 pub(crate) mod repair;
 mod request;
 pub(crate) mod safe_to_stop;
+mod size_limits;
 pub(crate) mod space;
+mod sweep;
 
 use crate::config::Limits;
 use crate::http::State;
 use crate::log;
-use crate::random;
+use crate::storage::Stall;
 use crate::storage::wrap::Plain;
-use crate::storage::{Stall, Usage};
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::NodeId;
@@ -35,7 +37,6 @@ use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
-use annulet_replica::repair::sweep::Sweep;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
@@ -46,12 +47,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// All that is stored is looked at in about this time, however much it is.
-const SWEPT_WITHIN_MS: u64 = 3 * 24 * 3_600_000;
-/// Steps between two looks at how much is stored: the store goes through its files for that.
-const STEPS_ALIKE: u32 = 256;
-/// Time between two looks at everything.
-const BETWEEN_SWEEPS: Duration = Duration::from_secs(60);
 /// Pages of copies in the write lane. Those that are there together share a sync, which takes as
 /// long for many as for one.
 const PAGES_WRITTEN_MAX: u32 = 8;
@@ -67,7 +62,9 @@ const PARTS: &[(&str, Part)] = &[
     ("health", |state| Box::pin(health::run(state))),
     ("deliver", |state| Box::pin(hints::replay::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
-    ("sweep", |state| Box::pin(sweep(state))),
+    ("sweep", |state| Box::pin(sweep::run(state))),
+    ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
+    ("size_limits", |state| Box::pin(size_limits::run(state))),
     ("remove_buckets", |state| Box::pin(deleted::run(state))),
     ("reclaim", |state| Box::pin(space::run(state))),
     ("restore", |state| Box::pin(repair::corruption::run(state))),
@@ -98,6 +95,7 @@ pub(crate) struct Background {
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) repair: repair::anti_entropy::Shared,
     pub(crate) delegate: delegate::Delegate,
+    pub(crate) meters: size_limits::Meters,
 }
 
 /// How many pages are written at a time.
@@ -132,6 +130,7 @@ impl Background {
             listing: Arc::default(),
             compacting: Arc::default(),
             delegate: delegate::Delegate::new(),
+            meters: size_limits::Meters::default(),
             stop: safe_to_stop::Last::default(),
             repair: repair::anti_entropy::Shared::default(),
         }
@@ -166,64 +165,6 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
         .map(|(_, part)| AssertUnwindSafe(part(&state)).catch_unwind());
     let (_, ended, _) = select_all(tasks).await;
     PARTS[ended].0
-}
-
-/// Time between two steps of the look at all that is stored, which have 1,024 entries or 1 MiB
-/// each: the usual one, or less if there is so much that it would take too long.
-fn sweep_pause_ms(usage: Usage, usual_ms: u64) -> u64 {
-    let steps = (usage.keys >> 10).max(usage.tables >> 20).max(1);
-    usual_ms.min(SWEPT_WITHIN_MS / steps)
-}
-
-/// Looks at all that is stored, a step at a time.
-async fn sweep(state: &Arc<State>) {
-    let Limits {
-        sweep_ms,
-        expired_kept_ms,
-        ..
-    } = state.limits;
-    let mut sweep = Sweep::new(expired_kept_ms).beginning_anywhere(random::spread());
-    let (mut pause_ms, mut steps) = (sweep_ms, 0u32);
-    loop {
-        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let weighs = steps.is_multiple_of(STEPS_ALIKE);
-        steps = steps.wrapping_add(1);
-        let stepped = in_store(state, move |state| {
-            let view = &state.view();
-            let store = Plain(state.pipeline.engine());
-            let found = sweep.step(&store, view, state.pipeline.clock().safe_ms());
-            let pause_ms = match weighs {
-                true => sweep_pause_ms(state.pipeline.engine().usage(), sweep_ms),
-                false => pause_ms,
-            };
-            (sweep, found, pause_ms)
-        });
-        let found;
-        (sweep, found, pause_ms) = match stepped.await {
-            Some(stepped) => stepped,
-            None => return,
-        };
-        match found {
-            Ok(found) => {
-                state.pipeline.note_damaged(&found.damaged);
-                for key in &found.dropped_early {
-                    state.pipeline.ranges().fingerprints.note_corrupt(key);
-                }
-                let tasks = found.tasks.into_iter().map(Mutation::Task).collect();
-                note(state, tasks).await;
-                if found.over {
-                    tokio::time::sleep(BETWEEN_SWEEPS).await;
-                }
-            }
-            Err(error) => {
-                state.metrics.damaged.inc();
-                tracing::error!(
-                    %error,
-                    "the sweep cannot read part of the store; check this node's disk"
-                );
-            }
-        }
-    }
 }
 
 /// Notes what was found out, however long the write lane is full. If the store fails, nothing more
@@ -437,17 +378,5 @@ mod tests {
         let report = status(state).await.unwrap().report;
         assert_eq!(report.copied_ppm_per_second, 250_000);
         assert_eq!(report.copied_bytes_per_second, 4_000);
-    }
-
-    #[test]
-    fn ten_terabytes_are_looked_at_within_three_days() {
-        let usage = Usage {
-            keys: 10_000_000_000,
-            tables: 10_000_000_000_000,
-            ..Usage::default()
-        };
-        let pause_ms = sweep_pause_ms(usage, 100);
-        assert!(pause_ms > 0 && pause_ms * (usage.keys >> 10) <= SWEPT_WITHIN_MS);
-        assert_eq!(sweep_pause_ms(Usage::default(), 100), 100);
     }
 }

@@ -1,6 +1,7 @@
 //! What the server counts, in Prometheus' text format.
 
 mod about;
+pub(crate) mod buckets;
 mod repair;
 
 use crate::disk::Room;
@@ -78,6 +79,7 @@ pub(crate) struct Metrics {
     pub(crate) damaged_waiting: Gauge,
     pub(crate) repair: repair::RepairMetrics,
     pub(crate) about: about::About,
+    pub(crate) buckets: buckets::BucketMetrics,
     hints: Hints,
     levels: Levels,
     store: StoreHealth,
@@ -165,6 +167,7 @@ impl Metrics {
             damaged_waiting: Gauge::default(),
             repair: repair::RepairMetrics::default(),
             about: about::About::default(),
+            buckets: buckets::BucketMetrics::default(),
             hints: Hints::default(),
             levels: Levels::default(),
             store: StoreHealth::default(),
@@ -177,6 +180,7 @@ impl Metrics {
         metrics.register_levels();
         metrics.repair.add_to(&mut metrics.registry);
         metrics.about.add_to(&mut metrics.registry);
+        metrics.buckets.add_to(&mut metrics.registry);
         metrics.register_health();
         metrics
     }

@@ -592,6 +592,7 @@ impl Shared {
             stamp: Stamp::default(),
             clock_trusted: !time.is_skewed(),
             disk_full: false,
+            full_quotas: &[],
             view: &at.served.view,
             unready: &at.served.unready,
             marks: &at.marks,

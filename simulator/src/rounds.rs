@@ -528,6 +528,7 @@ impl World {
             stamp: Stamp::default(),
             clock_trusted: true,
             disk_full: false,
+            full_quotas: &[],
             view: &self.view,
             unready: &[],
             marks: RangeMarks::NONE,

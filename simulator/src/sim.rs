@@ -26,7 +26,7 @@
 //!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
-//!   `renewals`: touches of siblings
+//!   `renewals`: touches of siblings; `size_limits`: eviction and quotas
 //! - `noticed`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -118,6 +118,7 @@ mod scenario;
 mod server;
 mod sessions;
 mod siblings;
+mod size_limits;
 mod spoken;
 mod strong;
 mod touches;
@@ -148,6 +149,8 @@ pub struct Options {
     pub batches: bool,
     /// Anti-entropy, crash recovery and purging run. The seed then decides `elastic` and `batches`.
     pub repair: bool,
+    /// Buckets evict or have quotas. It requires `repair`.
+    pub size_limits: bool,
 }
 
 /// A rule broken on purpose.

@@ -181,6 +181,7 @@ fn write() {
         stamp: Stamp::at(WALL_MS),
         clock_trusted: true,
         disk_full: false,
+        full_quotas: &[],
         view: &testing::view(1),
         unready: &[],
         marks: &Default::default(),

@@ -137,7 +137,7 @@ impl Link for Touching {
 
     fn end(&mut self, second: Result<WriteDone>) -> Result<TouchDone> {
         second.map(|done| TouchDone {
-            touched: Some(done.version),
+            touched: (done.owners > 0).then_some(done.version),
             superseded: done.superseded,
             seen: self.seen,
         })

@@ -52,7 +52,7 @@ pub struct WriteDone {
     /// A newer version that an owner held already: this write is not what readers see.
     pub superseded: Option<Version>,
     /// How many owners have it so far. None at level `available` where none could be reached: it is
-    /// kept for them.
+    /// kept for them. None after a touch: the value was evicted first.
     pub owners: usize,
 }
 
@@ -380,6 +380,10 @@ impl WriteOperation {
                 owners: self.taken.len(),
             })));
             return;
+        }
+        if self.is_touch_evicted() {
+            self.cancel();
+            return effects.push(Effect::Complete(Ok(WriteDone::default())));
         }
         let lost = |node| self.owners.is(node, |state| state == OwnerState::Lost);
         // An owner that still may answer may yet turn `unknown` into `not_applied`.

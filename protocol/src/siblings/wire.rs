@@ -401,18 +401,18 @@ impl Siblings {
         Ok(record)
     }
 
-    /// Whether one of the values in a record's bytes had expired by then. Whoever looks at every
-    /// record for that need not put each together.
+    /// The earliest expiry of the values in a record's bytes, without building the record.
     ///
     /// # Errors
     /// If the values are malformed.
-    pub fn any_expired(bytes: &[u8], now_ms: u64) -> Result<bool, DecodeError> {
+    pub fn first_expiry_ms(bytes: &[u8]) -> Result<Option<u64>, DecodeError> {
         let WireRecord { mut siblings, .. } = codec::decode(bytes)?;
-        let mut expired = false;
+        let mut first_ms = None;
         while !siblings.is_empty() {
-            expired |= take_sibling(&mut siblings)?.write.is_expired(now_ms);
+            let expiry_ms = take_sibling(&mut siblings)?.write.expires_at_ms;
+            first_ms = expiry_ms.into_iter().chain(first_ms).min();
         }
-        Ok(expired)
+        Ok(first_ms)
     }
 
     /// Checks a sibling against the rest of the record.

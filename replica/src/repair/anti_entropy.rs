@@ -99,11 +99,11 @@ pub struct Local<'a, S> {
 }
 
 impl<S> Local<'_, S> {
-    fn partitions(&self) -> u32 {
+    pub(crate) fn partitions(&self) -> u32 {
         self.moment.view.table.partitions
     }
 
-    fn totals(&self, range: RangeId) -> Option<Totals> {
+    pub(crate) fn totals(&self, range: RangeId) -> Option<Totals> {
         self.fingerprints.totals(self.partitions(), range)
     }
 
@@ -342,6 +342,13 @@ impl AntiEntropy {
         report
     }
 
+    /// Indexes new ranges without waiting for the end of the next cycle.
+    pub fn index_now(&mut self, local: &Local<'_, impl Store>) {
+        if self.scans.partitions == local.partitions() {
+            self.list_scans(local);
+        }
+    }
+
     /// The number of records pulled from other replicas since the node started.
     pub fn repaired(&self) -> u64 {
         self.repaired
@@ -496,6 +503,7 @@ impl<S> Local<'_, S> {
                 share.ring_ppb = *ranges * 1_000_000_000 / u64::from(self.partitions());
                 share.keys += totals.keys;
                 share.bytes += totals.bytes;
+                share.headers += totals.entries.saturating_sub(totals.keys);
             }
         }
         shares.into_values().map(|(_, share)| share).collect()

@@ -482,7 +482,7 @@ pub(crate) fn is_unrecovered((view, marks): (&View, &RangeMarks), range: RangeId
     bucket.is_some_and(|bucket| marks.loss_in(bucket, own).is_some())
 }
 
-fn read(
+pub(crate) fn read(
     store: &impl Store,
     (partitions, range): (u32, RangeId),
     after: &[u8],

@@ -2,8 +2,8 @@
 //!
 //! It drops the value of an expired `lww` or `siblings` record and keeps the header, so that large
 //! values do not wait for the bucket's grace period. [`super::maintenance`] purges the header
-//! later. If a later TTL renewal reached other replicas, repair restores the value. Records of
-//! `strong` buckets are only checked for corruption.
+//! later. If a later TTL renewal reached other replicas, repair restores the value. An acceptor
+//! must keep what it accepted, so a `strong` value is replaced by a tombstone in a Paxos round.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::unreadable::{self, Part};
@@ -23,6 +23,8 @@ const STEP_BYTES: usize = 1 << 20;
 /// How long an expired value is kept, in milliseconds: longer than any clock is off and any renewal
 /// is under way.
 pub const EXPIRED_KEPT_MS: u64 = 3_600_000;
+/// A shorter strong value waits for the purge, because its tombstone would be almost as large.
+const STRONG_BYTES_MIN: u32 = 64;
 
 /// All of the ring.
 pub(super) const RING: OwnershipChange = OwnershipChange {
@@ -50,6 +52,8 @@ pub struct Sweep {
 pub struct Found {
     /// What is to be noted.
     pub tasks: Vec<Task>,
+    /// The storage keys of expired strong values. A strong read of each removes the value.
+    pub expired_strong: Vec<Bytes>,
     /// Entries that cannot be read, by storage key.
     pub damaged: Vec<Bytes>,
     /// The storage keys of values that were dropped before they expired. A scan of their ranges
@@ -120,48 +124,80 @@ impl Sweep {
             over,
             ..Found::default()
         };
+        let cutoff = Cutoff {
+            safe_ms,
+            kept_ms: self.expired_kept_ms,
+            strong_bytes_min: STRONG_BYTES_MIN,
+        };
         for (key, entry) in entries {
-            self.look(view, safe_ms, key, entry, &mut found);
+            found.examine(view, cutoff, key, entry);
         }
         Ok(found)
     }
+}
 
-    fn look(&self, view: &View, safe_ms: u64, key: Bytes, entry: Bytes, found: &mut Found) {
-        let Some((_, number, _)) = parse_storage_key(&key) else {
-            found.damaged.push(key);
-            return;
-        };
-        let Some(bucket) = view.bucket(number) else {
-            return;
-        };
-        let until_ms = safe_ms.saturating_sub(self.expired_kept_ms);
-        let expired = match bucket.mode {
-            Mode::Lww => layout::decode(entry).map(|Stored { head, value }| {
-                let is_dropped = value == StoredValue::Gone;
-                if is_dropped && safe_ms > 0 && head.is_live(safe_ms) {
-                    found.dropped_early.push(key.clone());
-                }
-                let expired = !is_dropped && head.kind == Kind::Value && head.is_expired(until_ms);
-                expired.then(|| Task::Expire {
-                    key: key.clone(),
-                    head,
-                })
-            }),
-            Mode::Siblings => expired_siblings(&key, entry, until_ms),
-            Mode::Strong => layout::register::decode(entry).map(|_| None),
-        };
-        match expired {
-            Ok(task) => found.tasks.extend(task),
-            Err(_) => found.damaged.push(key),
-        }
+/// Which expired values are removed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cutoff {
+    pub(crate) safe_ms: u64,
+    pub(crate) kept_ms: u64,
+    pub(crate) strong_bytes_min: u32,
+}
+
+impl Cutoff {
+    /// Values are removed if they had expired by this time.
+    pub(crate) fn until_ms(self) -> u64 {
+        self.safe_ms.saturating_sub(self.kept_ms)
     }
 }
 
-/// The task that drops the siblings which had expired by then.
-fn expired_siblings(key: &Bytes, entry: Bytes, until_ms: u64) -> Result<Option<Task>, String> {
-    let expired = layout::siblings::any_expired(entry, until_ms)?;
-    let key = key.clone();
-    Ok(expired.then_some(Task::ExpireSiblings { key, until_ms }))
+impl Found {
+    /// Adds the findings of one record. Returns the earliest expiry of the values that it stores.
+    pub(crate) fn examine(
+        &mut self,
+        view: &View,
+        cutoff: Cutoff,
+        key: Bytes,
+        entry: Bytes,
+    ) -> Option<u64> {
+        let Some((_, number, _)) = parse_storage_key(&key) else {
+            self.damaged.push(key);
+            return None;
+        };
+        let until_ms = cutoff.until_ms();
+        let expiry_ms = match view.bucket(number)?.mode {
+            Mode::Lww => layout::decode(entry).map(|stored| self.examine_lww(cutoff, &key, stored)),
+            Mode::Siblings => layout::siblings::first_expiry_ms(entry).inspect(|ms| {
+                if ms.is_some_and(|ms| ms <= until_ms) {
+                    let key = key.clone();
+                    self.tasks.push(Task::ExpireSiblings { key, until_ms });
+                }
+            }),
+            Mode::Strong => layout::register::decode(entry).map(|acceptor| {
+                let head = acceptor.accepted()?.value.register.head;
+                if head.is_expired(until_ms) && head.length >= cutoff.strong_bytes_min {
+                    self.expired_strong.push(key.clone());
+                }
+                head.expires_at_ms
+            }),
+        };
+        expiry_ms.map_err(|_| self.damaged.push(key)).ok()?
+    }
+
+    fn examine_lww(&mut self, cutoff: Cutoff, key: &Bytes, stored: Stored) -> Option<u64> {
+        let (head, is_dropped) = (stored.head, stored.value == StoredValue::Gone);
+        if is_dropped && cutoff.safe_ms > 0 && head.is_live(cutoff.safe_ms) {
+            self.dropped_early.push(key.clone());
+        }
+        if is_dropped || head.kind != Kind::Value {
+            return None;
+        }
+        if head.is_expired(cutoff.until_ms()) {
+            let key = key.clone();
+            self.tasks.push(Task::Expire { key, head });
+        }
+        head.expiry.map(|expiry| expiry.at_ms).filter(|ms| *ms != 0)
+    }
 }
 
 #[cfg(test)]

@@ -154,6 +154,11 @@ impl Replica {
             return Err(refusal);
         }
         let fresher = |known: &Record| hint.record.head.freshness(&known.head) == Ordering::Greater;
+        let put = (hint.bucket, hint.source, &hint.record);
+        let over_quota = super::quota::refuse_record(moment, put, None);
+        if let Some(refusal) = over_quota.filter(|_| known.is_none_or(fresher)) {
+            return Err(refusal);
+        }
         let kept = match current {
             Some(kept) if known.is_some_and(|known| !fresher(known)) => {
                 StoredHint::join(current, kept.record.clone(), &hint.owners, moment)

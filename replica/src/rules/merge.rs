@@ -3,7 +3,7 @@
 use super::draft::Draft;
 use super::late::{self, Lateness};
 use super::pending::refuse_overdue_at_replica;
-use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, refusal};
+use super::{Admitted, Moment, Mutation, Replica, Task, decode_stored, quota, refusal};
 use crate::repair::corruption::Copy;
 use crate::storage::StoreError;
 use crate::storage::layout::{Stored, StoredValue};
@@ -87,9 +87,10 @@ impl Replica {
         let known = held.map(Head::newest).max(Some(standing.marks.closed));
         let changed = match mutation {
             Mutation::Write(write) => {
-                if let Some(refusal) =
-                    self.refuse_first_hand(moment, write.source, &write.record, known)
-                {
+                let put = (write.bucket, write.source, &write.record);
+                let refused = self.refuse_first_hand(moment, write.source, &write.record, known);
+                let over_quota = || quota::refuse_record(moment, put, current.as_ref());
+                if let Some(refusal) = refused.or_else(over_quota) {
                     return Answer::Refused(refusal);
                 }
                 match self.lateness(moment, standing, (write.source, &write.record.head), held) {

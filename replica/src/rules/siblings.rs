@@ -315,6 +315,7 @@ impl Replica {
         let write = (mint.write.clone(), mint.again);
         let most = moment.view.value_bytes_max as usize;
         self.forget_done(record, &mint.write.op);
+        let before = (record.iter().len() > 0).then(|| record.value_bytes() as u64);
         let bytes = record.value_bytes() + mint.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
             // They would keep the key from being written, and no reader is shown them. One clock
@@ -328,6 +329,11 @@ impl Replica {
         let stamp = moment.stamp.min(latest).max(standing.marks.closed.next());
         let put = record.put(context, write, (actor, stamp), most);
         let put = put.map_err(put_refusal)?;
+        let grown =
+            super::quota::refuse_growth(moment, mint.bucket, before, record.value_bytes() as u64);
+        if let (Some(refusal), Put::Minted(_)) = (grown, &put) {
+            return Err(refusal);
+        }
         // A context may bring actors, and put with those that are here they may be too many.
         match record.fits() {
             true => Ok(put),

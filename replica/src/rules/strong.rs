@@ -239,6 +239,9 @@ impl Replica {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
+        if is_new && let Some(refusal) = super::quota::refuse_accept(moment, accept, acceptor) {
+            return Answer::Refused(refusal);
+        }
         if self.accepts_unpromised() {
             *acceptor = Acceptor::new(Ballot::default(), acceptor.accepted().cloned());
         }

@@ -74,6 +74,7 @@ impl Rig {
             stamp: self.stamp,
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,
+            full_quotas: &[],
             view: &self.view,
             unready: &[],
             marks: &self.marks,

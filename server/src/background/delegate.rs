@@ -2,7 +2,7 @@
 //! a strong read. See [`annulet_protocol::delegate`].
 
 mod pull;
-mod settle;
+pub(super) mod settle;
 
 use crate::clock;
 use crate::http::State;

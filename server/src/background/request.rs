@@ -34,7 +34,8 @@ pub(super) async fn ask_one(
     answers.pop().ok_or_else(|| "no answer".into())
 }
 
-async fn ask_under(
+/// Sends operations whose replicas were chosen in this epoch.
+pub(super) async fn ask_under(
     state: &State,
     owner: NodeId,
     (epoch, operations): (u64, Vec<Operation>),

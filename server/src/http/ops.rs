@@ -301,7 +301,14 @@ async fn work(
     (arrived, budget): (Instant, Duration),
     is_peer: bool,
 ) -> Result<Answered, Failed> {
-    let gate = &state.upkeep.gate;
+    let (gate, meters) = (&state.upkeep.gate, &state.upkeep.meters);
+    let metered = match is_peer {
+        true => None,
+        false => meters.begin(&state.view(), &request.operations),
+    };
+    if let Some(metered) = &metered {
+        Box::pin(meters.throttle(metered, budget)).await;
+    }
     let timed = (!is_peer).then(|| gate.times(kind(&request.operations)));
     let waits_until = arrived + budget / PAGE_WAITS;
     let passed = gate.pass(page_bytes(&request.operations), waits_until);
@@ -317,6 +324,9 @@ async fn work(
         true => lanes.answer_peer(epoch, asked, arrived, deadline).await?,
         false => lanes.answer(epoch, asked, arrived, deadline).await?,
     };
+    if let Some(metered) = metered {
+        meters.finish(metered, &answered.answers, lanes.clock().now_ms());
+    }
     let is_refused = |answer: &Answer| matches!(answer, Answer::Refused(_));
     if let Some(timed) = timed.filter(|_| answered.answers.iter().any(is_refused)) {
         timed.forget();

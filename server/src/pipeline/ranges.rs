@@ -3,6 +3,7 @@
 
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
+use annulet_replica::rules::FullQuota;
 use annulet_replica::storage::{Store, StoreError};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
@@ -12,6 +13,8 @@ pub(crate) struct Ranges {
     /// Replaced only after the new marks are synced.
     pub(super) marks: ArcSwap<RangeMarks>,
     pub(crate) fingerprints: Fingerprints,
+    /// Replaced by the task that measures the buckets.
+    pub(crate) full_quotas: ArcSwap<Vec<FullQuota>>,
 }
 
 impl Ranges {
@@ -28,6 +31,7 @@ impl Ranges {
         Ok(Self {
             marks,
             fingerprints,
+            full_quotas: ArcSwap::default(),
         })
     }
 

@@ -244,7 +244,9 @@ impl Writer {
         let count = writes().map(|writes| writes.mutations.len() as u64).sum();
         let stamp = shared.stamps().reserve(parts.clock.now_ms(), count);
         let at = shared.snapshot();
-        let (served, moment) = (&at.served, shared.write_moment(&at, stamp));
+        let full_quotas = parts.ranges.full_quotas.load_full();
+        let (served, mut moment) = (&at.served, shared.write_moment(&at, stamp));
+        moment.full_quotas = &full_quotas;
         let store = Plain(&*parts.engine);
         let decided = parts.replica.decide(&store, moment, mutations)?;
         decided.index(&parts.ranges.fingerprints);

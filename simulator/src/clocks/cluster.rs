@@ -199,6 +199,7 @@ impl Cluster {
             stamp: Stamp::at(now_ms),
             clock_trusted: !time.is_skewed(),
             disk_full: false,
+            full_quotas: &[],
             view: &self.view,
             unready: &[],
             marks: &self.nodes[node].marks,

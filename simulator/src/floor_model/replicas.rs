@@ -256,6 +256,7 @@ impl Replicas {
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,
+            full_quotas: &[],
             view: &self.view,
             unready: &[],
             marks: &running.marks,

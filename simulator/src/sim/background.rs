@@ -145,6 +145,7 @@ impl World {
         }
         self.check_purged(server);
         self.sweep(server);
+        self.enforce_limits(server);
         self.restore(server);
         self.spread(server);
         self.copy(server);

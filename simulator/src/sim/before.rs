@@ -240,6 +240,7 @@ impl World {
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,
+            full_quotas: &[],
             view: &at.view,
             unready: &[],
             marks: RangeMarks::NONE,

@@ -521,8 +521,8 @@ impl Coverage {
     pub fn missing(&self) -> Vec<String> {
         let refusals = RefusalKind::ALL
             .iter()
-            // Only a replica that purges gives this one.
-            .filter(|kind| **kind != RefusalKind::Closed)
+            // Only a replica that purges, or has size limits, gives these.
+            .filter(|kind| !matches!(kind, RefusalKind::Closed | RefusalKind::Quota))
             // Simulated clients have no scoped certificates.
             .filter(|kind| !matches!(kind, RefusalKind::Forbidden | RefusalKind::Unreachable))
             .map(|kind| ("refusal", kind.as_str()));
@@ -580,6 +580,20 @@ impl Coverage {
     /// The same with anti-entropy.
     pub fn missing_of_repair(&self) -> Vec<String> {
         self.missing_of(pairs(REQUIRED_OF_REPAIR))
+    }
+
+    /// The same with size limits.
+    pub fn missing_of_size_limits(&self) -> Vec<String> {
+        const EVICTIONS: &[&str] = &[
+            "evicted_during_a_move",
+            "evicted_below_the_floor",
+            "evicted_after_a_crash",
+        ];
+        self.missing_of(pairs(&[
+            ("limits", EVICTIONS),
+            ("refusal", &["quota"]),
+            ("purge", &["expired"]),
+        ]))
     }
 
     fn missing_of(

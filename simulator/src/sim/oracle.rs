@@ -211,6 +211,12 @@ impl Oracle {
         self.touches.sends(op, version, expiry);
     }
 
+    /// A replica sends this header to evict its version.
+    pub(crate) fn evicting(&mut self, head: &Head) {
+        self.expiries
+            .extend(head.expiry.map(|e| (head.version, e.stamp, e.at_ms)));
+    }
+
     /// A touch was acknowledged.
     pub(crate) fn touched(&mut self, op: u64, version: Version, expiry: Option<Expiry>) {
         let Some(pending) = self.pending.remove(&op) else {

@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    fn with_local<T>(
+    pub(crate) fn with_local<T>(
         &mut self,
         server: usize,
         work: impl FnOnce(&mut AntiEntropy, &Local<'_, super::wal::LoggedStore>) -> T,

@@ -23,6 +23,8 @@ pub enum RepairFault {
     RestoredBesideAbsent,
     /// A corrupt record is read as absent.
     CorruptCounted,
+    /// An eviction removes the record on one replica, and leaves no header.
+    EvictedLocally,
 }
 
 impl Fault {

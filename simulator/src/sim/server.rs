@@ -30,7 +30,7 @@ use annulet_replica::key_queue::KeyQueues;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::fingerprints::Fingerprints;
 use annulet_replica::repair::marks::{Loss, RangeMarks};
-use annulet_replica::rules::{Demand, Moment, Mutation, ReadAnswers, Replica};
+use annulet_replica::rules::{Demand, FullQuota, Moment, Mutation, ReadAnswers, Replica};
 use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use annulet_replica::storage::layout;
 use annulet_replica::storage::{Family, Store};
@@ -83,6 +83,7 @@ pub(crate) struct Server {
     pub(crate) step_ms: u64,
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
+    pub(crate) full_quotas: Vec<FullQuota>,
     pub(crate) upkeep: Upkeep,
     /// What its view gives it to own and what has still to be emptied.
     pub(crate) unready: Vec<OwnershipChange>,
@@ -172,6 +173,7 @@ impl Server {
             step_ms: 0,
             clock_trusted: true,
             disk_full: false,
+            full_quotas: Vec::new(),
             upkeep: Upkeep::new(0, fault),
             unready: Vec::new(),
             queue_max: QUEUE_MAX,
@@ -206,6 +208,7 @@ impl Server {
             stamp: Stamp::default(),
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,
+            full_quotas: &self.full_quotas,
             view: &self.view,
             unready: &self.unready,
             marks: &self.marks,

@@ -237,7 +237,7 @@ impl World {
     pub(crate) fn of(seed: u64, scenario: Scenario, options: Options) -> Self {
         let stream = |number| stream(seed, number);
         let mut rng = stream(1);
-        let view = Arc::new(first_view(&scenario, &mut rng));
+        let view = Arc::new(first_view(&scenario, options, &mut rng));
         let skew = scenario.server_skew_ms_max;
         let servers = view.members.iter().map(|member| {
             let skew_ms = rng.random_range(-skew..=skew);
@@ -553,7 +553,7 @@ pub(crate) fn member(index: usize, regions: usize) -> Member {
     }
 }
 
-fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
+fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> View {
     let member = |index| scenario.member(index);
     let group = Bucket::new(GROUP, "group");
     let lazy = Bucket {
@@ -610,5 +610,8 @@ fn first_view(scenario: &Scenario, rng: &mut ChaCha8Rng) -> View {
         return view;
     }
     view.tip.features.set_level(features::PURGE);
+    if options.size_limits {
+        super::size_limits::set_limits(&mut view);
+    }
     annulet_ring::metadata::begin(view)
 }

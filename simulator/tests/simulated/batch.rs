@@ -12,6 +12,7 @@ const SEEDS: Seeds = Seeds {
         two_versions: false,
         batches: true,
         repair: false,
+        size_limits: false,
     },
     count: 400,
     covered: 300,

@@ -14,6 +14,7 @@ const SEEDS: Seeds = Seeds {
         two_versions: false,
         batches: false,
         repair: false,
+        size_limits: false,
     },
     count: 1_600,
     covered: 500,

@@ -15,6 +15,7 @@ mod repair;
 mod ring_model;
 mod siblings_model;
 mod simulator;
+mod size_limits;
 mod strong_model;
 mod strong_rounds;
 

@@ -13,6 +13,7 @@ const SEEDS: Seeds = Seeds {
         two_versions: false,
         batches: false,
         repair: true,
+        size_limits: false,
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,

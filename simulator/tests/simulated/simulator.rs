@@ -13,6 +13,7 @@ const SEEDS: Seeds = Seeds {
         two_versions: false,
         batches: false,
         repair: false,
+        size_limits: false,
     },
     // Below 3,000, the coverage assertions do not check how often events occur.
     count: 3_600,

@@ -130,7 +130,8 @@ pub(super) fn siblings(bytes: &[u8]) -> bool {
     for now_ms in [1, u64::MAX] {
         let mut values = stored.record.iter();
         let expired = values.any(|one| one.write.is_expired(now_ms));
-        let told = siblings_layout::any_expired(sealed(bytes), now_ms);
+        let told = siblings_layout::first_expiry_ms(sealed(bytes));
+        let told = told.map(|ms| ms.is_some_and(|ms| ms <= now_ms));
         assert_eq!(told, Ok(expired), "at {now_ms}");
     }
     let again = match stored.apart {

@@ -1,11 +1,14 @@
 //! Servers on small disks: what is refused, what still works, and that nothing is lost.
 
-use annulet::{Bucket, Client, ErrorKind, Level};
-use annulet_tests::cluster::calls::{read_at, until, write_at};
+use crate::capacity::expiring;
+use annulet::admin::BucketSpec;
+use annulet::{Bucket, Client, ErrorKind, Level, Mode, Ttl};
+use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::disk::Disk;
 use annulet_tests::cluster::root::go_without;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
+use std::time::Duration;
 
 const NODES: usize = 3;
 const DISK_BYTES: u64 = 160 << 20;
@@ -213,4 +216,60 @@ async fn a_disk_full_of_small_values_takes_new_ones_after_deletes_and_stops() {
         until("deletes make room", async || is_taken(batch).await).await;
     }
     assert!(cluster.stop(0), "{}", cluster.log(0));
+}
+
+/// Fills the disks with values that expire, with default settings for expiry, and reads none.
+async fn expired_values_free_full_disks(nodes: usize, mode: Mode) {
+    let Some((_disks, cluster)) = start_with(nodes).await else {
+        return;
+    };
+    let admin = cluster.admin().await;
+    for (name, mode) in [("pages", mode), ("locks", Mode::Strong)] {
+        let spec = BucketSpec {
+            replicas: Some(nodes as u8),
+            ..BucketSpec::new(mode)
+        };
+        admin.create_bucket_with(name, &spec).await.unwrap();
+    }
+    let (pages, ttl) = (admin.bucket("pages"), Duration::from_secs(10));
+    let put = async |number| {
+        pages
+            .put_with(format!("k{number}"), value(number), &expiring(ttl))
+            .await
+    };
+    put(0).await.unwrap();
+    assert!(pages.touch("k0", Ttl::Never).await.unwrap().is_some());
+    let mut number = 1;
+    while put(number).await.is_ok() {
+        number += 1;
+        assert!(
+            number < 4 * DISK_BYTES as usize / VALUE_BYTES,
+            "the disks do not fill"
+        );
+    }
+    let wanted = number + number.min(1_500) / 2;
+    until_within(
+        ttl + Duration::from_secs(60),
+        "half as many fit again",
+        async || {
+            while number < wanted && put(number).await.is_ok() {
+                number += 1;
+            }
+            number == wanted && admin.bucket("locks").lock("job", ttl).await.is_ok()
+        },
+    )
+    .await;
+    assert!(pages.get("k0").await.unwrap().unwrap().value == value(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_strong_values_free_the_disk_of_a_single_node() {
+    expired_values_free_full_disks(1, Mode::Strong).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn expired_values_free_the_disks_of_three_nodes_in_every_mode() {
+    for &mode in Mode::ALL {
+        expired_values_free_full_disks(NODES, mode).await;
+    }
 }

@@ -5,6 +5,7 @@ mod access;
 mod auto_remove;
 mod buckets;
 mod burst;
+mod capacity;
 mod check;
 mod conformance;
 mod connecting;

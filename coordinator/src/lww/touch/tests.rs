@@ -223,3 +223,29 @@ fn a_cancelled_touch_sends_nothing_more() {
     assert_eq!((rig.sent.len(), rig.done.is_none()), (5, true));
     assert!(rig.machine.is_finished());
 }
+
+#[test]
+fn a_touch_that_loses_to_eviction_finds_no_value() {
+    let mut core = core();
+    let mut writing = begin(&mut core, Side::Write, Level::Quorum);
+    let limit = annulet_protocol::size_limit::SizeLimit::new(1 << 20, true);
+    Arc::make_mut(&mut writing.view)
+        .tip
+        .features
+        .set_size_limit(BUCKET, Some(limit));
+    let machine = TouchOperation::touch(writing.reading(), writing, Some(UNTIL_MS));
+    let mut rig = Rig::new(core, machine.expect("a sound touch"));
+    for at in 0..2 {
+        let node = rig.sent[at].node.0;
+        rig.answer(node, Answer::FoundHead(session().head));
+    }
+    for node in 1..=3 {
+        assert_eq!(rig.done, None);
+        rig.answer(node, LACKING);
+    }
+    assert!(matches!(
+        rig.done,
+        Some(Ok(TouchDone { touched: None, .. }))
+    ));
+    assert!(rig.machine.is_finished());
+}

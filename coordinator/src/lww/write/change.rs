@@ -180,6 +180,18 @@ impl WriteOperation {
         matches!(&self.change, Change::Touch(touch) if touch.asked == Some(node))
     }
 
+    /// Whether eviction has removed the value between the read of a touch and its write.
+    pub(super) fn is_touch_evicted(&self) -> bool {
+        let Change::Touch(touch) = &self.change else {
+            return false;
+        };
+        let limit = self.start.view.size_limit(self.start.bucket().number);
+        limit.is_some_and(|limit| limit.evict)
+            && self.taken.is_empty()
+            && !self.owners.any_in_flight()
+            && self.quorum.is_met(|node| touch.lacking.contains(&node))
+    }
+
     /// Takes what an owner sent that was asked for the record.
     pub(super) fn take_record(&mut self, node: NodeId, response: Response) {
         let (bucket, key) = (self.start.bucket().number, &self.start.key);

@@ -72,6 +72,7 @@ impl Cluster {
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,
+            full_quotas: &[],
             view: &self.view,
             unready: &self.unready,
             marks: RangeMarks::NONE,

@@ -42,7 +42,12 @@ impl Policy<'_> {
         let mut entries = BTreeMap::<u32, u64>::new();
         for compared in &pass.ranges {
             let totals = local.totals(compared.range);
-            *entries.entry(compared.range.bucket).or_default() += totals.map_or(0, |t| t.entries);
+            let bucket = compared.range.bucket;
+            // Fast eviction would otherwise space the rounds ever wider with its own headers.
+            let limit = local.moment.view.size_limit(bucket);
+            let evicts = limit.is_some_and(|limit| limit.evict);
+            let count = totals.map_or(0, |t| if evicts { t.keys } else { t.entries });
+            *entries.entry(bucket).or_default() += count;
         }
         let safe_ms = local.moment.safe_ms.min(pass.time_ms);
         let mut changes = Vec::new();

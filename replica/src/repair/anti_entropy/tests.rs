@@ -1,5 +1,6 @@
 //! Nodes 1, 2 and 3 replicate one partition, and node 4 is spare. They talk to each other directly.
 
+mod capacity;
 mod comparison;
 mod holders;
 mod pacing;
@@ -10,7 +11,7 @@ mod recovery;
 use super::*;
 use crate::repair::inheritance::Inheritance;
 use crate::repair::marks::{Loss, Marks, RangeMarks};
-use crate::rules::{Demand, Mutation};
+use crate::rules::{Demand, FullQuota, Mutation};
 use crate::storage::Family;
 use crate::storage::memory::MemoryStore;
 use crate::testing::three_of_four;
@@ -46,6 +47,7 @@ struct Node {
     /// It does not know the question about pending writes.
     is_outdated: bool,
     takes_values: bool,
+    full_quotas: Vec<FullQuota>,
 }
 
 struct Cluster {
@@ -70,6 +72,7 @@ impl Node {
             is_up: true,
             is_outdated: false,
             takes_values: true,
+            full_quotas: Vec::new(),
         }
     }
 
@@ -80,6 +83,7 @@ impl Node {
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,
+            full_quotas: &self.full_quotas,
             view,
             unready: &[],
             marks: &self.marks,

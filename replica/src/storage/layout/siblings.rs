@@ -119,13 +119,13 @@ pub fn decode(bytes: Bytes) -> Result<StoredSiblings, String> {
     })
 }
 
-/// Whether one of the values of a stored entry had expired by then.
+/// The earliest expiry of a stored entry's values.
 ///
 /// # Errors
 /// If it is damaged, or of a newer version of this program.
-pub fn any_expired(bytes: Bytes, now_ms: u64) -> Result<bool, String> {
+pub fn first_expiry_ms(bytes: Bytes) -> Result<Option<u64>, String> {
     let (_, _, bytes) = open(bytes)?;
-    Siblings::any_expired(&bytes, now_ms).map_err(|error| error.to_string())
+    Siblings::first_expiry_ms(&bytes).map_err(|error| error.to_string())
 }
 
 /// Checks a stored entry, and takes off what comes before and behind the record's bytes.

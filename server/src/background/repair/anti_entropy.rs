@@ -43,6 +43,7 @@ struct Inner {
     /// The buckets of the full repairs that the task has not taken yet.
     requests: Vec<Option<u32>>,
     requested: u64,
+    wants_index: bool,
 }
 
 impl Inner {
@@ -93,6 +94,12 @@ impl Shared {
         inner.latest_request()
     }
 
+    /// Has new ranges indexed at once, because a size limit depends on their totals.
+    pub(crate) fn index_now(&self) {
+        self.lock().wants_index = true;
+        self.wake.notify_one();
+    }
+
     /// Every update is complete when the lock is released, so poisoning needs no handling.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
@@ -100,7 +107,11 @@ impl Shared {
 }
 
 /// Gives `work` the state of this node as anti-entropy reads it.
-fn with_local<T>(state: &State, mono_ms: u64, work: impl FnOnce(&Local<'_, Plain<'_>>) -> T) -> T {
+pub(in crate::background) fn with_local<T>(
+    state: &State,
+    mono_ms: u64,
+    work: impl FnOnce(&Local<'_, Plain<'_>>) -> T,
+) -> T {
     let (served, ranges) = (state.served(), state.pipeline.ranges());
     let moment = Moment {
         now_ms: state.pipeline.clock().now_ms(),
@@ -108,6 +119,7 @@ fn with_local<T>(state: &State, mono_ms: u64, work: impl FnOnce(&Local<'_, Plain
         stamp: Stamp::default(),
         clock_trusted: state.pipeline.trusts_clock(),
         disk_full: false,
+        full_quotas: &[],
         view: &served.view,
         unready: &served.unready,
         marks: &ranges.marks(),
@@ -131,6 +143,9 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
             report.buckets = local.bucket_shares();
             report.recovering_ranges = local.recovering_ranges();
         });
+        for share in &mut report.buckets {
+            state.upkeep.meters.report(share);
+        }
         report
     })
     .await
@@ -211,6 +226,9 @@ impl Runner {
         let requests = std::mem::take(&mut state.upkeep.repair.lock().requests);
         for bucket in requests {
             self.logic.start_full_repair(bucket);
+        }
+        if std::mem::take(&mut state.upkeep.repair.lock().wants_index) {
+            self.logic.index_now(local);
         }
         let action = self.logic.next(local);
         if let Action::Maintain(work) = &action {

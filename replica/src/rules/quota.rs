@@ -1,0 +1,79 @@
+//! Refuses client writes that grow a bucket whose share on this node has reached its quota.
+//!
+//! Deletes, renewals, repair and streaming always pass. Refusing repair would stop purging.
+
+use super::Moment;
+use crate::storage::layout::register::Stored as Acceptor;
+use crate::storage::layout::{Stored, StoredValue};
+use annulet_protocol::message::{Refusal, RefusalKind, Source};
+use annulet_protocol::record::{Kind, Record};
+use annulet_protocol::register::message::Accept;
+
+/// An existing value may always grow to this many bytes, so that counters keep counting.
+const FREE_BYTES: u64 = 32;
+
+/// A quota that a node's share of a bucket has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FullQuota {
+    /// The bucket's number.
+    pub bucket: u32,
+    /// The limit that was measured against. The finding is void once the limit is higher.
+    pub max_bytes: u64,
+}
+
+/// Judges a write that changes the bytes of a key's values. `before` is `None` without a value.
+pub(super) fn refuse_growth(
+    moment: Moment<'_>,
+    bucket: u32,
+    before: Option<u64>,
+    after: u64,
+) -> Option<Refusal> {
+    let full = moment.full_quotas.iter().find(|one| one.bucket == bucket)?;
+    let limit = moment.view.size_limit(bucket)?;
+    let grows = before.is_none_or(|before| after > before.max(FREE_BYTES));
+    if !grows || limit.evict || limit.max_bytes > full.max_bytes {
+        return None;
+    }
+    let why = format!(
+        "bucket `{}` has reached its quota of {} bytes: delete keys, or raise the limit with \
+         `annulet bucket set --max-bytes`",
+        moment.view.bucket(bucket)?.name,
+        limit.max_bytes
+    );
+    Some(Refusal::new(RefusalKind::Quota, why))
+}
+
+/// Judges an `lww` write, or a hint, against the record that it would replace.
+pub(super) fn refuse_record(
+    moment: Moment<'_>,
+    (bucket, source, record): (u32, Source, &Record),
+    current: Option<&Stored>,
+) -> Option<Refusal> {
+    let is_put = source == Source::FirstHand && record.head.kind == Kind::Value;
+    let is_known = |stored: &Stored| record.head.freshness(&stored.head).is_le();
+    if moment.full_quotas.is_empty() || !is_put || current.is_some_and(is_known) {
+        return None;
+    }
+    let value =
+        current.filter(|one| one.head.kind == Kind::Value && one.value != StoredValue::Gone);
+    let before = value.map(Stored::value_bytes);
+    refuse_growth(moment, bucket, before, record.value.len() as u64)
+}
+
+/// Judges the accept of a new strong value.
+pub(super) fn refuse_accept(
+    moment: Moment<'_>,
+    accept: &Accept,
+    acceptor: &Acceptor,
+) -> Option<Refusal> {
+    let accepted = acceptor.accepted();
+    let head = accepted.map(|accepted| accepted.value.register.head);
+    let value = head.filter(|head| head.kind == Kind::Value);
+    let before = value.map(|head| u64::from(head.length));
+    let refusal = refuse_growth(moment, accept.bucket, before, accept.head.length.into())?;
+    // A replica that missed the acquisition of a lock would take its renewal for a new key.
+    let known = accepted.map(|accepted| accepted.ballot);
+    let mut earlier = accept.log.iter().filter(|entry| entry.at < accept.ballot);
+    let is_stale = earlier.any(|entry| Some(entry.at) > known);
+    (before.is_some() || !is_stale).then_some(refusal)
+}

@@ -1,0 +1,41 @@
+//! Whole clusters from seeds, with eviction and quotas beside purging, rebalancing and crashes.
+
+use annulet_simulator::seeds::Seeds;
+use annulet_simulator::sim::{Coverage, Fault, Options};
+
+const SEEDS: Seeds = Seeds {
+    test: "size_limits::evicting_seeds_keep_every_promise",
+    options: Options {
+        traced: false,
+        fault: Fault::None,
+        elastic: false,
+        two_versions: false,
+        batches: false,
+        repair: true,
+        size_limits: true,
+    },
+    count: 1_000,
+    covered: 40,
+    missing: Coverage::missing_of_size_limits,
+};
+
+#[test]
+fn evicting_seeds_keep_every_promise() {
+    SEEDS.run();
+}
+
+#[cfg(feature = "faults")]
+mod faults {
+    use super::*;
+    use annulet_simulator::sim::{RepairFault, run};
+
+    #[test]
+    fn dropping_the_record_exposes_an_older_version() {
+        let options = Options {
+            fault: Fault::Repair(RepairFault::EvictedLocally),
+            ..SEEDS.options
+        };
+        let mut violations = (0..SEEDS.count).filter_map(|seed| run(seed, options).err());
+        assert!(violations.any(|one| one.oracle == "lost" && one.detail.contains("shows Some")));
+    }
+}
