@@ -3,6 +3,7 @@
 //!
 //! | Task | Calls | Types |
 //! |---|---|---|
+//! | Create a cache or a quota | [`create_bucket_with`] | [`BucketSpec`], [`SizeLimit`] |
 //! | Inspect nodes | [`members`], [`view`] | [`MemberStatus`], [`View`] |
 //! | Inspect a large cluster | [`summary`] | [`ClusterSummary`] |
 //! | Read a node's metrics | [`node_metrics`] | |
@@ -34,6 +35,7 @@
 //! | `OwnerProgress` | [`ReplicaProgress`] |
 //! | `Point` | [`EpochId`] |
 //!
+//! [`create_bucket_with`]: crate::Client::create_bucket_with
 //! [`members`]: crate::Client::members
 //! [`view`]: crate::Client::view
 //! [`summary`]: crate::Client::summary
@@ -93,6 +95,8 @@ pub use annulet_protocol::repair::status::{
 #[doc(inline)]
 pub use annulet_protocol::revocation::{CertificateId, RevokedCertificate};
 #[doc(inline)]
+pub use annulet_protocol::size_limit::SizeLimit;
+#[doc(inline)]
 pub use annulet_protocol::status::{
     CompactReply, CopyState, NodeHealth, StatusReport, StopReason, StopReasonKind, StopReply,
 };
@@ -110,6 +114,7 @@ pub use annulet_ring::rebalance::plan::{
     UnusableCapacity, UnusableCause,
 };
 pub use auto_remove::AutoRemoveChanges;
+pub use buckets::BucketSpec;
 pub use features::FeatureStatus;
 pub use members::MemberChanges;
 pub use plan::{MoveProgress, Progress, ReplicaProgress};

@@ -143,6 +143,7 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
         read_level: args.read,
         write_level: args.write,
         grace: args.grace,
+        ..BucketChanges::default()
     };
     let changed = client.set_bucket(&args.name, &changes).await;
     show(

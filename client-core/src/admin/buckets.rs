@@ -1,6 +1,8 @@
 //! Creating, changing, deleting and listing buckets. Any node accepts a change, and the metadata
 //! voters commit it.
 
+mod spec;
+
 use crate::admin::changes::make;
 use crate::client::Client;
 use crate::net::host::Host;
@@ -9,18 +11,21 @@ use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::codec;
-use annulet_protocol::features::{self, PURGE};
+use annulet_protocol::features::{self, PURGE, SIZE_LIMIT};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
-    BucketCommand, BucketReply, BucketRequest, CreateWithGrace, DeleteBucket, SetBucket,
-    SetWithGrace, number_of,
+    BucketCommand, BucketReply, BucketRequest, DeleteBucket, SetBucket, SetWithGrace, number_of,
 };
 use annulet_protocol::siblings::merges::Merge;
+use annulet_protocol::size_limit::{SetWithLimit, SizeLimit};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use spec::BucketSpec;
+
 /// The policy of a new bucket. Of these, only the consistency levels and the TTL can change later.
+/// [`BucketSpec`] has more settings, such as a size limit.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -117,6 +122,11 @@ pub struct BucketChanges {
     pub write_level: Option<Level>,
     /// The new grace period, as in [`Client::create_bucket_with_grace`].
     pub grace: Option<Duration>,
+    /// The new [size limit](BucketSpec::max_bytes). `Some(None)` removes it and turns eviction off.
+    pub max_bytes: Option<Option<u64>>,
+    /// Whether the bucket [evicts](BucketSpec::evict) at its limit. Turning eviction on shortens
+    /// a longer grace period to five minutes, unless `grace` is set too.
+    pub evict: Option<bool>,
 }
 
 impl Client {
@@ -154,7 +164,7 @@ impl Client {
         name: impl Into<String>,
         options: &BucketOptions,
     ) -> Result<BucketPolicy> {
-        self.create(name.into(), options, None).await
+        self.create_bucket_with(name, &options.into()).await
     }
 
     /// Like [`Client::create_bucket`], with a grace period of 10 seconds to 365 days: the minimum
@@ -197,6 +207,38 @@ impl Client {
         options: &BucketOptions,
         grace: Option<Duration>,
     ) -> Result<BucketPolicy> {
+        let spec = BucketSpec {
+            grace,
+            ..options.into()
+        };
+        self.create_bucket_with(name, &spec).await
+    }
+
+    /// Like [`Client::create_bucket`], with every setting, including a size limit.
+    /// [`View::size_limit`](crate::admin::View::size_limit) returns the limit.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> annulet::Result<()> {
+    /// # if std::env::var_os("ANNULET_SCENE").is_none() { return Ok(()) }
+    /// # let client = annulet::Client::connect(annulet::Profile::find(None)?).await?;
+    /// # let name = format!("example-cache-{}", std::process::id());
+    /// use annulet::admin::BucketSpec;
+    ///
+    /// let pages = client.create_bucket_with(&name, &BucketSpec::cache(10 << 30)).await?;
+    /// assert!(client.view().size_limit(pages.number).is_some_and(|limit| limit.evict));
+    /// # client.delete_bucket(&name).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as [`Client::create_bucket_with_grace`]. A size limit requires feature level 3.
+    pub async fn create_bucket_with(
+        &self,
+        name: impl Into<String>,
+        spec: &BucketSpec,
+    ) -> Result<BucketPolicy> {
+        let name = name.into();
         let ready = self.shared().ready().await;
         ready.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let longest = self.view().table.list_length;
@@ -204,23 +246,7 @@ impl Client {
             0 => USUAL_REPLICAS,
             longest => USUAL_REPLICAS.min(longest),
         };
-        let bucket = BucketPolicy {
-            mode: options.mode,
-            replicas: options.replicas.unwrap_or(usual),
-            durability: options.durability,
-            read_level: options.read_level,
-            write_level: options.write_level,
-            ttl_ms: options.ttl.map(milliseconds).transpose()?,
-            merge: options.merge,
-            ..BucketPolicy::new(0, &name)
-        };
-        let sound = bucket.validate();
-        sound.map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
-        let command = match self.grace_ms(grace).await? {
-            Some(grace_ms) => BucketCommand::CreateWithGrace(CreateWithGrace { bucket, grace_ms }),
-            None => BucketCommand::Create(bucket),
-        };
-        let made = self.change(command).await;
+        let made = self.change(spec.command(&name, usual)?).await;
         let is_there = |error: &Error| error.kind() == ErrorKind::Conflict;
         if made.as_ref().err().is_none_or(is_there) {
             self.shared().look_again(&name).await;
@@ -251,7 +277,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::create_bucket_with_grace`]. Also `InvalidInput` if the bucket does not
+    /// The same as [`Client::create_bucket_with`]. Also `InvalidInput` if the bucket does not
     /// exist, and `Conflict` if it was deleted or recreated concurrently.
     pub async fn set_bucket(&self, name: &str, changes: &BucketChanges) -> Result<BucketPolicy> {
         let ttl_ms = match changes.ttl {
@@ -263,15 +289,29 @@ impl Client {
                 return Err(Error::new(ErrorKind::InvalidInput, why));
             }
         };
-        let number = Some(self.number_of(name).await?);
+        let bucket = self.existing(name).await?;
+        if let Some(Some(max_bytes)) = changes.max_bytes {
+            // On the wire, a limit of 0 would remove the limit.
+            SizeLimit::new(max_bytes, false)
+                .check(&bucket)
+                .map_err(invalid)?;
+        }
         let set = SetBucket {
             name: name.into(),
-            number,
+            number: Some(bucket.number),
             read_level: changes.read_level,
             write_level: changes.write_level,
             ttl_ms,
         };
-        let command = match self.grace_ms(changes.grace).await? {
+        let command = match changes.grace.map(grace_ms).transpose()? {
+            grace_ms if changes.max_bytes.is_some() || changes.evict.is_some() => {
+                BucketCommand::SetWithLimit(SetWithLimit {
+                    set,
+                    grace_ms,
+                    max_bytes: changes.max_bytes.map(|limit| limit.unwrap_or(0)),
+                    evict: changes.evict,
+                })
+            }
             Some(grace_ms) => BucketCommand::SetWithGrace(SetWithGrace { set, grace_ms }),
             None => BucketCommand::Set(set),
         };
@@ -299,7 +339,7 @@ impl Client {
     /// # Errors
     /// The same as [`Client::set_bucket`].
     pub async fn delete_bucket(&self, name: &str) -> Result<()> {
-        let number = Some(self.number_of(name).await?);
+        let number = Some(self.existing(name).await?.number);
         let delete = DeleteBucket {
             name: name.into(),
             number,
@@ -377,35 +417,25 @@ impl Client {
         Ok(known())
     }
 
-    /// Converts a grace period to milliseconds, and checks that the cluster accepts it.
-    async fn grace_ms(&self, grace: Option<Duration>) -> Result<Option<u64>> {
-        let Some(grace) = grace else {
-            return Ok(None);
-        };
-        let ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        features::check_grace_ms(ms).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
-        self.check_level("a grace period", PURGE).await?;
-        Ok(Some(ms))
-    }
-
-    /// The number of a bucket, so that another one that is made under its name meanwhile is not
-    /// changed in its place.
-    async fn number_of(&self, name: &str) -> Result<u32> {
+    /// The current bucket of this name. A command states its number, so that it cannot affect a
+    /// bucket that is recreated concurrently.
+    async fn existing(&self, name: &str) -> Result<BucketPolicy> {
         // The bucket of the cached view may have been replaced by another of its name.
         let shared = self.shared();
         let (called_us, limit) = (shared.clock.mono_us(), shared.config.timeout);
         shared.has_newer_view(&self.view(), called_us, limit).await;
         let found = self.find_bucket(name).await;
         let found = found.map_err(|untold| untold.with_outcome(Outcome::NotApplied))?;
-        let why = || format!("the cluster has no bucket `{name}`");
-        let bucket = found.ok_or_else(|| Error::new(ErrorKind::InvalidInput, why()))?;
-        Ok(bucket.number)
+        found.ok_or_else(|| invalid(format!("the cluster has no bucket `{name}`")))
     }
 
     /// Has a change made by whichever server can, and sees to it that this client knows of it.
     async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
         shared.ready().await?;
+        if let Some((setting, level)) = required_level(&command) {
+            self.check_level(setting, level).await?;
+        }
         let request = BucketRequest {
             cluster: self.view().cluster,
             change: system::change()?,
@@ -424,6 +454,32 @@ impl Client {
 
 /// Replicas of buckets whose makers do not say.
 const USUAL_REPLICAS: u8 = 3;
+
+/// The setting for which a command needs a feature level, and that level.
+fn required_level(command: &BucketCommand) -> Option<(&'static str, u32)> {
+    match command {
+        BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
+            Some(("a size limit", SIZE_LIMIT))
+        }
+        BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => {
+            Some(("a grace period", PURGE))
+        }
+        BucketCommand::Create(_)
+        | BucketCommand::Set(_)
+        | BucketCommand::Delete(_)
+        | BucketCommand::Unknown => None,
+    }
+}
+
+fn invalid(why: String) -> Error {
+    Error::new(ErrorKind::InvalidInput, why)
+}
+
+fn grace_ms(grace: Duration) -> Result<u64> {
+    let ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+    features::check_grace_ms(ms).map_err(invalid)?;
+    Ok(ms)
+}
 
 fn milliseconds(ttl: Duration) -> Result<u64> {
     match u64::try_from(ttl.as_millis()) {

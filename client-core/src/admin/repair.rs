@@ -9,6 +9,7 @@ use crate::net::connection::{self, Connection};
 use annulet_coordinator::{Error, ErrorKind, Result, SendFailure};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::repair::status::{BucketShare, PurgeDelay, RepairReport};
+use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::{Member, MemberState, View};
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
@@ -30,6 +31,8 @@ const RING_PPB: u128 = 1_000_000_000;
 pub struct RepairStatus {
     /// The members, except those that are marked as lost.
     pub members: Vec<MemberRepair>,
+    /// The size limits, by bucket number.
+    limits: BTreeMap<u32, SizeLimit>,
 }
 
 /// One node's repair report.
@@ -44,7 +47,7 @@ pub struct MemberRepair {
     pub report: std::result::Result<RepairReport, String>,
 }
 
-/// The size of one logical copy of a bucket.
+/// The size of one logical copy of a bucket, and its cache statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BucketSize {
@@ -52,6 +55,33 @@ pub struct BucketSize {
     pub keys: u64,
     /// The bytes of those keys and their values.
     pub bytes: u64,
+    /// The limit on `bytes`, according to the client's view.
+    pub limit: Option<SizeLimit>,
+    /// The records without a value that await purging: tombstones, and the headers of expired and
+    /// evicted values.
+    pub headers: u64,
+    /// The values that the reporting nodes have evicted since each of them started.
+    pub evictions: u64,
+    /// The reads of an evicting bucket that found a value, in the same period. Every replica that
+    /// answers a read counts it.
+    pub hits: u64,
+    /// The reads of an evicting bucket that found no value, counted like `hits`.
+    pub misses: u64,
+}
+
+impl BucketSize {
+    /// The share of reads that found a value, from 0 to 1. `None` if no read has been counted.
+    ///
+    /// ```
+    /// # let status = annulet::admin::RepairStatus::default();
+    /// for (number, size) in status.bucket_sizes() {
+    ///     println!("bucket {number}: {:?}", size.hit_ratio());
+    /// }
+    /// ```
+    pub fn hit_ratio(&self) -> Option<f64> {
+        let reads = self.hits.saturating_add(self.misses);
+        (reads > 0).then(|| self.hits as f64 / reads as f64)
+    }
 }
 
 impl Client {
@@ -77,8 +107,13 @@ impl Client {
             let report = self.ask_repair(member.id, &member.address).await;
             MemberRepair::new(&member, report.map_err(|error| error.message().to_owned()))
         });
+        let members = asked.buffered(ASKED_MAX).collect().await;
+        let view = self.view();
+        let numbers = view.buckets.iter().map(|bucket| bucket.number);
+        let limits = numbers.filter_map(|number| Some((number, view.size_limit(number)?)));
         RepairStatus {
-            members: asked.buffered(ASKED_MAX).collect().await,
+            members,
+            limits: limits.collect(),
         }
     }
 
@@ -110,7 +145,8 @@ impl RepairStatus {
     /// ```
     pub fn bucket_size(&self, bucket: u32) -> Option<BucketSize> {
         let shares = self.reports().flat_map(|report| &report.buckets);
-        one_copy(shares.filter(|share| share.bucket == bucket))
+        let shares: Vec<_> = shares.filter(|share| share.bucket == bucket).collect();
+        self.one_copy(bucket, &shares)
     }
 
     /// [`RepairStatus::bucket_size`] of all buckets by their numbers, in one pass over the reports.
@@ -131,7 +167,8 @@ impl RepairStatus {
         for share in self.reports().flat_map(|report| &report.buckets) {
             shares.entry(share.bucket).or_default().push(share);
         }
-        let size = |(bucket, shares): (u32, Vec<_>)| Some((bucket, one_copy(shares.into_iter())?));
+        let size =
+            |(bucket, shares): (u32, Vec<_>)| Some((bucket, self.one_copy(bucket, &shares)?));
         shares.into_iter().filter_map(size).collect()
     }
 
@@ -150,6 +187,29 @@ impl RepairStatus {
     pub fn purge_delays(&self) -> Vec<PurgeDelay> {
         let delays = self.reports().flat_map(|report| &report.purge_delays);
         BTreeSet::from_iter(delays.copied()).into_iter().collect()
+    }
+
+    /// Scales the sizes in the nodes' shares of a bucket to the whole ring, and sums the counters.
+    fn one_copy(&self, bucket: u32, shares: &[&BucketShare]) -> Option<BucketSize> {
+        let sum = |field: fn(&BucketShare) -> u64| -> u128 {
+            shares.iter().map(|share| u128::from(field(share))).sum()
+        };
+        let capped = |sum: u128| u64::try_from(sum).unwrap_or(u64::MAX);
+        let ring_ppb = sum(|share| share.ring_ppb);
+        let scaled = |sum: u128| {
+            (sum * RING_PPB + ring_ppb / 2)
+                .checked_div(ring_ppb)
+                .map(capped)
+        };
+        Some(BucketSize {
+            keys: scaled(sum(|share| share.keys))?,
+            bytes: scaled(sum(|share| share.bytes))?,
+            limit: self.limits.get(&bucket).copied(),
+            headers: scaled(sum(|share| share.headers))?,
+            evictions: capped(sum(|share| share.evictions)),
+            hits: capped(sum(|share| share.hits)),
+            misses: capped(sum(|share| share.misses)),
+        })
     }
 
     fn reports(&self) -> impl Iterator<Item = &RepairReport> {
@@ -187,24 +247,6 @@ impl MemberRepair {
             lag.compared.then_some(longest.max(lag.lag_ms))
         })
     }
-}
-
-/// Scales the nodes' shares of one bucket to the whole ring.
-fn one_copy<'a>(shares: impl Iterator<Item = &'a BucketShare>) -> Option<BucketSize> {
-    let (mut ring_ppb, mut keys, mut bytes) = (0, 0, 0);
-    for share in shares {
-        ring_ppb += u128::from(share.ring_ppb);
-        keys += u128::from(share.keys);
-        bytes += u128::from(share.bytes);
-    }
-    let scaled = |sum: u128| {
-        let rounded = (sum * RING_PPB + ring_ppb / 2).checked_div(ring_ppb)?;
-        Some(u64::try_from(rounded).unwrap_or(u64::MAX))
-    };
-    Some(BucketSize {
-        keys: scaled(keys)?,
-        bytes: scaled(bytes)?,
-    })
 }
 
 /// The members that are expected to answer.

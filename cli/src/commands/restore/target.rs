@@ -140,6 +140,7 @@ impl Target<'_> {
                 read_level: level(policy.read_level),
                 write_level: level(policy.write_level),
                 grace,
+                ..BucketChanges::default()
             };
             return client.set_bucket(&policy.name, &changes).await;
         }

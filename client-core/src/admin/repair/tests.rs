@@ -19,6 +19,28 @@ fn reporting(fill: impl FnOnce(&mut RepairReport)) -> MemberRepair {
     MemberRepair::new(&member(), Ok(report))
 }
 
+fn status(members: Vec<MemberRepair>) -> RepairStatus {
+    let limits = [(7, SizeLimit::new(4096, true))].into();
+    RepairStatus { members, limits }
+}
+
+#[test]
+fn headers_are_counted_for_one_copy_and_evictions_and_reads_for_all_nodes() {
+    let size = |hits, misses| {
+        let mut share = BucketShare::default();
+        (share.bucket, share.ring_ppb) = (7, 1_000_000_000);
+        (share.headers, share.evictions) = (30, 10);
+        (share.hits, share.misses) = (hits, misses);
+        let node = reporting(|report| report.buckets.push(share));
+        status(vec![node; 3]).bucket_sizes()[&7]
+    };
+    let read = size(3, 1);
+    assert_eq!((read.headers, read.evictions, read.hits), (30, 30, 9));
+    assert_eq!(read.limit, Some(SizeLimit::new(4096, true)));
+    assert_eq!(read.hit_ratio(), Some(0.75));
+    assert_eq!(size(0, 0).hit_ratio(), None);
+}
+
 #[test]
 fn a_bucket_is_as_large_as_one_copy_of_it() {
     let check = |shares: &[(u64, u64)], expected: Option<u64>| {
@@ -30,7 +52,7 @@ fn a_bucket_is_as_large_as_one_copy_of_it() {
         };
         let mut members: Vec<_> = shares.iter().map(node).collect();
         members.push(MemberRepair::new(&member(), Err("down".into())));
-        let status = RepairStatus { members };
+        let status = status(members);
         let size = status.bucket_size(7);
         assert_eq!(size.map(|size| size.keys), expected, "{shares:?}");
         assert_eq!(size.map(|size| size.bytes), expected, "{shares:?}");
@@ -53,7 +75,7 @@ fn a_delay_that_several_nodes_report_is_listed_once() {
         reporting(|report| report.purge_delays = vec![delay(2)]),
         reporting(|report| report.purge_delays = vec![delay(1), delay(2)]),
     ];
-    assert_eq!(RepairStatus { members }.purge_delays(), [1, 2].map(delay));
+    assert_eq!(status(members).purge_delays(), [1, 2].map(delay));
 }
 
 #[test]
