@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from annulet import sync
 
 from clock_workload import TTL_S, expires_on_time
 from clocks import Clock, ClockCluster, compile_shim
-from harness import NODES, PURGED, Build, lay_out, wait_for
+from harness import NODES, PURGED, Build, lay_out, substitute, wait_for
 from stored import connect
 from workload import MODES, value
 
@@ -182,6 +183,27 @@ def test_values_survive_a_jump_of_all_clocks(cluster: ClockCluster, state: str) 
     hold(10)
     cluster.step_all(0)
     check_intact(cluster)
+
+
+def test_a_missed_strong_renewal_survives_a_jump_on_a_filling_disk(cluster: ClockCluster) -> None:
+    cluster.stop(*NODES)
+    cluster.add_limits("disk_soft_percent = 1\nexpired_kept_ms = 0")
+    substitute(cluster.config(3), "repair_ms = 200", "repair_ms = 60000")
+    cluster.start(*NODES)
+    cluster.await_agreement()
+    with connect(cluster.profile) as client:
+        for key in KEYS:
+            client.bucket("strong").put(key, b"old", ttl=15)
+    # A new client cannot connect to the paused node, so the renewals never reach it.
+    cluster.send_signal(signal.SIGSTOP, 3)
+    with connect(cluster.profile) as client:
+        assert all(client.bucket("strong").touch(key, 12 * HOUR) for key in KEYS)
+    cluster.send_signal(signal.SIGCONT, 3)
+    cluster.step_all(DAY)
+    hold(20)
+    cluster.step_all(0)
+    with connect(cluster.profile) as client:
+        assert count_missing(client.bucket("strong")) == 0
 
 
 def test_ranges_stay_writable_after_a_jump_of_all_clocks(cluster: ClockCluster) -> None:

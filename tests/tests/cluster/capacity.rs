@@ -1,7 +1,7 @@
 //! Eviction, quotas and the space of expired values, on real nodes.
 
-use annulet::admin::{BucketChanges, BucketSpec};
-use annulet::{Bucket, Client, Error, ErrorKind, Level, Mode, Ttl, WriteOptions};
+use annulet::admin::BucketSpec;
+use annulet::{Bucket, BucketChanges, Client, Error, ErrorKind, Level, Mode, Ttl, WriteOptions};
 use annulet_tests::cluster::calls::{until, until_within, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::wire::{metric_of, repair_report};
@@ -182,7 +182,7 @@ async fn a_quota_refuses_growth_in_every_mode() {
         if let Some(lock) = lock {
             lock.release().await.unwrap();
         }
-        let mut keys = (0..).map(|number| format!("page{number}"));
+        let mut keys = (0..).map(|number| Bytes::from(format!("page{number}")));
         until("deletes make room", async || {
             for deleted in bucket.multi_delete(keys.by_ref().take(20)).await {
                 deleted.unwrap();
