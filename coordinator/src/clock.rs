@@ -9,10 +9,12 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::time::Now;
 use annulet_protocol::time::client::ClientTime;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The most keys whose future timestamps are remembered.
 const AHEAD_KEYS_MAX: usize = 1_024;
+/// The most writes whose order is remembered.
+const RECENT_MAX: usize = 4_096;
 /// How far ahead a timestamp may be and still move the clock: half of what nodes accept, so that a
 /// node that is behind by the other half accepts the next one.
 const AHEAD_MS_MAX: u64 = SKEW_MS_MAX / 2;
@@ -26,6 +28,11 @@ pub struct ClientClock {
     /// Keys with a timestamp in the future. Their writes must be stamped above it, and writes of
     /// other keys must not.
     ahead: BTreeMap<KeyHash, Ahead>,
+    /// The keys and sequence numbers of the latest writes, oldest first.
+    recent: VecDeque<(KeyHash, u64)>,
+    /// Writes lose to versions within the allowed skew, as those of released clients do. Only
+    /// simulations set it.
+    pub yields_within_skew: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,6 +59,10 @@ impl ClientClock {
     pub fn mint(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
         let stamp = self.hybrid.tick(now_ms);
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back((key, sequence));
         match self.ahead.get_mut(&key) {
             Some(ahead) if ahead.stamp >= stamp => {
                 ahead.stamp = ahead.stamp.next();
@@ -70,6 +81,12 @@ impl ClientClock {
     pub(crate) fn is_overtaken(&self, key: KeyHash, sequence: u64) -> bool {
         let ahead = self.ahead.get(&key);
         ahead.is_some_and(|ahead| ahead.sequence > sequence)
+    }
+
+    /// Whether this operation is known to be the client's latest write of the key.
+    pub(crate) fn is_latest(&self, key: KeyHash, sequence: u64) -> bool {
+        let of_key = self.recent.iter().filter(|(other, _)| *other == key);
+        of_key.map(|(_, sequence)| *sequence).max() == Some(sequence)
     }
 
     /// Moves past a timestamp that another process has seen, unless it is far ahead.

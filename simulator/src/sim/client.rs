@@ -303,6 +303,7 @@ impl Client {
             .fold(0_u8, |all, byte| all ^ byte)
             .is_multiple_of(3);
         core.hot_keys.is_disabled = is_old || fault != Fault::None;
+        core.clock.yields_within_skew = core.hot_keys.is_disabled;
         match fault {
             Fault::None => {}
             #[cfg(feature = "faults")]

@@ -5,11 +5,14 @@ use annulet_simulator::tier::{by_tier, seeds};
 
 /// Seeds in which a client with a wrong clock finds its only node down, and writes once it is back.
 const AFTER_AN_OUTAGE: [u64; 2] = [837_389_063, 837_390_611];
+/// A seed in which clients write a key in the last second before its future timestamp.
+const ALMOST_REACHED: u64 = 325_504_956;
 
 #[test]
 fn no_wrong_clock_loses_a_write_or_changes_a_ttl() {
     let failed = seeds(120, 2_000)
         .chain(AFTER_AN_OUTAGE)
+        .chain([ALMOST_REACHED])
         .filter_map(|seed| Some((seed, run(seed, None).err()?)));
     let failed: Vec<_> = failed.take(10).collect();
     assert!(failed.is_empty(), "replay one with SEED=n: {failed:#?}");

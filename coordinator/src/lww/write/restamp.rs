@@ -36,7 +36,17 @@ impl WriteOperation {
         let is_own_successor = winner.writer == own.writer
             && is_future(own.stamp)
             && core.clock.is_overtaken(start.hash, start.op.sequence);
-        if self.restamps.is_above_quorum || !is_future(winner.stamp) || is_own_successor {
+        let overtakes = match is_future(winner.stamp) {
+            true => !is_own_successor,
+            // Cluster time passes through this last second before it reaches any future version.
+            // A later write of this client may already be stamped above it.
+            false => {
+                winner.stamp.millis() > core.clock.corrected_ms(now)
+                    && !core.clock.yields_within_skew
+                    && core.clock.is_latest(start.hash, start.op.sequence)
+            }
+        };
+        if self.restamps.is_above_quorum || !overtakes {
             return false;
         }
         self.restamps.is_above_quorum = true;

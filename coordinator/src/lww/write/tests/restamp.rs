@@ -65,3 +65,17 @@ fn a_write_is_stamped_above_a_future_mark_a_limited_number_of_times() {
         Some((ErrorKind::Unavailable, Outcome::Unknown))
     );
 }
+
+#[test]
+fn only_the_latest_write_of_a_client_overtakes_a_version_that_is_almost_reached() {
+    for ahead_ms in [1, 400, 1_000] {
+        let mut rig = put(Level::Quorum);
+        meet(&mut rig, ahead_ms);
+        assert_eq!((&rig.done, rig.sent.len()), (&None, 6));
+        let mut rig = put(Level::Quorum);
+        let later = begin(&mut rig.core, Side::Write, Level::Quorum);
+        rig.core.mint_after(&later, None, NOW);
+        let winner = meet(&mut rig, ahead_ms);
+        assert_eq!(rig.done.unwrap().unwrap().superseded, Some(winner));
+    }
+}
