@@ -187,7 +187,8 @@ def test_values_survive_a_jump_of_all_clocks(cluster: ClockCluster, state: str) 
 
 def test_a_missed_strong_renewal_survives_a_jump_on_a_filling_disk(cluster: ClockCluster) -> None:
     cluster.stop(*NODES)
-    cluster.add_limits("disk_soft_percent = 1\nexpired_kept_ms = 0")
+    cluster.add_limits("expired_kept_ms = 0")
+    substitute(cluster.config(3), "disk_soft_percent = 100", "disk_soft_percent = 1")
     substitute(cluster.config(3), "repair_ms = 200", "repair_ms = 60000")
     cluster.start(*NODES)
     cluster.await_agreement()

@@ -50,7 +50,10 @@ impl World {
                     .full_quotas
                     .push(FullQuota { bucket, max_bytes });
             }
-            self.send_evictions(server, evictions);
+            // Some values must grow older than the grace period.
+            if self.rng.random_bool(0.2) {
+                self.send_evictions(server, evictions);
+            }
         }
     }
 

@@ -15,7 +15,7 @@ const SEEDS: Seeds = Seeds {
         size_limits: true,
     },
     count: 1_000,
-    covered: 40,
+    covered: 60,
     missing: Coverage::missing_of_size_limits,
 };
 

@@ -108,6 +108,10 @@ impl Node {
         // Every cluster has nodes with one write shard and with several, on any machine.
         let shards = 1 + index % 3;
         // How full the disk of this machine is must not keep anything from moving.
+        let soft = match limits.contains("disk_soft_percent") {
+            true => "",
+            false => "disk_soft_percent = 100",
+        };
         let text = format!(
             "data = \"data-{index}\"\n\
              listen = \"{listen}\"\n\
@@ -116,7 +120,7 @@ impl Node {
              ca = \"certs/ca.pem\"\n\
              cert = \"certs/node-{index}.pem\"\n\
              key = \"certs/node-{index}.key\"\n\
-             {settings}\n[limits]\ndisk_soft_percent = 100\nwrite_shards = {shards}\n{limits}\n"
+             {settings}\n[limits]\n{soft}\nwrite_shards = {shards}\n{limits}\n"
         );
         std::fs::write(folder.join(config(index)), text).expect("writes a file");
     }
