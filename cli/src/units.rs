@@ -39,9 +39,15 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
         "k" | "kb" | "kib" => Some(10),
         "m" | "mb" | "mib" => Some(20),
         "g" | "gb" | "gib" => Some(30),
+        "t" | "tb" | "tib" => Some(40),
         _ => None,
     };
-    let bytes = shift.and_then(|shift| number.parse::<usize>().ok()?.checked_mul(1 << shift));
+    let bytes = shift.and_then(|shift| {
+        number
+            .parse::<usize>()
+            .ok()?
+            .checked_mul(1_usize.checked_shl(shift)?)
+    });
     bytes.ok_or_else(|| "expected a size such as 4096, 64KiB, 512MiB or 2GiB".to_owned())
 }
 
@@ -83,6 +89,7 @@ mod tests {
         check("64KiB", 64 << 10);
         check("512 MB", 512 << 20);
         check("2g", 2 << 30);
+        check("3TiB", 3 << 40);
         for bad in [
             "",
             "-1",

@@ -159,7 +159,7 @@ def contents(nodes):
     found = {}
     with connect(nodes) as client:
         for policy in nodes.cli("bucket", "list")["buckets"]:
-            for field in ("number", "keys", "bytes"):
+            for field in ("number", "keys", "bytes", "headers"):
                 del policy[field]
             entries = {}
             for entry in client.bucket(policy["name"]).scan_entries():
@@ -315,6 +315,17 @@ def test_a_bucket_that_was_cleared_after_a_kill_is_restored_whole(s3, saved, exp
     target.cli("clear", "--bucket", "default", "--yes")
     run(target, "restore", "s3://backups/whole", endpoint=s3.endpoint)
     assert contents(target) == expected
+
+
+def test_a_resumed_restore_reinstates_the_quota_that_it_suspended(s3, saved, new_cluster):
+    target, restore = new_cluster("target"), ("restore", "s3://backups/whole", "--overwrite")
+    target.cli("put", "earlier", "value")
+    target.cli("bucket", "set", "default", "--max-bytes", "1MiB")
+    kill_midway(target, s3, saved["stored_bytes"] + 14 * MIB, *restore)
+    assert target.cli("bucket", "show", "default")["max_bytes"] is None
+    restored = run(target, *restore, endpoint=s3.endpoint)
+    assert (restored["resumed"], restored["keys"]) == (True, saved["keys"])
+    assert target.cli("bucket", "show", "default")["max_bytes"] == MIB
 
 
 def test_a_killed_backup_to_a_directory_resumes(new_cluster, tmp_path):

@@ -343,3 +343,26 @@ def test_a_thousand_nodes_can_be_filtered_sorted_and_paged(current, tmp_path, pa
     assert page.evaluate("document.documentElement.scrollWidth") == 390
     headers["Age"] = "60"
     expect(page.locator("#health")).to_have_text("Stale")
+
+
+def test_buckets_show_their_limits_and_cache_statistics(current, page, expect, tmp_path):
+    with cluster_in(current, tmp_path / "cluster", "abc") as cluster:
+        cluster.start(*NODES)
+        cluster.cli("bucket", "create", "pages", "--cache", "10KiB")
+        cluster.cli("bucket", "create", "sessions", "--mode", "lww", "--max-bytes", "4KiB")
+        for name in ["pages", "sessions"]:
+            cluster.cli("put", "k", "v" * 3839, "--bucket", name, "--level", "all")
+        cluster.cli("get", "k", "--bucket", "pages")
+        with dashboard(cluster) as (_, url):
+            page.goto(url)
+            page.get_by_role("link", name="Buckets").click()
+
+            def cells(name):
+                return page.locator("#buckets tr", has_text=name).locator("td:nth-child(n+9)")
+
+            dash = "\N{EN DASH}"
+            expect(cells("default")).to_have_text(["none", dash, dash, dash])
+            expect(cells("sessions")).to_have_text(["4 KiB (quota)", "93.8%", dash, dash])
+            expect(page.locator("#buckets .bar.warning")).to_have_text("93.8%")
+            screenshot(page, "limits")
+            expect(cells("pages")).to_have_text(["10 KiB (evict)", "37.5%", "0", "100%"])

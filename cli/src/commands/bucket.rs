@@ -1,26 +1,28 @@
 //! `annulet bucket`: the namespaces and their policy.
 
+mod report;
+
 use crate::args::Common;
 use crate::confirm::confirm_deletion;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output, units};
-use annulet::admin::View;
+use annulet::admin::BucketSpec;
 use annulet::{
-    BucketChanges, BucketOptions, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level,
-    Merge, Mode, Ttl,
+    BucketChanges, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level, Merge, Mode, Ttl,
 };
 use clap::{Args, Subcommand};
-use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
+
+pub(super) use report::usage_json;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {
     /// Create a bucket (requires an admin certificate)
     Create(CreateArgs),
-    /// Change a bucket's default TTL, grace period or consistency levels (requires an admin
-    /// certificate)
+    /// Change a bucket's default TTL, size limit, grace period or consistency levels (requires an
+    /// admin certificate)
     Set(SetArgs),
     /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
     /// an admin certificate)
@@ -34,7 +36,7 @@ pub(crate) enum BucketCommand {
     /// List the buckets, with their settings and sizes
     #[command(after_help = LIST_HELP)]
     List,
-    /// Show a bucket's settings
+    /// Show a bucket's settings, and its usage if it has a size limit
     Show {
         /// Bucket name
         name: String,
@@ -46,9 +48,19 @@ pub(crate) struct CreateArgs {
     /// Bucket name, 1 to 64 characters
     name: String,
     /// How concurrent writes to a key are handled: lww (last write wins), siblings (all are kept)
-    /// or strong (linearizable). Cannot be changed later
+    /// or strong (linearizable). Required without --cache. Cannot be changed later
     #[arg(long)]
-    mode: Mode,
+    mode: Option<Mode>,
+    /// Create a cache: short for `--mode lww --max-bytes SIZE --evict --durability async --grace
+    /// 5m`, with quorum reads and writes. Other options override these defaults
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    cache: Option<usize>,
+    /// Limit on one copy of the keys and values, such as 10GiB. Without --evict it is a quota:
+    /// writes that grow a full bucket fail
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    max_bytes: Option<usize>,
+    #[command(flatten)]
+    eviction: EvictionArgs,
     /// Replication factor in each region, 1 to 7. Cannot be changed later [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
@@ -56,13 +68,13 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     /// How long tombstones and expired records are kept before they are purged, 10s to 365d
-    /// [default: 7d, or a shorter --ttl but at least 1h]
+    /// [default: 7d, or a shorter --ttl but at least 1h; 5m with eviction]
     #[arg(long, value_name = "DURATION", value_parser = units::duration)]
     grace: Option<Duration>,
     /// When writes are acknowledged: group (after fsync) or async (up to 10 ms before fsync).
-    /// Cannot be changed later
-    #[arg(long, default_value = "group")]
-    durability: Durability,
+    /// Cannot be changed later [default: group]
+    #[arg(long)]
+    durability: Option<Durability>,
     /// How reads merge concurrent values in a siblings bucket: union, max, counter or lww. Cannot
     /// be changed later
     #[arg(long)]
@@ -79,6 +91,12 @@ pub(crate) struct CreateArgs {
 pub(crate) struct SetArgs {
     /// Bucket name
     name: String,
+    /// Limit on one copy of the keys and values, such as 10GiB; `none` removes the limit and turns
+    /// eviction off
+    #[arg(long, value_name = "SIZE", value_parser = max_bytes)]
+    max_bytes: Option<MaxBytes>,
+    #[command(flatten)]
+    eviction: EvictionArgs,
     /// Default TTL for future writes that specify none; `never` means no expiry
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
@@ -93,6 +111,21 @@ pub(crate) struct SetArgs {
     write: Option<Level>,
 }
 
+#[derive(Args, Debug)]
+struct EvictionArgs {
+    /// Evict the least recently used values at the size limit (lww only). Shortens the grace period
+    /// to 5m unless --grace is given
+    #[arg(long)]
+    evict: bool,
+    /// Do not evict: the size limit is a quota
+    #[arg(long, conflicts_with = "evict")]
+    no_evict: bool,
+}
+
+/// A limit, or none. Clap would take a nested `Option` for a flag with an optional value.
+#[derive(Clone, Copy, Debug)]
+struct MaxBytes(Option<u64>);
+
 pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit, Failure> {
     let client = connect::client(common).await?;
     let result = match command {
@@ -101,7 +134,7 @@ pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit,
         BucketCommand::Delete { name, yes } => delete(&client, &name, yes, common).await,
         BucketCommand::List => list(&client, common).await,
         BucketCommand::Show { name } => match find(&client, &name).await? {
-            Some(bucket) => show(&bucket, &client.view(), "found", common),
+            Some(bucket) => show(&client, &bucket, common).await,
             None => missing(&name, common),
         },
     };
@@ -110,48 +143,71 @@ pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit,
 }
 
 async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Exit, Failure> {
-    let options = BucketOptions {
+    if args.mode.is_none() && args.cache.is_none() {
+        let why = "a new bucket needs --mode lww, --mode siblings, --mode strong or --cache SIZE";
+        return Err(Failure::usage(why));
+    }
+    let spec = BucketSpec {
+        mode: args.mode,
+        cache: args.cache.map(|bytes| bytes as u64),
+        max_bytes: args.max_bytes.map(|bytes| bytes as u64),
+        evict: args.eviction.choice(),
         replicas: args.replicas,
         durability: args.durability,
         merge: args.merge,
-        read_level: args.read.unwrap_or(Level::Quorum),
-        write_level: args.write.unwrap_or(Level::Quorum),
+        read_level: args.read,
+        write_level: args.write,
         ttl: match args.ttl {
             Some(Ttl::After(ttl)) => Some(ttl),
             Some(Ttl::Bucket | Ttl::Never | Ttl::Until(_)) | None => None,
         },
-        ..BucketOptions::new(args.mode)
+        grace: args.grace,
     };
-    let name = &args.name;
-    let made = match args.grace {
-        Some(grace) => client.create_bucket_with_grace(name, &options, grace).await,
-        None => client.create_bucket(name, &options).await,
-    };
-    show(&made.map_err(refused)?, &client.view(), "created", common)
+    args.eviction.check(spec.max_bytes.or(spec.cache))?;
+    let created = client.create_bucket_with(args.name, &spec).await;
+    let (bucket, view) = (created.map_err(refused)?, client.view());
+    let mut object = report::settings_json(&bucket, &view);
+    object["created"] = true.into();
+    print(&object, &report::settings_rows(&bucket, &view), common)
 }
 
 async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Failure> {
-    if args.ttl.is_none() && args.grace.is_none() && args.read.is_none() && args.write.is_none() {
-        let why = "nothing to change: specify --ttl, --grace, --read or --write";
-        return Err(Failure::usage(why));
-    }
-    if find(client, &args.name).await?.is_none() {
-        return missing(&args.name, common);
-    }
     let changes = BucketChanges {
         ttl: args.ttl.unwrap_or_default(),
         read_level: args.read,
         write_level: args.write,
         grace: args.grace,
-        ..BucketChanges::default()
+        max_bytes: args.max_bytes.map(|limit| limit.0),
+        evict: args.eviction.choice(),
     };
+    if changes == BucketChanges::default() {
+        return Err(Failure::usage(
+            "nothing to change: specify --ttl, --max-bytes, --evict, --no-evict, --grace, --read \
+             or --write",
+        ));
+    }
+    let Some(Bucket { number, .. }) = find(client, &args.name).await? else {
+        return missing(&args.name, common);
+    };
+    let before = client.view();
+    let limit = before.size_limit(number).map(|limit| limit.max_bytes);
+    args.eviction.check(changes.max_bytes.unwrap_or(limit))?;
     let changed = client.set_bucket(&args.name, &changes).await;
-    show(
-        &changed.map_err(refused)?,
-        &client.view(),
-        "changed",
-        common,
-    )
+    let (bucket, view) = (changed.map_err(refused)?, client.view());
+    let (old_ms, new_ms) = (before.grace_ms(number), view.grace_ms(number));
+    let is_shortened = args.eviction.evict && args.grace.is_none() && new_ms < old_ms;
+    if is_shortened && !common.json {
+        output::note(&format!(
+            "note: the grace period was shortened from {} to {}, because each eviction leaves a \
+             header on disk for that long; change it with --grace",
+            report::duration(old_ms),
+            report::duration(new_ms)
+        ));
+    }
+    let mut object = report::settings_json(&bucket, &view);
+    object["changed"] = true.into();
+    object["grace_shortened"] = is_shortened.into();
+    print(&object, &report::settings_rows(&bucket, &view), common)
 }
 
 async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Result<Exit, Failure> {
@@ -205,109 +261,64 @@ fn refused(error: annulet::Error) -> Failure {
 
 const LIST_HELP: &str = "KEYS and BYTES describe one copy of the keys and values, including values \
     that expired recently. They are estimates while replicas differ or nodes are down, and \
-    `unknown` until a node has indexed the bucket.";
+    `unknown` until a node has indexed the bucket.\n\
+    If any bucket has a size limit, USED shows BYTES as a share of LIMIT. EVICTIONS and HIT RATIO \
+    apply to evicting buckets, and cover the time since each node started.";
 
 async fn list(client: &Client, common: &Common) -> Result<Exit, Failure> {
-    let (buckets, status) = tokio::join!(client.buckets(), client.repair_status());
-    let (buckets, view) = (buckets?, client.view());
+    let (refreshed, status) = tokio::join!(client.buckets(), client.repair_status());
+    refreshed?;
+    let (view, sizes) = (client.view(), status.bucket_sizes());
+    let to_json = |bucket: &Bucket| usage_json(bucket, &view, sizes.get(&bucket.number));
+    let buckets: Vec<Value> = view.buckets.iter().map(to_json).collect();
+    let rows = report::list_rows(&view, &sizes);
+    print(&json!({ "buckets": buckets }), &rows, common)
+}
+
+async fn show(client: &Client, bucket: &Bucket, common: &Common) -> Result<Exit, Failure> {
+    let view = client.view();
+    let mut rows = report::settings_rows(bucket, &view);
+    // The usage takes a request to every node, which the settings alone do not justify.
+    let mut object = match view.size_limit(bucket.number) {
+        Some(limit) => {
+            let size = client.repair_status().await.bucket_size(bucket.number);
+            rows.extend(report::usage_rows(limit, size.as_ref()));
+            usage_json(bucket, &view, size.as_ref())
+        }
+        None => report::settings_json(bucket, &view),
+    };
+    object["found"] = true.into();
+    print(&object, &rows, common)
+}
+
+fn print(object: &Value, rows: &[Vec<String>], common: &Common) -> Result<Exit, Failure> {
     if common.json {
-        let with_size = |bucket: &Bucket| {
-            let size = status.bucket_size(bucket.number);
-            let mut object = to_json(bucket, &view);
-            object["keys"] = json!(size.map(|size| size.keys));
-            object["bytes"] = json!(size.map(|size| size.bytes));
-            object
-        };
-        let buckets: Vec<Value> = buckets.iter().map(with_size).collect();
-        output::json(&json!({ "buckets": buckets }))?;
-        return Ok(Exit::Done);
+        output::json(object)?;
+    } else {
+        output::table(rows)?;
     }
-    let heading = [
-        "NAME",
-        "MODE",
-        "REPLICAS",
-        "READ",
-        "WRITE",
-        "DURABILITY",
-        "TTL",
-        "GRACE",
-        "KEYS",
-        "BYTES",
-    ];
-    let mut rows = vec![heading.map(str::to_owned).to_vec()];
-    rows.extend(buckets.iter().map(|bucket| {
-        let size = status.bucket_size(bucket.number);
-        let unknown = || "unknown".to_owned();
-        vec![
-            bucket.name.clone(),
-            bucket.mode.to_string(),
-            bucket.replicas.to_string(),
-            bucket.read_level.to_string(),
-            bucket.write_level.to_string(),
-            bucket.durability.to_string(),
-            ttl(bucket),
-            duration(view.grace_ms(bucket.number)),
-            size.map_or_else(unknown, |size| size.keys.to_string()),
-            size.map_or_else(unknown, |size| BinaryBytes(size.bytes).to_string()),
-        ]
-    }));
-    output::table(&rows)?;
     Ok(Exit::Done)
 }
 
-/// Prints a bucket; `what` became of it is what JSON says.
-fn show(bucket: &Bucket, view: &View, what: &str, common: &Common) -> Result<Exit, Failure> {
-    if common.json {
-        let mut object = to_json(bucket, view);
-        object[what] = true.into();
-        output::json(&object)?;
-        return Ok(Exit::Done);
+impl EvictionArgs {
+    fn choice(&self) -> Option<bool> {
+        (self.evict || self.no_evict).then_some(self.evict)
     }
-    let lines = [
-        ("name", bucket.name.clone()),
-        ("number", bucket.number.to_string()),
-        ("mode", bucket.mode.to_string()),
-        ("replicas", bucket.replicas.to_string()),
-        ("read level", bucket.read_level.to_string()),
-        ("write level", bucket.write_level.to_string()),
-        ("durability", bucket.durability.to_string()),
-        ("merge", merge(bucket).unwrap_or("-").to_owned()),
-        ("time to live", ttl(bucket)),
-        ("grace period", duration(view.grace_ms(bucket.number))),
-    ];
-    let rows: Vec<Vec<String>> = lines
-        .map(|(name, value)| vec![name.to_owned(), value])
-        .to_vec();
-    output::table(&rows)?;
-    Ok(Exit::Done)
-}
 
-pub(super) fn to_json(bucket: &Bucket, view: &View) -> Value {
-    json!({
-        "name": bucket.name,
-        "number": bucket.number,
-        "mode": bucket.mode.to_string(),
-        "replicas": bucket.replicas,
-        "read_level": bucket.read_level.to_string(),
-        "write_level": bucket.write_level.to_string(),
-        "durability": bucket.durability.to_string(),
-        "ttl_ms": bucket.ttl_ms,
-        "grace_ms": view.grace_ms(bucket.number),
-        "merge": merge(bucket),
-    })
-}
-
-fn merge(bucket: &Bucket) -> Option<&'static str> {
-    bucket.merge.map(Merge::as_str)
-}
-
-fn ttl(bucket: &Bucket) -> String {
-    match bucket.ttl_ms {
-        Some(ms) => duration(ms),
-        None => "never ends".to_owned(),
+    /// The cluster refuses eviction without a limit too, but cannot name the flag.
+    fn check(&self, max_bytes: Option<u64>) -> Result<(), Failure> {
+        if self.evict && max_bytes.is_none() {
+            let why = "--evict needs a size limit, such as --max-bytes 10GiB";
+            return Err(Failure::usage(why));
+        }
+        Ok(())
     }
 }
 
-fn duration(ms: u64) -> String {
-    humantime::format_duration(Duration::from_millis(ms)).to_string()
+fn max_bytes(text: &str) -> Result<MaxBytes, String> {
+    if text == "none" {
+        return Ok(MaxBytes(None));
+    }
+    let bytes = units::size(text).map_err(|why| format!("{why}, or `none` for no limit"))?;
+    Ok(MaxBytes(Some(bytes as u64)))
 }

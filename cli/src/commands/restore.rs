@@ -1,6 +1,7 @@
 //! `annulet restore`: checks a backup and the cluster, and only then creates buckets and writes.
 
 mod journal;
+mod quota;
 mod target;
 mod writer;
 
@@ -52,6 +53,7 @@ const HELP: &str = "\
 The backup is verified before anything is written. Missing buckets are created with their saved \
 policies, and a bucket that holds data is refused without --overwrite. Values keep their expiry \
 times and get new versions. A restore requires an admin certificate.
+A quota is suspended until the restore is complete.
 If a restore is interrupted, run the same command to resume it.";
 
 pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
@@ -103,11 +105,25 @@ impl Restore<'_> {
         journal.create(&targets, &mut warnings).await?;
         for target in &mut targets {
             let number = target.prepare(client, &mut warnings).await?;
-            if target.claim.is_none() && !target.saved.chunks.is_empty() {
+            if target.saved.chunks.is_empty() {
+                continue;
+            }
+            if target.claim.is_none() {
                 target.claim = Some(journal.claim(number).await?);
+            }
+            quota::suspend(client, target, number, &journal).await?;
+            if let Some(bytes) = target.suspended_quota.filter(|_| !self.json) {
+                output::note(&format!(
+                    "note: the quota of bucket {} ({}) is suspended until the restore is complete",
+                    target.policy.shown_name(),
+                    BinaryBytes(bytes)
+                ));
             }
         }
         let tallies = self.write(&targets, &journal).await?;
+        for (target, tally) in targets.iter().zip(&tallies) {
+            warnings.extend(quota::reinstate(client, target, tally.bytes).await?);
+        }
         warnings.extend(journal.remove().await);
         let names = targets.into_iter().map(|target| target.policy.name);
         Ok(Summary {

@@ -1,6 +1,8 @@
 //! `annulet backup`, `backup verify` and `restore` with directories. `deploy/tests/test_backup.py`
 //! covers S3, interruptions and other cluster sizes.
 
+mod size_limits;
+
 use crate::support::{Dev, Done, Place};
 use annulet::admin::Incarnation;
 use annulet::{Client, Counter, Profile, ScanOptions, Set, Ttl, WriteOptions};
@@ -286,7 +288,7 @@ fn policies(dev: &Dev) -> BTreeMap<String, Value> {
     let listed = run(dev, "--json bucket list").expect(0).object();
     let policy = |bucket: &Value| {
         let mut policy = bucket.as_object().unwrap().clone();
-        policy.retain(|field, _| !["number", "keys", "bytes"].contains(&field.as_str()));
+        policy.retain(|field, _| !["number", "keys", "bytes", "headers"].contains(&field.as_str()));
         (bucket["name"].as_str().unwrap().into(), policy.into())
     };
     let buckets = listed["buckets"].as_array().unwrap();

@@ -396,6 +396,8 @@ fn buckets_change(dev: &Dev) {
         "ttl_ms",
         "grace_ms",
         "merge",
+        "max_bytes",
+        "evict",
         "created",
     ];
     assert_eq!(fields(&made), expected);

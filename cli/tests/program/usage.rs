@@ -193,7 +193,7 @@ const REFUSED: &[(&[&str], &str)] = &[
     (&["bench", "--workload", "ycsb-e"], "needs scans"),
     (&["bench", "--workload", "get", "--rate", "0"], "--rate"),
     (
-        &["bench", "--workload", "get", "--value-size", "1TB"],
+        &["bench", "--workload", "get", "--value-size", "1XB"],
         "64KiB",
     ),
     (

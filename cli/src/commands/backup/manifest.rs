@@ -4,6 +4,7 @@ use super::chunk::Chunk;
 use super::store::Store;
 use crate::failure::Failure;
 use crate::output;
+use annulet::admin::{SizeLimit, View};
 use annulet::{BucketPolicy, Durability, Level, Merge, Mode};
 use annulet_protocol::features::check_grace_ms;
 use annulet_protocol::limits::BUCKETS_MAX;
@@ -48,6 +49,11 @@ pub(crate) struct Policy {
     pub(crate) write_level: Level,
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) grace_ms: u64,
+    /// Release 0.2.0 omits and ignores this field and the next.
+    #[serde(default)]
+    pub(crate) max_bytes: Option<u64>,
+    #[serde(default)]
+    pub(crate) evict: bool,
 }
 
 /// A checksum as 64 lowercase hexadecimal digits, and therefore safe in a file name.
@@ -136,10 +142,10 @@ impl SavedBucket {
 }
 
 impl Policy {
-    pub(crate) fn of(bucket: &BucketPolicy, grace_ms: u64) -> Self {
+    pub(crate) fn of(bucket: &BucketPolicy, view: &View) -> Self {
         // No `..`: a new field must not be left out of backups by accident.
         let BucketPolicy {
-            number: _,
+            number,
             name,
             mode,
             replicas,
@@ -149,6 +155,7 @@ impl Policy {
             ttl_ms,
             merge,
         } = bucket.clone();
+        let limit = view.size_limit(number);
         Self {
             name,
             mode,
@@ -158,7 +165,9 @@ impl Policy {
             read_level,
             write_level,
             ttl_ms,
-            grace_ms,
+            grace_ms: view.grace_ms(number),
+            max_bytes: limit.map(|limit| limit.max_bytes),
+            evict: limit.is_some_and(|limit| limit.evict),
         }
     }
 
@@ -177,6 +186,12 @@ impl Policy {
             ..BucketPolicy::new(0, &self.name)
         };
         bucket.validate()?;
+        if let Some(max_bytes) = self.max_bytes {
+            SizeLimit::new(max_bytes, self.evict).check(&bucket)?;
+        } else if self.evict {
+            let name = self.shown_name();
+            return Err(format!("bucket {name} evicts but has no size limit"));
+        }
         check_grace_ms(self.grace_ms)
     }
 }
@@ -305,7 +320,11 @@ mod tests {
     #[test]
     fn a_manifest_with_a_valid_checksum_is_still_validated() {
         let check = |pointer: &str, value: Value| {
-            let policy = Policy::of(&BucketPolicy::new(1, "b"), 10_000);
+            let policy = json!({
+                "name": "b", "mode": "lww", "merge": null, "replicas": 3, "durability": "group",
+                "read_level": "one", "write_level": "one", "grace_ms": 10_000,
+                "max_bytes": 1024, "evict": true,
+            });
             let chunk = json!({
                 "sha256": Sha256::of(b""), "stored_bytes": 1, "raw_bytes": 1, "keys": 1, "bytes": 1,
             });
@@ -328,6 +347,9 @@ mod tests {
             ("policy/replicas", json!(0)),
             ("policy/merge", json!("union")),
             ("policy/grace_ms", json!(1)),
+            ("policy/max_bytes", json!(0)),
+            ("policy/max_bytes", Value::Null),
+            ("policy/mode", json!("strong")),
         ] {
             assert!(!check(&format!("/buckets/0/{field}"), value), "{field}");
         }

@@ -152,7 +152,7 @@ impl Backup<'_> {
             chunks.entry(number).or_default().extend(saved);
         }
         let saved = buckets.iter().map(|bucket| SavedBucket {
-            policy: Policy::of(bucket, self.view.grace_ms(bucket.number)),
+            policy: Policy::of(bucket, self.view),
             chunks: chunks.remove(&bucket.number).unwrap_or_default(),
         });
         Ok(saved.collect())

@@ -1,8 +1,9 @@
 //! The progress of a restore, kept in a temporary bucket of the target cluster.
 //!
 //! Unlike a local file, the bucket cannot outlive the data that it describes, and any machine can
-//! resume from it. It has two kinds of keys:
+//! resume from it. It has three kinds of keys:
 //! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
+//! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
 //! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys.
 
 use super::RestoreArgs;
@@ -109,6 +110,16 @@ impl<'a> Journal<'a> {
         Ok(claim)
     }
 
+    /// The quota that an earlier run has suspended.
+    pub(super) fn earlier_quota(&self, bucket_number: u32) -> Option<u64> {
+        self.entries.get(&quota_key(bucket_number))?.parse().ok()
+    }
+
+    pub(super) async fn record_quota(&self, bucket_number: u32, bytes: u64) -> Result<(), Failure> {
+        self.put(&quota_key(bucket_number), &bytes.to_string())
+            .await
+    }
+
     /// The tally of a chunk that an earlier run has restored.
     pub(super) fn find(&self, target: &Target<'_>, chunk: &Chunk) -> Option<Tally> {
         serde_json::from_str(self.entries.get(&key(target, chunk))?).ok()
@@ -164,4 +175,8 @@ impl AddAssign for Tally {
 fn key(target: &Target<'_>, chunk: &Chunk) -> String {
     let claim = target.claim.as_deref().unwrap_or_default();
     format!("{claim}/{}", chunk.sha256)
+}
+
+fn quota_key(bucket_number: u32) -> String {
+    format!("quota/{bucket_number}")
 }

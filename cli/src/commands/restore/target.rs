@@ -6,11 +6,9 @@ use crate::commands::backup::RESUME;
 use crate::commands::backup::manifest::{Policy, SavedBucket};
 use crate::failure::Failure;
 use crate::pages::Pages;
-use annulet::admin::View;
-use annulet::{
-    BucketChanges, BucketOptions, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl,
-};
-use annulet_protocol::features::PURGE;
+use annulet::admin::{BucketSpec, View};
+use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
+use annulet_protocol::features::{PURGE, SIZE_LIMIT, SUPPORTED};
 use annulet_protocol::limits::BUCKETS_MAX;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -23,6 +21,8 @@ pub(super) struct Target<'a> {
     pub(super) holds_data: bool,
     /// Identifies this restore's work on the bucket in the journal.
     pub(super) claim: Option<String>,
+    /// The quota to reinstate when the restore is complete, in bytes.
+    pub(super) suspended_quota: Option<u64>,
 }
 
 /// Checks that the buckets can be restored, without changing anything.
@@ -47,12 +47,17 @@ pub(super) async fn plan<'a>(
             policy,
             holds_data: false,
             claim: None,
+            suspended_quota: None,
         };
         if let Some(existing) = &target.existing {
             target.holds_data = holds_data(client, existing, args).await?;
             // A bucket that was cleared since an earlier run needs all of its chunks again.
             let claim = journal.earlier_claim(existing.number);
             target.claim = claim.filter(|_| target.holds_data);
+            // An empty bucket gets the saved limit, and a limit that was set since then stays.
+            if target.holds_data && view.size_limit(existing.number).is_none() {
+                target.suspended_quota = journal.earlier_quota(existing.number);
+            }
         }
         target.check(view.table.list_length, args.overwrite)?;
         targets.push(target);
@@ -110,27 +115,26 @@ impl Target<'_> {
         client: &Client,
         warnings: &mut Vec<String>,
     ) -> Result<u32, Failure> {
-        let grace = Duration::from_millis(self.policy.grace_ms);
-        let mut applied = self.apply(client, Some(grace)).await;
+        let mut applied = self.apply(client, SUPPORTED).await;
         let is_invalid = |error: &annulet::Error| error.kind() == ErrorKind::InvalidInput;
-        if applied.as_ref().is_err_and(is_invalid) && client.view().feature_level() < PURGE {
-            // Older servers have no setting for the grace period.
-            applied = self.apply(client, None).await;
+        let feature_level = client.view().feature_level();
+        if applied.as_ref().is_err_and(is_invalid) && feature_level < SUPPORTED {
+            applied = self.apply(client, feature_level).await;
         }
         let bucket = applied.map_err(refused)?;
         warnings.extend(self.warnings(&bucket, &client.view()));
         Ok(bucket.number)
     }
 
-    async fn apply(
-        &self,
-        client: &Client,
-        grace: Option<Duration>,
-    ) -> annulet::Result<BucketPolicy> {
+    /// Applies the saved settings that a cluster at this feature level supports.
+    async fn apply(&self, client: &Client, feature_level: u32) -> annulet::Result<BucketPolicy> {
         let policy = &self.policy;
         let ttl = policy.ttl_ms.map(Duration::from_millis);
+        let grace = (feature_level >= PURGE).then(|| Duration::from_millis(policy.grace_ms));
+        let max_bytes = policy.max_bytes.filter(|_| feature_level >= SIZE_LIMIT);
+        let evict = max_bytes.map(|_| policy.evict);
         if let Some(existing) = &self.existing {
-            let current = Policy::of(existing, client.view().grace_ms(existing.number));
+            let current = Policy::of(existing, &client.view());
             if self.holds_data || current == *policy {
                 return Ok(existing.clone());
             }
@@ -140,31 +144,33 @@ impl Target<'_> {
                 read_level: level(policy.read_level),
                 write_level: level(policy.write_level),
                 grace,
-                ..BucketChanges::default()
+                max_bytes: (max_bytes != current.max_bytes).then_some(max_bytes),
+                evict,
             };
             return client.set_bucket(&policy.name, &changes).await;
         }
-        let options = BucketOptions {
-            mode: policy.mode,
+        let spec = BucketSpec {
+            mode: Some(policy.mode),
+            cache: None,
+            max_bytes,
+            evict,
             replicas: Some(policy.replicas),
-            durability: policy.durability,
-            read_level: policy.read_level,
-            write_level: policy.write_level,
+            durability: Some(policy.durability),
+            read_level: Some(policy.read_level),
+            write_level: Some(policy.write_level),
             ttl,
             merge: policy.merge,
+            grace,
         };
-        let name = &policy.name;
-        match grace {
-            Some(grace) => client.create_bucket_with_grace(name, &options, grace).await,
-            None => client.create_bucket(name, &options).await,
-        }
+        client.create_bucket_with(&policy.name, &spec).await
     }
 
     /// The settings of the bucket that differ from the backup, or that the cluster cannot meet.
     fn warnings(&self, bucket: &BucketPolicy, view: &View) -> Vec<String> {
         let name = self.policy.shown_name();
-        let actual = json!(Policy::of(bucket, view.grace_ms(bucket.number)));
-        let wanted = json!(self.policy);
+        let mut actual = Policy::of(bucket, view);
+        actual.max_bytes = actual.max_bytes.or(self.suspended_quota);
+        let (actual, wanted) = (json!(actual), json!(self.policy));
         let fields = wanted.as_object().into_iter().flatten();
         let differing = fields.filter(|(field, wanted)| actual[*field] != **wanted);
         let warning = |(field, wanted): (&String, &Value)| {

@@ -185,12 +185,8 @@ fn a_move(view: &View, one: &MoveProgress) -> Value {
 
 fn buckets(view: &View, repairs: &RepairStatus) -> Value {
     let sizes = repairs.bucket_sizes();
-    let with_size = |policy: &BucketPolicy| {
-        let (mut bucket, size) = (bucket::to_json(policy, view), sizes.get(&policy.number));
-        bucket["keys"] = json!(size.map(|size| size.keys));
-        bucket["bytes"] = json!(size.map(|size| size.bytes));
-        bucket
-    };
+    let with_size =
+        |policy: &BucketPolicy| bucket::usage_json(policy, view, sizes.get(&policy.number));
     view.buckets.iter().map(with_size).collect()
 }
 

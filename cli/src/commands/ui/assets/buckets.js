@@ -27,6 +27,25 @@ function sizeCell(bytes) {
   return barCell(bytes / max, format.bytes(bytes))
 }
 
+/** @param {Bucket} bucket */
+function limitCell({ max_bytes, evict }) {
+  return max_bytes === null ? 'none' : `${format.bytes(max_bytes)} (${evict ? 'evict' : 'quota'})`
+}
+
+/** @param {Bucket} bucket */
+function used({ bytes, max_bytes }) {
+  return bytes === null || max_bytes === null ? null : bytes / max_bytes
+}
+
+/** @param {Bucket} bucket */
+function usedCell(bucket) {
+  const fraction = used(bucket)
+  if (fraction === null) return format.UNKNOWN
+  const { warning, bad } = bucket.evict ? EVICTING_TONES : QUOTA_TONES
+  const tone = fraction >= bad ? 'bad' : fraction > warning ? 'warning' : ''
+  return barCell(Math.min(fraction, 1), format.percent(fraction), tone)
+}
+
 /**
  * @param {string} title
  * @param {(bucket: Bucket) => string} text
@@ -36,11 +55,15 @@ function textColumn(title, text) {
   return { title, cell: text, order: text }
 }
 
+// The warnings match the alert rules. An evicting bucket is normally full.
+const QUOTA_TONES = { warning: 0.9, bad: 1 }
+const EVICTING_TONES = { warning: 1.1, bad: 1.25 }
+
 /** @type {Column<Bucket>[]} */
 const COLUMNS = [
   { title: 'Name', cell: nameCell, order: (bucket) => bucket.name },
   textColumn('Mode', (bucket) => bucket.mode),
-  textColumn('Read / write level', ({ mode, read_level, write_level }) => {
+  textColumn('Read / write', ({ mode, read_level, write_level }) => {
     return mode === 'strong' ? 'linearizable' : `${read_level} / ${write_level}`
   }),
   textColumn('Durability', (bucket) => bucket.durability),
@@ -53,12 +76,16 @@ const COLUMNS = [
   ),
   numberColumn('Keys', (bucket) => bucket.keys, format.count, 'Keys that have a value'),
   numberColumn('Size', (bucket) => bucket.bytes, sizeCell, 'One copy of the keys and values'),
+  { title: 'Limit', cell: limitCell, order: (bucket) => bucket.max_bytes, isNumber: true },
+  { title: 'Used', cell: usedCell, order: used, isNumber: true, help: 'Size against the limit' },
+  numberColumn('Evictions', (bucket) => bucket.evictions, format.compact, 'Evicted values'),
+  numberColumn('Hit ratio', (bucket) => bucket.hit_ratio, format.percent, 'Hits per read'),
 ]
 
 /** @type {Bucket[]} */
 let buckets = []
 const root = byId('buckets', HTMLElement)
-const table = new Table(root, COLUMNS, COLUMNS.length - 1)
+const table = new Table(root, COLUMNS, COLUMNS.findIndex(({ title }) => title === 'Size'))
 const filter = byId('bucket-filter', HTMLInputElement)
 filter.addEventListener('input', () => {
   table.rewind()

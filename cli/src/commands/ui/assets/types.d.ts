@@ -72,8 +72,12 @@ export interface Bucket {
   write_level: string
   durability: string
   ttl_ms: number | null
+  max_bytes: number | null
+  evict: boolean
   keys: number | null
   bytes: number | null
+  evictions: number | null
+  hit_ratio: number | null
 }
 
 export interface KeyPage {
