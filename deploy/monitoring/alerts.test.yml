@@ -461,3 +461,123 @@ tests:
               summary: kv-1 drops log lines because its standard error is blocked.
               runbook: docs/operations/monitoring.md#logs
       - { alertname: AnnuletLogLinesDropped, eval_time: 25m, exp_alerts: [] }
+
+  - interval: 1m
+    input_series:
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="full"}
+        values: 95x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="full"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="full"}
+        values: 0x40
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="roomy"}
+        values: 85x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="roomy"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="roomy"}
+        values: 0x40
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="cache"}
+        values: 95x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="cache"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="cache"}
+        values: 1x40
+    alert_rule_test:
+      - { alertname: AnnuletQuotaNearlyReached, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletQuotaNearlyReached
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, bucket: full }
+            exp_annotations:
+              summary: Bucket full uses more than 90% of its quota.
+              runbook: docs/operations/troubleshooting.md#a-bucket-reaches-its-quota
+
+  - interval: 1m
+    input_series:
+      - series: annulet_bucket_quota_refusals_total{job="annulet",instance="kv-1",bucket="full"}
+        values: 0x4 1+1x20
+      - series: annulet_bucket_quota_refusals_total{job="annulet",instance="kv-1",bucket="raised"}
+        values: 7x25
+    alert_rule_test:
+      - { alertname: AnnuletQuotaReached, eval_time: 5m, exp_alerts: [] }
+      - alertname: AnnuletQuotaReached
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: annulet, bucket: full }
+            exp_annotations:
+              summary: Bucket full refuses writes because of its quota.
+              runbook: docs/operations/troubleshooting.md#a-bucket-reaches-its-quota
+
+  - interval: 1m
+    input_series:
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="over"}
+        values: 120x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="over"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="over"}
+        values: 1x40
+      - series: annulet_bucket_write_delay_seconds_total{job="annulet",instance="kv-1",bucket="slowed"}
+        values: 0+60x40
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="steady"}
+        values: 102x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="steady"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="steady"}
+        values: 1x40
+      - series: annulet_bucket_write_delay_seconds_total{job="annulet",instance="kv-1",bucket="steady"}
+        values: 0+1x40
+      - series: annulet_bucket_used_bytes{job="annulet",instance="kv-1",bucket="quota"}
+        values: 120x40
+      - series: annulet_bucket_limit_bytes{job="annulet",instance="kv-1",bucket="quota"}
+        values: 100x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="quota"}
+        values: 0x40
+    alert_rule_test:
+      - { alertname: AnnuletEvictionBehind, eval_time: 14m, exp_alerts: [] }
+      - alertname: AnnuletEvictionBehind
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, bucket: over }
+            exp_annotations:
+              summary: Eviction does not keep up in bucket over.
+              runbook: docs/operations/troubleshooting.md#eviction-does-not-keep-up
+          - exp_labels: { severity: warning, job: annulet, bucket: slowed }
+            exp_annotations:
+              summary: Eviction does not keep up in bucket slowed.
+              runbook: docs/operations/troubleshooting.md#eviction-does-not-keep-up
+
+  - interval: 1m
+    input_series:
+      - series: annulet_bucket_headers{job="annulet",instance="kv-1",bucket="stuck"}
+        values: 0+900x40
+      - series: annulet_bucket_purge_delayed{job="annulet",instance="kv-1",bucket="stuck"}
+        values: 1x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="stuck"}
+        values: 1x40
+      - series: annulet_bucket_headers{job="annulet",instance="kv-1",bucket="idle"}
+        values: 900x40
+      - series: annulet_bucket_purge_delayed{job="annulet",instance="kv-1",bucket="idle"}
+        values: 1x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="idle"}
+        values: 1x40
+      - series: annulet_bucket_headers{job="annulet",instance="kv-1",bucket="purging"}
+        values: 0+900x40
+      - series: annulet_bucket_purge_delayed{job="annulet",instance="kv-1",bucket="purging"}
+        values: 0x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="purging"}
+        values: 1x40
+      - series: annulet_bucket_headers{job="annulet",instance="kv-1",bucket="quota"}
+        values: 0+900x40
+      - series: annulet_bucket_purge_delayed{job="annulet",instance="kv-1",bucket="quota"}
+        values: 1x40
+      - series: annulet_bucket_evicting{job="annulet",instance="kv-1",bucket="quota"}
+        values: 0x40
+    alert_rule_test:
+      - { alertname: AnnuletCacheHeadersAccumulating, eval_time: 15m, exp_alerts: [] }
+      - alertname: AnnuletCacheHeadersAccumulating
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, bucket: stuck }
+            exp_annotations:
+              summary: Bucket stuck accumulates headers while purging is delayed.
+              runbook: docs/operations/troubleshooting.md#headers-accumulate-in-a-cache

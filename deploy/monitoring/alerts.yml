@@ -110,6 +110,56 @@ groups:
           summary: '{{ $labels.instance }} has found corrupt data.'
           runbook: docs/operations/troubleshooting.md#corrupt-data
 
+  - name: annulet-buckets
+    rules:
+      # Each node enforces its own share of a quota, so the fullest node counts.
+      - alert: AnnuletQuotaNearlyReached
+        expr: |
+          max by (job, bucket) (
+            annulet_bucket_used_bytes / annulet_bucket_limit_bytes > 0.9
+            and annulet_bucket_evicting == 0
+          )
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Bucket {{ $labels.bucket }} uses more than 90% of its quota.'
+          runbook: docs/operations/troubleshooting.md#a-bucket-reaches-its-quota
+
+      - alert: AnnuletQuotaReached
+        expr: max by (job, bucket) (rate(annulet_bucket_quota_refusals_total[5m]) > 0)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Bucket {{ $labels.bucket }} refuses writes because of its quota.'
+          runbook: docs/operations/troubleshooting.md#a-bucket-reaches-its-quota
+
+      # Delaying writes can keep a bucket near its limit, so the delay counts too.
+      - alert: AnnuletEvictionBehind
+        expr: |
+          max by (job, bucket) (
+            (annulet_bucket_used_bytes / annulet_bucket_limit_bytes > 1.1 and annulet_bucket_evicting == 1)
+            or rate(annulet_bucket_write_delay_seconds_total[5m]) > 0.1
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Eviction does not keep up in bucket {{ $labels.bucket }}.'
+          runbook: docs/operations/troubleshooting.md#eviction-does-not-keep-up
+
+      # Earlier than AnnuletPurgeDelayed, because the size limit does not bound headers.
+      - alert: AnnuletCacheHeadersAccumulating
+        expr: |
+          max by (job, bucket) (
+            delta(annulet_bucket_headers[10m]) > 0
+            and annulet_bucket_purge_delayed == 1
+            and annulet_bucket_evicting == 1
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Bucket {{ $labels.bucket }} accumulates headers while purging is delayed.'
+          runbook: docs/operations/troubleshooting.md#headers-accumulate-in-a-cache
+
   - name: annulet-repair
     rules:
       - alert: AnnuletRepairLag

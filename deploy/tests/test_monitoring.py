@@ -65,6 +65,8 @@ def cluster(current, tmp_path_factory):
     with Cluster(current, root) as cluster:
         cluster.start(*NODES)
         current.run("cert", "client", "prometheus", "--read", "none", "--dir", root / "certs")
+        cluster.cli("bucket", "set", "default", "--max-bytes", "1GiB", "--evict")
+        cluster.cli("bucket", "create", "quota", "--mode", "lww", "--max-bytes", "1GiB")
         yield cluster
 
 
@@ -106,7 +108,11 @@ def prometheus(cluster, tool, tmp_path_factory):
         def has_seen_traffic():
             cluster.cli("put", "key", "value")
             cluster.cli("get", "key", "--level", "all")
-            counters = ["annulet_reads_total", "annulet_refusals_total"]
+            counters = [
+                "annulet_reads_total",
+                "annulet_refusals_total",
+                "annulet_bucket_hits_total",
+            ]
             return all(prometheus.query(f"rate({name}[5m]) > 0") for name in counters)
 
         prometheus.wait_for("traffic", has_seen_traffic)
