@@ -4,12 +4,13 @@ join any more."""
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import sys
 
 import pytest
 
-from harness import NODES, RELEASES, Cluster, execute, lay_out, running, wait_for
+from harness import NODES, RELEASES, Build, Cluster, execute, lay_out, running, substitute, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -78,8 +79,63 @@ def test_an_old_node_cannot_join_after_the_raise(current, released, tmp_path):
         cluster.configure_joiner(4)
         log = tmp_path / "old-joiner"
         with running(released.command("serve", "--config", cluster.config(4)), log, released.env()):
-            wait_for("advice", lambda: "upgrade the node" in log.with_suffix(".err").read_text())
+            wait_for(
+                "advice",
+                lambda: re.search("upgrade th(e|is) node", log.with_suffix(".err").read_text()),
+            )
             assert len(cluster.cli("cluster", "status")["members"]) == len(NODES)
         shutil.rmtree(cluster.config(4).parent / "data")
         cluster.start(4)
         assert len(cluster.cli("cluster", "status")["members"]) == len(NODES) + 1
+
+
+@pytest.mark.parametrize("old", NODES)
+def test_a_cluster_founded_with_an_old_node_starts_at_its_level(current, old, tmp_path):
+    """The old node is the first, the second and the last by address. 0.1.0 has no `peers`."""
+    lay_out(current, tmp_path / "cluster", partitions=8)
+    with Cluster(current, tmp_path / "cluster") as cluster:
+        old = sorted(NODES, key=cluster.addresses.get)[old - 1]
+        peers = f"peers = {json.dumps([*cluster.addresses.values()])}"
+        for node in NODES:
+            substitute(cluster.config(node), r"(?m)^cluster = .*$", peers)
+            cluster.launch(node, Build.released("0.2.0") if node == old else current)
+        for node in NODES:
+            cluster.await_ready(node)
+        cluster.cli("put", "k", "v", "--level", "all")
+        features = cluster.cli("cluster", "status")["features"]
+        assert features["level"] == 2
+        assert [node["address"] for node in features["holdouts"]] == [cluster.addresses[old]]
+        cluster.stop(old)
+        cluster.start(old)
+        assert cluster.await_feature_level(current) > 2
+
+
+def test_a_node_can_return_to_0_2_0_only_until_the_level_rises(current, tmp_path):
+    old = Build.released("0.2.0")
+    lay_out(old, tmp_path / "cluster", partitions=8)
+    with Cluster(old, tmp_path / "cluster") as cluster:
+        cluster.start(*NODES)
+
+        def restart(node, build):
+            cluster.stop(node)
+            cluster.start(node, build=build)
+
+        def read():
+            return old.run("get", "k", "--level", "all", profile=cluster.profile).stdout
+
+        # Large enough to be stored in a blob file.
+        value = "v" * 20_000
+        restart(1, current)
+        cluster.cli("put", "k", value, "--level", "all")
+        restart(1, old)
+        assert read() == value
+        assert cluster.metric(1, "annulet_damaged_total") == 0
+        for node in NODES:
+            restart(node, current)
+        cluster.await_feature_level(current)
+        assert read() == value
+        cluster.stop(1)
+        refused = old.run("serve", "--config", cluster.config(1), code=3).stderr
+        assert "requires a newer version" in refused
+        cluster.start(1, build=current)
+        assert read() == value

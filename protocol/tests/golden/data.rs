@@ -561,7 +561,7 @@ fn failures_and_views_never_change() {
 fn names_of_kinds_never_change() {
     let refusals = "stale_epoch behind not_owner unknown_bucket wrong_mode skewed_clock too_large \
                     bad_checksum conflict damaged contradiction closed overloaded full too_late \
-                    stopping unsupported forbidden unreachable other";
+                    stopping unsupported forbidden unreachable quota other";
     let failures = "InvalidInput Unauthorized Overloaded WrongCluster Conflict Unavailable \
                     NotFound Internal";
     let all: Vec<_> = RefusalKind::ALL.iter().map(|kind| kind.as_str()).collect();

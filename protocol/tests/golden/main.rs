@@ -10,5 +10,6 @@ mod recovery;
 mod repair;
 mod session;
 mod siblings;
+mod size_limit;
 mod status;
 mod strong;

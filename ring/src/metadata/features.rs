@@ -1,7 +1,9 @@
 //! Raises the cluster's feature level once all members support a higher one.
 //!
-//! A report never becomes false, because an older version cannot open the data directory of a newer
-//! one. A raise is proposed on top of the view whose members were checked, so it loses against a
+//! A report becomes false only if a node is downgraded within one disk format. Its next heartbeat
+//! replaces the report; if the raise comes first, the node stops following the log at that record.
+//!
+//! A raise is proposed on top of the view whose members were checked, so it loses against a
 //! concurrent join and is then checked again, with the new member.
 
 use super::command::{Rejection, after};

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 mod command;
 mod features;
 mod members;
+mod size_limit;
 
 fn first(servers: u64) -> View {
     first_of(&(1..=servers).collect::<Vec<_>>())

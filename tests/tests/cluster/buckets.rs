@@ -3,6 +3,7 @@
 
 use annulet::{BucketChanges, BucketOptions, Client, Error, ErrorKind, Level, Mode, Outcome};
 use annulet::{Profile, Ttl};
+use annulet_protocol::features::SUPPORTED;
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::{Cluster, Options, wire};
@@ -414,7 +415,7 @@ async fn a_grace_is_refused_until_the_last_node_supports_it() {
         assert_eq!([0, 1, 2].map(named), [false, false, true], "{refused}");
         let status = admin.feature_status().await;
         let holdouts = Vec::from_iter(status.holdouts.into_iter().map(|h| (h.address, h.level)));
-        assert_eq!((status.level, status.target), (1, 2));
+        assert_eq!((status.level, status.target), (1, SUPPORTED));
         assert_eq!(holdouts, [(cluster.address(2), level)]);
     };
     check_held(&cluster, None).await;
@@ -431,7 +432,7 @@ async fn a_grace_is_refused_until_the_last_node_supports_it() {
     cluster.write_cluster_file(1, "");
     cluster.restart(2).await;
     until("the level rises by itself", async || {
-        admin.feature_status().await.level == 2
+        admin.feature_status().await.level == SUPPORTED
     })
     .await;
     assert_eq!(admin.feature_status().await.holdouts, []);

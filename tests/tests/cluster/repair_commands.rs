@@ -4,6 +4,7 @@
 
 use annulet::{BucketOptions, Level, Mode};
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::features::SUPPORTED;
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::record::{Origin, Record};
@@ -123,7 +124,7 @@ async fn a_full_repair_restores_missed_writes_and_buckets_show_their_size() {
     let status = run(&cluster, "cluster status", 0);
     let last = status.lines().last().unwrap();
     assert!(
-        last.starts_with("feature level 2, repair lag at most"),
+        last.starts_with(&format!("feature level {SUPPORTED}, repair lag at most")),
         "{status}"
     );
 
@@ -197,7 +198,7 @@ async fn a_node_that_is_down_delays_purging_and_fails_a_repair() {
     let status = run_json(&cluster, "cluster status", 0);
     assert_eq!(status["purge_delays"][0]["bucket"], "brief", "{status}");
     assert_eq!(status["members"][2]["repair"], Value::Null, "{status}");
-    assert_eq!(status["features"]["level"], 2, "{status}");
+    assert_eq!(status["features"]["level"], SUPPORTED, "{status}");
     until_shown(&cluster, "bucket list --json", "\"keys\":100,").await;
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::metadata::features::Reports;
-use annulet_protocol::features::{BASE, PURGE, SUPPORTED};
+use annulet_protocol::features::{BASE, PURGE, SIZE_LIMIT, SUPPORTED};
 use annulet_protocol::limits::{GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN};
 use annulet_protocol::members::{LeaveMember, MemberCommand};
 use annulet_protocol::metadata::{BucketGrace, CreateWithGrace, SetWithGrace};
@@ -63,6 +63,18 @@ fn the_level_rises_only_once_every_member_supports_it() {
     check(&[(1, PURGE), (2, PURGE), (7, PURGE)], &[3], None);
     check(&[(1, PURGE), (2, 99), (3, PURGE)], &[], Some(PURGE));
     check(&[(1, 99), (2, 99), (3, 99)], &[], Some(SUPPORTED));
+}
+
+#[test]
+fn a_node_of_level_2_holds_up_level_3() {
+    let view = first(2);
+    let mixed = reports(&view, &[(1, SIZE_LIMIT), (2, PURGE)]);
+    let view = apply(&view, &mixed.raise(&view, CHANGE).unwrap()).unwrap();
+    assert_eq!(mixed.raise(&view, CHANGE), None);
+    let why = mixed.rejection(&view, "it", SIZE_LIMIT).to_string();
+    assert!(why.ends_with(": host-2:7400 (level 2)"), "{why}");
+    let raise = reports(&view, &[(1, SIZE_LIMIT), (2, SIZE_LIMIT)]).raise(&view, CHANGE);
+    assert_eq!(raise.unwrap().feature_level, Some(SIZE_LIMIT));
 }
 
 #[test]

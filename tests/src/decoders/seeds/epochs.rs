@@ -6,7 +6,7 @@ use super::messages::{changed, crowded, without_names};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
-use annulet_protocol::features::PURGE;
+use annulet_protocol::features::{PURGE, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
@@ -23,6 +23,7 @@ use annulet_protocol::metadata::{
     SetBucket, SetWithGrace, Step,
 };
 use annulet_protocol::siblings::merges::Merge;
+use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
 use annulet_protocol::view::{Member, MemberState};
 use bytes::Bytes;
 
@@ -136,6 +137,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     add_questions(seeds);
     add_answers(seeds);
     add_buckets(seeds);
+    add_limits(seeds);
     add_members(seeds);
     add_recoveries(seeds);
 }
@@ -337,6 +339,42 @@ fn add_members(seeds: &mut Seeds) {
             seeds.add("member_reply", "cut_short", &bytes[..bytes.len() / 2]);
         }
         seeds.add("member_reply", file, bytes);
+    }
+}
+
+fn add_limits(seeds: &mut Seeds) {
+    let limit = SizeLimit::new(1 << 30, true);
+    let change = |number, limit| BucketChange::Limit(BucketLimit { number, limit });
+    let limited = EpochRecord {
+        buckets: vec![change(3, Some(limit)), change(4, None)],
+        feature_level: Some(SIZE_LIMIT),
+        ..record()
+    };
+    seeds.add("epoch_record", "size_limits", encode(&limited));
+    let create = CreateWithLimit {
+        bucket: Bucket::new(0, "pages"),
+        grace_ms: Some(60_000),
+        limit,
+    };
+    let set = SetWithLimit {
+        set: SetBucket {
+            name: "pages".into(),
+            ..SetBucket::default()
+        },
+        grace_ms: Some(60_000),
+        max_bytes: Some(0),
+        evict: Some(false),
+    };
+    for (file, command) in [
+        ("create_with_limit", BucketCommand::CreateWithLimit(create)),
+        ("set_with_limit", BucketCommand::SetWithLimit(set)),
+    ] {
+        let request = BucketRequest {
+            cluster: CLUSTER,
+            change: ChangeId([0xab; 16]),
+            command,
+        };
+        seeds.add("bucket_request", file, encode(&request));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
-use annulet_protocol::features::{Features, PURGE};
+use annulet_protocol::features::{Features, SIZE_LIMIT};
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
@@ -18,6 +18,7 @@ use annulet_protocol::revocation::{CertificateId, Revoke, RevokedCertificate};
 use annulet_protocol::scan::{PageEntry, PageKey, Scan};
 use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
 use annulet_protocol::siblings::{self, Actor, Siblings};
+use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_replica::storage::layout;
 use bytes::Bytes;
@@ -206,7 +207,7 @@ pub(super) fn hello() -> Hello {
             mark,
         }),
         peer_address: None,
-        feature_level: PURGE,
+        feature_level: SIZE_LIMIT,
         safe_ms: None,
         repair_lag: None,
         recovering: false,
@@ -288,7 +289,8 @@ pub(super) fn view() -> View {
 
 fn features() -> Features {
     let mut features = Features::default();
-    features.set_level(PURGE);
+    features.set_level(SIZE_LIMIT);
+    features.set_size_limit(4, Some(SizeLimit::new(1 << 30, false)));
     features.set_grace_ms(4, 60_000);
     features.revoke(&revoke());
     let removed = features.change_auto_remove(&super::survey::removed());

@@ -112,7 +112,9 @@ fn report() -> RepairReport {
         PurgeDelayCause::Clock,
         Some(NodeId(3)),
     )];
-    report.buckets = vec![BucketShare::default()];
+    let mut share = BucketShare::default();
+    (share.headers, share.evictions, share.hits, share.misses) = (4, 3, 2, 1);
+    report.buckets = vec![share];
     report.full_repair = Some(FullRepair::default());
     report
 }
