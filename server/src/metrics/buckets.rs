@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 type Labels = [(&'static str, String); 1];
 type Seconds = Counter<f64, AtomicU64>;
 
-const GAUGES: [(&str, &str); 4] = [
+const GAUGES: [(&str, &str); 5] = [
     (
         "bucket_used_bytes",
         "Bytes of the keys and values in this node's share of a bucket",
@@ -26,6 +26,10 @@ const GAUGES: [(&str, &str); 4] = [
     (
         "bucket_purge_delayed",
         "Whether records of the bucket are due and not being purged",
+    ),
+    (
+        "bucket_evicting",
+        "1 if the bucket evicts at its size limit, and 0 if the limit is a quota",
     ),
 ];
 const COUNTERS: [(&str, &str); 4] = [
@@ -61,6 +65,7 @@ pub(crate) struct Series {
     limit_bytes: Gauge,
     headers: Gauge,
     pub(crate) purge_delayed: Gauge,
+    pub(crate) evicting: Gauge,
     pub(crate) evictions: Counter,
     pub(crate) hits: Counter,
     pub(crate) misses: Counter,
@@ -83,7 +88,7 @@ impl BucketMetrics {
     /// The series of a bucket, which are created if they do not exist.
     pub(crate) fn series(&self, name: &str) -> Series {
         let labels = &labels(name);
-        let [used_bytes, limit_bytes, headers, purge_delayed] = self
+        let [used_bytes, limit_bytes, headers, purge_delayed, evicting] = self
             .gauges
             .each_ref()
             .map(|family| family.get_or_create(labels).clone());
@@ -97,6 +102,7 @@ impl BucketMetrics {
             limit_bytes,
             headers,
             purge_delayed,
+            evicting,
             evictions,
             hits,
             misses,

@@ -212,6 +212,7 @@ impl Meter {
 
     pub(super) fn publish(&self, usage: Usage) {
         self.series.set_usage(usage);
+        self.series.evicting.set(self.limit.evict.into());
         self.is_nearly_full.store(usage.is_nearly_full(), Relaxed);
         self.credit.store(usage.headroom(), Relaxed);
         self.credited.notify_waiters();
