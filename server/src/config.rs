@@ -86,6 +86,9 @@ pub struct Config {
     /// larger files, longer recovery.
     #[serde(default = "default_write_buffer_bytes")]
     pub write_buffer_bytes: usize,
+    /// How values over 4 KiB are compressed on disk. Existing files stay readable after a change.
+    #[serde(default)]
+    pub blob_compression: Compression,
     /// Whether data may be read and written without a certificate. For closed networks only;
     /// endpoints between servers demand one all the same.
     #[serde(default)]
@@ -93,6 +96,19 @@ pub struct Config {
     /// Bounds.
     #[serde(default)]
     pub limits: Limits,
+}
+
+/// A compression algorithm. The order is from the largest output to the smallest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Compression {
+    /// For values that are already compressed or encrypted.
+    None,
+    /// Takes little CPU time.
+    #[default]
+    Lz4,
+    /// Saves more space than LZ4, and takes more CPU time.
+    Zstd,
 }
 
 /// Bounds on what one server takes on at a time. What is over one is refused with a hint when to
@@ -307,6 +323,7 @@ impl Config {
             identity: Vec::new(),
             cache_bytes: None,
             write_buffer_bytes: default_write_buffer_bytes(),
+            blob_compression: Compression::default(),
             open_data: false,
             limits: Limits::default(),
         }
@@ -560,6 +577,7 @@ mod tests {
     fn what_cannot_be_is_named() {
         for (line, expected) in [
             ("cache = 5", "unknown field `cache`"),
+            ("blob_compression = 'gzip'", "one of `none`, `lz4`, `zstd`"),
             (
                 "cache_bytes = 5",
                 "cache_bytes is 5; it must be at least 1048576",

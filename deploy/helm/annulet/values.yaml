@@ -27,6 +27,7 @@ storage:
 # Server settings, named as in server.toml. Give an array of tables as TOML text.
 #   settings:
 #     cache_bytes: 1073741824
+#     blob_compression: zstd
 #     limits:
 #       connections: 4096
 settings: {}

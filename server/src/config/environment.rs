@@ -218,6 +218,7 @@ mod tests {
     fn a_bad_value_is_an_error_and_an_unknown_name_is_reported() {
         for (name, text, expected) in [
             ("CAPACITY", "two", "expected u32"),
+            ("BLOB_COMPRESSION", "gzip", "one of `none`, `lz4`, `zstd`"),
             ("OPEN_DATA", "yes", "expected a boolean"),
             ("LIMITS", "{ threads = 1 }", "unknown field `threads`"),
             ("PEERS", "[\"a:1\"", "expected a sequence"),

@@ -42,7 +42,8 @@ pub(crate) fn open(
     // A store that was never complete has acknowledged nothing.
     folder.prepare(log.is_torn && !create)?;
     log.drop_tail().map_err(io)?;
-    let store = RocksStore::open(&folder.store(), sizes, create).map_err(failed)?;
+    let store = RocksStore::open_with(&folder.store(), sizes, config.blob_compression, create);
+    let store = store.map_err(failed)?;
     // After a failed sync, the page cache may hold data that the kernel will never write. It was
     // just read from there, so it is written again before anything depends on it. A full disk has
     // no space for that.

@@ -12,6 +12,7 @@ mod options;
 mod ranges;
 
 use crate::clock;
+use crate::config::Compression;
 use crate::storage::cache::RecordCache;
 use crate::storage::{Engine, Entry};
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
@@ -59,18 +60,32 @@ pub struct RocksStore {
     cache: Cache,
     anywhere: ReadOptions,
     in_memory: ReadOptions,
+    blob_compression: Compression,
     space: engine::Space,
     /// When the log was last told of a key that cannot be read.
     told: Mutex<Option<Instant>>,
 }
 
 impl RocksStore {
+    /// [`RocksStore::open_with`] the default compression.
+    ///
+    /// # Errors
+    /// RocksDB's message.
+    pub fn open(path: &Path, sizes: Sizes, create: bool) -> Result<Self, String> {
+        Self::open_with(path, sizes, Compression::default(), create)
+    }
+
     /// Opens the store in a folder; with `create` it makes it if there is none. A store of disk
     /// format 1 is migrated.
     ///
     /// # Errors
     /// What RocksDB says.
-    pub fn open(path: &Path, sizes: Sizes, create: bool) -> Result<Self, String> {
+    pub fn open_with(
+        path: &Path,
+        sizes: Sizes,
+        blob_compression: Compression,
+        create: bool,
+    ) -> Result<Self, String> {
         if create {
             make_private(path).map_err(|error| error.to_string())?;
         }
@@ -96,7 +111,9 @@ impl RocksStore {
             migrated.map_err(|error| format!("the migration to disk format 2 stopped: {error}"))?;
         }
         let family = |family| {
-            ColumnFamilyDescriptor::new(name_of(family), options::of(family, sizes, &cache))
+            let mut options = options::of(family, sizes, &cache);
+            options.set_blob_compression_type(options::compression_type(blob_compression));
+            ColumnFamilyDescriptor::new(name_of(family), options)
         };
         let unused = ColumnFamilyDescriptor::new(UNUSED, Options::default());
         let families = std::iter::once(unused).chain(Family::ALL.map(family));
@@ -110,6 +127,7 @@ impl RocksStore {
             cache,
             anywhere: ReadOptions::default(),
             in_memory,
+            blob_compression,
             space: engine::Space::default(),
             told: Mutex::default(),
         };

@@ -1,11 +1,16 @@
 //! The store returns the space of dead data, in steps that fit on the disk.
 
+mod compression;
+mod cost;
+
 use annulet_replica::storage::{Change, Family, Store};
+use annulet_server::config::Compression;
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_server::storage::{Engine, Reclaimed, Urgency};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -32,9 +37,13 @@ impl Bench {
     }
 
     fn reopened(self) -> Self {
+        self.reopened_with(SIZES, Compression::default())
+    }
+
+    fn reopened_with(self, sizes: Sizes, compression: Compression) -> Self {
         let Self { store, folder } = self;
         drop(store);
-        let store = RocksStore::open(folder.path(), SIZES, false).unwrap();
+        let store = RocksStore::open_with(folder.path(), sizes, compression, false).unwrap();
         Self { store, folder }
     }
 
@@ -59,17 +68,18 @@ impl Bench {
         self.write(numbers.map(|number| Change::Delete(family, key(number))));
     }
 
+    fn pass(&self, urgency: Urgency) {
+        let outcome = self.store.reclaim(urgency, &|| u64::MAX);
+        assert_eq!(outcome, Ok(Reclaimed::Done));
+    }
+
     /// Runs a pass after writes, and one on the quiet store. Gives the bytes in use.
     #[expect(clippy::disallowed_methods, reason = "it polls with a bound")]
     fn reclaim(&self) -> u64 {
-        let pass = || {
-            let outcome = self.store.reclaim(Urgency::Routine, &|| u64::MAX);
-            assert_eq!(outcome, Ok(Reclaimed::Done));
-        };
-        pass();
+        self.pass(Urgency::Routine);
         // RocksDB's own threads may still be writing or deleting files.
         for _ in 0..1_000 {
-            pass();
+            self.pass(Urgency::Routine);
             if self.has_only_live_files() {
                 return self.store.disk_bytes();
             }
@@ -129,9 +139,12 @@ fn key(number: u64) -> Bytes {
 }
 
 /// Incompressible bytes.
-fn noise() -> Bytes {
-    let words = (0..160_000u64).map(|number| xxh3_64(&number.to_le_bytes()));
-    words.flat_map(u64::to_le_bytes).collect()
+pub(crate) fn noise() -> Bytes {
+    static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
+        let words = (0..160_000u64).map(|number| xxh3_64(&number.to_le_bytes()));
+        words.flat_map(u64::to_le_bytes).collect()
+    });
+    NOISE.clone()
 }
 
 #[test]
@@ -189,15 +202,18 @@ fn files_that_were_being_read_when_their_compaction_ended_are_deleted() {
 
 #[test]
 fn a_few_large_records_among_many_small_ones_are_found_even_after_a_restart() {
-    let bench = Bench::new();
-    bench.put(Family::Records, 0..50_000, 20);
-    bench.put(Family::Records, 50_000..52_000, 4_000);
-    let before = bench.reclaim();
-    bench.put(Family::Records, 50_000..52_000, 20);
-    let bench = bench.reopened();
-    let after = bench.reclaim();
-    assert!(after < before / 2, "{before}, then {after}");
-    assert_eq!(bench.count(Family::Records, 0..52_000), 52_000);
+    for restarts in [false, true] {
+        let bench = Bench::new();
+        bench.put(Family::Records, 0..50_000, 20);
+        bench.put(Family::Records, 50_000..52_000, 4_000);
+        bench.store.settle().unwrap();
+        let before = bench.reclaim();
+        bench.put(Family::Records, 50_000..52_000, 20);
+        let bench = if restarts { bench.reopened() } else { bench };
+        let after = bench.reclaim();
+        assert!(after < before / 2, "{before}, then {after}");
+        assert_eq!(bench.count(Family::Records, 0..52_000), 52_000);
+    }
 }
 
 #[test]
@@ -234,6 +250,24 @@ fn a_small_deleted_range_gives_its_space_back() {
         bench.write([Family::Records, Family::Values].map(range).into_iter());
         let after = bench.reclaim();
         assert!(after + MIB * 3 / 4 < before, "{before}, then {after}");
+    }
+}
+
+#[test]
+fn a_range_that_was_deleted_before_a_restart_gives_its_space_back() {
+    for (family, bytes) in [(Family::Records, 1_000), (Family::Values, 8_000)] {
+        for is_flushed in [false, true] {
+            let bench = Bench::new();
+            bench.put(family, 0..6 * MIB / bytes as u64, bytes);
+            bench.pass(Urgency::Requested);
+            let range = Change::DeleteRange(family, vec![0x80].into(), None);
+            bench.store.write(vec![range]).unwrap();
+            if is_flushed {
+                bench.store.settle().unwrap();
+            }
+            let left = bench.reopened().reclaim();
+            assert!(left < 4 * MIB, "{family:?}, {is_flushed}: {left}");
+        }
     }
 }
 
@@ -380,4 +414,45 @@ fn disk_use_stays_flat_while_sessions_come_and_go_during_the_passes() {
         bench.count(Family::Values, 0..30 * LARGE),
         2 * LARGE as usize
     );
+}
+
+/// An eviction overwrites a record with its header and deletes a large value. A purge later deletes
+/// the header. Victims are random, so no file becomes garbage as a whole.
+#[test]
+fn the_disk_use_of_an_evicting_cache_levels_off() {
+    const LIMIT: u64 = 8 * MIB;
+    const HEADER_BYTES: usize = 60;
+    for (family, bytes) in [(Family::Records, 2_000), (Family::Values, 16_000)] {
+        let bench = Bench::new();
+        let slots = LIMIT / bytes as u64;
+        let (mut live, mut evicted, mut most) = (Vec::new(), Vec::new(), 0);
+        // Ten times the limit.
+        for round in 0..40 {
+            let new = round * slots / 4..(round + 1) * slots / 4;
+            if family == Family::Values {
+                bench.put(Family::Records, new.clone(), HEADER_BYTES);
+            }
+            bench.put(family, new.clone(), bytes);
+            bench.delete(Family::Records, evicted.into_iter());
+            live.extend(new);
+            live.sort_by_cached_key(|number| xxh3_64(&(number << 8 | round).to_be_bytes()));
+            evicted = live.split_off(live.len().min(slots as usize));
+            for &number in &evicted {
+                bench.put(Family::Records, number..number + 1, HEADER_BYTES);
+            }
+            if family == Family::Values {
+                bench.delete(family, evicted.iter().copied());
+            }
+            bench.pass(Urgency::Routine);
+            let usage = bench.store.usage();
+            most = most.max(usage.tables + usage.blobs);
+        }
+        assert!(most < 2 * LIMIT, "{family:?}: {most}");
+        let left = bench.reclaim();
+        assert!(left < LIMIT * 3 / 2, "{family:?}: {left}");
+        for number in live {
+            let found = bench.store.read(family, &[key(number)]).remove(0);
+            assert_eq!(found.unwrap().unwrap().len(), bytes);
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Tests that the on-disk store gives the same guarantees as the in-memory store.
 
+use crate::space::noise;
 use annulet_protocol::hash::{KeyHash, storage_key};
 use annulet_replica::storage::memory::MemoryStore;
 use annulet_replica::storage::{Change, Family, Span, Store};
@@ -187,7 +188,7 @@ fn long_values_lie_in_files_of_their_own() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
     store
-        .write(vec![put(Family::Values, "a", vec![7; 100_000])])
+        .write(vec![put(Family::Values, "a", noise().slice(..100_000))])
         .unwrap();
     store.write(vec![put(Family::Records, "a", "1")]).unwrap();
     assert!(store.usage().memtables > 100_000);
@@ -230,7 +231,7 @@ fn long_values_that_nobody_overwrites_are_written_once() {
     const ROUNDS: usize = 20;
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
-    let value = Bytes::from(vec![7; 10_000]);
+    let value = noise().slice(..10_000);
     let mut written = BTreeSet::new();
     for round in 0..ROUNDS {
         let key = |at: usize| Bytes::from(format!("{at}/{round}"));
@@ -299,7 +300,7 @@ fn a_damaged_block_is_damage_of_its_keys_not_absence() {
         .write(vec![put(Family::Records, "a", vec![1; 3000])])
         .unwrap();
     store
-        .write(vec![put(Family::Values, "b", vec![2; 30_000])])
+        .write(vec![put(Family::Values, "b", noise().slice(..30_000))])
         .unwrap();
     store.settle().unwrap();
     drop(store);

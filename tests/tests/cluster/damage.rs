@@ -8,6 +8,7 @@ use annulet_tests::cluster::calls::{MOVES, read_at, until, until_within, write_a
 use annulet_tests::cluster::{Cluster, Options, wire};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
+use xxhash_rust::xxh3::xxh3_64;
 
 const KEYS: usize = 400;
 /// The server whose files are damaged.
@@ -17,14 +18,16 @@ fn key(number: usize) -> String {
     format!("k{number}")
 }
 
-/// Short values and, for every eighth key, one that lies in a file of its own.
+/// Short values and, for every eighth key, one that lies in a file of its own. They are
+/// incompressible, so that a flipped bit hits a value and not the file's metadata.
 fn value(number: usize) -> Bytes {
     let length = if number.is_multiple_of(8) {
         20_000
     } else {
         100
     };
-    Bytes::from(vec![number as u8; length])
+    let word = |word: usize| xxh3_64(&(number << 16 | word).to_be_bytes()).to_be_bytes();
+    (0..).flat_map(word).take(length).collect()
 }
 
 /// Three servers with the same keys; the last one was killed, and has all in its log.

@@ -6,6 +6,7 @@ use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use std::ops::Range;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 const VALUE_BYTES: u64 = 64 << 10;
 const VALUES: u64 = 500;
@@ -20,7 +21,10 @@ async fn filled() -> (Cluster, Bucket) {
     let cluster = Cluster::start_with(options).await;
     let bucket = cluster.client().await.bucket("single");
     for number in 0..VALUES {
-        bucket.put(key(number), value(number)).await.unwrap();
+        bucket
+            .put(key(number), value(number, VALUE_BYTES))
+            .await
+            .unwrap();
     }
     assert!(used(&cluster) > VALUES * VALUE_BYTES);
     (cluster, bucket)
@@ -30,9 +34,10 @@ fn key(number: u64) -> Bytes {
     format!("k{number}").into()
 }
 
-/// Large values are stored uncompressed.
-fn value(number: u64) -> Bytes {
-    vec![number as u8; VALUE_BYTES as usize].into()
+/// Incompressible bytes.
+fn value(number: u64, bytes: u64) -> Bytes {
+    let word = |word: u64| xxh3_64(&(number << 32 | word).to_be_bytes()).to_be_bytes();
+    (0..bytes / 8).flat_map(word).collect()
 }
 
 /// Deletes four of every five values, so that every file keeps some.
@@ -46,7 +51,7 @@ async fn delete_most(bucket: &Bucket) {
 async fn check_the_rest(bucket: &Bucket, numbers: Range<u64>) {
     for number in numbers {
         let found = bucket.get(key(number)).await.unwrap();
-        let expected = (number % 5 == 0).then(|| value(number));
+        let expected = (number % 5 == 0).then(|| value(number, VALUE_BYTES));
         assert!(found.map(|entry| entry.value) == expected, "{number}");
     }
 }
@@ -114,8 +119,8 @@ async fn the_space_of_a_bucket_that_was_just_written_returns_when_it_is_deleted(
     let cluster = Cluster::start(1).await;
     let admin = cluster.admin().await;
     let bucket = admin.bucket("single");
-    let small = (VALUES..8 * VALUES).map(|number| (key(number), value(number).slice(..2_000)));
-    let large = (0..VALUES / 5).map(|number| (key(number), value(number)));
+    let small = (VALUES..8 * VALUES).map(|number| (key(number), value(number, 2_000)));
+    let large = (0..VALUES / 5).map(|number| (key(number), value(number, VALUE_BYTES)));
     for written in bucket.multi_put(small.chain(large)).await {
         written.unwrap();
     }

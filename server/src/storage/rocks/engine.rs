@@ -77,7 +77,9 @@ impl Engine for RocksStore {
     }
 
     fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
-        self.db.write(self.translate(batches)).map_err(failed)
+        self.db.write(self.translate(batches)).map_err(failed)?;
+        self.space.count_range_deletions(batches);
+        Ok(())
     }
 
     fn after_write(&self, batch: &Batch) {

@@ -1,6 +1,7 @@
 //! RocksDB's options, for the database and for each column family.
 
 use super::Sizes;
+use crate::config::Compression;
 use annulet_replica::storage::Family;
 use annulet_replica::storage::layout::INLINE_VALUE_BYTES_MAX;
 use rocksdb::{
@@ -77,6 +78,14 @@ pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
     Ok(options)
 }
 
+pub(super) fn compression_type(compression: Compression) -> DBCompressionType {
+    match compression {
+        Compression::None => DBCompressionType::None,
+        Compression::Lz4 => DBCompressionType::Lz4,
+        Compression::Zstd => DBCompressionType::Zstd,
+    }
+}
+
 fn family_options(sizes: Sizes, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
@@ -122,13 +131,11 @@ fn records_options(sizes: Sizes, cache: &Cache) -> Options {
     options
 }
 
-/// What has so many bytes is long: it lies in blob files that compaction does not rewrite. They are
-/// not compressed: what is long mostly is already, and its reader would wait for it.
+/// Values of at least `least` bytes are stored in blob files, which compaction does not rewrite.
 fn values_options(sizes: Sizes, cache: &Cache, least: u64) -> Options {
     let mut options = family_options(sizes, cache);
     options.set_enable_blob_files(true);
     options.set_min_blob_size(least);
-    options.set_blob_compression_type(DBCompressionType::None);
     // Garbage is collected only in the steps of `engine::blobs`. The smallest one is one file.
     options.set_enable_blob_gc(false);
     options.set_blob_file_size(file_bytes(sizes));

@@ -4,19 +4,27 @@
 //! the oldest files. A file holds values from the whole key space, so a range of keys frees none.
 //! A step therefore takes as many of the oldest files as there is room for, and compacts all
 //! pointers, which are small.
+//!
+//! A step never weakens the compression of a file, whatever the setting is now. The values could
+//! otherwise grow many times over, and overflow the disk.
 
-use super::files::{BlobFile, Counts, Tables};
+use super::files::{BlobFile, Tables};
 use super::garbage::{Limit, share};
-use super::reclaim::{GARBAGE_BYTES_MIN, Halt, Pass};
+use super::reclaim::{FULL_PERCENT, GARBAGE_BYTES_MIN, Halt, Pass};
+use crate::config::Compression;
+use annulet_protocol::limits::VALUE_BYTES_MAX;
 use annulet_replica::storage::Family;
 
 impl Pass<'_> {
     /// Finds the dead values of a family, and rewrites the files that are worth it.
-    pub(super) fn reclaim_blobs(&self, family: Family, counts: Counts) -> Result<(), Halt> {
+    pub(super) fn reclaim_blobs(&self, family: Family, has_new_ranges: bool) -> Result<(), Halt> {
         let tables = self.store.tables(family);
         let files = self.store.blob_files(family);
         let worth = |files: &[BlobFile]| last_to_rewrite(files, tables.bytes(), self.percent);
-        if worth(&files).is_none() && !self.may_hide_garbage(family, &tables, counts, &files) {
+        if !has_new_ranges
+            && worth(&files).is_none()
+            && !self.may_hide_garbage(family, &tables, &files)
+        {
             return Ok(());
         }
         // This accounts for all garbage, and takes all pointers to the last level.
@@ -26,37 +34,30 @@ impl Pass<'_> {
             return Ok(());
         };
         let rewritten = self.rewrite_up_to(family, last);
-        self.set(family, &[(GC_ENABLED, "false")]);
+        let configured = compression_option(self.store.blob_compression);
+        self.set(family, &[(GC_ENABLED, "false"), configured]);
         rewritten
     }
 
     /// Whether compacting the pointers is likely to reveal enough dead values to be worth it.
-    fn may_hide_garbage(
-        &self,
-        family: Family,
-        tables: &Tables,
-        counts: Counts,
-        files: &[BlobFile],
-    ) -> bool {
+    fn may_hide_garbage(&self, family: Family, tables: &Tables, files: &[BlobFile]) -> bool {
         let Some((from, until)) = tables.bounds() else {
             return false;
         };
-        let bytes = files.iter().map(|file| file.live()).sum();
-        let deleted = share(bytes, counts.deletions, counts.entries);
-        if self.percent == 0
-            || (counts.range_deletions > 0 && bytes > 0)
-            || deleted >= GARBAGE_BYTES_MIN.max(POINTERS_FACTOR * tables.bytes())
-        {
+        let counts = tables.counts();
+        let bytes: u64 = files.iter().map(|file| file.live()).sum();
+        let least = GARBAGE_BYTES_MIN.max(POINTERS_FACTOR * tables.bytes());
+        if self.percent == 0 || share(bytes, counts.deletions, counts.entries) >= least {
             return true;
         }
-        // Each pointer above the last level may replace another.
-        let settled = tables
-            .last_level()
-            .map(|level| self.store.counts(family, Some(level)));
-        let newer = counts
-            .entries
-            .saturating_sub(settled.unwrap_or_default().entries);
-        if bytes < GARBAGE_BYTES_MIN || newer * 100 < counts.entries * self.percent {
+        // Sizes on disk differ widely, so a full disk assumes that the largest values were deleted.
+        let most = bytes.min(counts.deletions.saturating_mul(VALUE_BYTES_MAX as u64));
+        if self.percent <= FULL_PERCENT && most >= least.max(share(bytes, self.percent, 100)) {
+            return true;
+        }
+        // A compressed value can be smaller than its pointer.
+        let is_small = bytes + tables.bytes() < GARBAGE_BYTES_MIN;
+        if is_small || counts.newer * 100 < counts.entries * self.percent {
             return false;
         }
         let sample = self.store.sample(family, (&from, &until), SAMPLE, true);
@@ -77,10 +78,21 @@ impl Pass<'_> {
             };
             let tables = self.store.tables(family);
             let pointers = tables.job_bytes(0);
-            let room = self.need(pointers + oldest.live())? - pointers;
+            let moved = oldest.live() + oldest.live() / GROWTH_FRACTION;
+            let room = self.need(pointers + moved)? - pointers;
             // Every step rewrites all pointers, so a large store takes larger ones.
             let budget = (room / 2).min(STEP_BYTES.max(POINTERS_FACTOR * tables.bytes()));
-            self.rewrite_step(family, &tables, last_of_step(&files, budget))?;
+            let (fitting, compression) =
+                (last_of_step(&files, budget), self.compression_for(*oldest));
+            let step = files.iter().take_while(|file| {
+                file.number <= fitting && self.compression_for(**file) == compression
+            });
+            self.rewrite_step(
+                family,
+                &tables,
+                step.last().unwrap_or(oldest).number,
+                compression,
+            )?;
             if self
                 .store
                 .blob_files(family)
@@ -94,7 +106,19 @@ impl Pass<'_> {
         }
     }
 
-    fn rewrite_step(&self, family: Family, tables: &Tables, last: u64) -> Result<(), Halt> {
+    /// The compression that a file's values are moved with.
+    fn compression_for(&self, file: BlobFile) -> Compression {
+        let current = self.store.compression_of(file).unwrap_or(Compression::None);
+        current.max(self.store.blob_compression)
+    }
+
+    fn rewrite_step(
+        &self,
+        family: Family,
+        tables: &Tables,
+        last: u64,
+        compression: Compression,
+    ) -> Result<(), Halt> {
         for range in tables.last_level_ranges(POINTER_FILES_AT_ONCE) {
             // The cutoff is a fraction of the files, and each compaction changes their number.
             let files = self.store.blob_files(family);
@@ -105,7 +129,14 @@ impl Pass<'_> {
             let cutoff = ((old as f64 + 0.5) / files.len() as f64)
                 .min(1.0)
                 .to_string();
-            self.set(family, &[(GC_ENABLED, "true"), (GC_CUTOFF, &cutoff)]);
+            self.set(
+                family,
+                &[
+                    (GC_ENABLED, "true"),
+                    (GC_CUTOFF, &cutoff),
+                    compression_option(compression),
+                ],
+            );
             self.compact(family, Some(range))?;
         }
         Ok(())
@@ -150,6 +181,17 @@ fn last_of_step(files: &[BlobFile], budget: u64) -> u64 {
         .map_or(0, |file| file.number)
 }
 
+fn compression_option(compression: Compression) -> (&'static str, &'static str) {
+    let name = match compression {
+        Compression::None => "kNoCompression",
+        Compression::Lz4 => "kLZ4Compression",
+        Compression::Zstd => "kZSTD",
+    };
+    ("blob_compression_type", name)
+}
+
+/// Compression enlarges an incompressible value by less than its size divided by this.
+const GROWTH_FRACTION: u64 = 128;
 const GC_ENABLED: &str = "enable_blob_garbage_collection";
 const GC_CUTOFF: &str = "blob_garbage_collection_age_cutoff";
 /// The most that a step moves in a store with few pointers. Other compactions may wait for it.

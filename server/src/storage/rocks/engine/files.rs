@@ -1,24 +1,31 @@
 //! What RocksDB reports about the files of a column family.
+//!
+//! Do not use the property `aggregated-table-properties`. RocksDB opens every file for it while it
+//! holds the mutex that reads and writes need.
 
-use crate::storage::rocks::options::{BASE_LEVEL_FILES, JOB_FILES};
+use crate::config::Compression;
+use crate::storage::rocks::options::{BASE_LEVEL_FILES, JOB_FILES, compression_type};
 use crate::storage::rocks::{RocksStore, name_of};
 use annulet_replica::storage::Family;
 use rocksdb::LiveFile;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::Read;
 
 /// The SST files of a column family.
 pub(super) struct Tables(Vec<LiveFile>);
 
-/// The number of entries in SST files, dead ones included.
+/// The estimated number of entries in SST files, dead ones included.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counts {
     pub(super) entries: u64,
+    /// The entries above the last level, each of which may replace another.
+    pub(super) newer: u64,
     /// Point and range tombstones.
     pub(super) deletions: u64,
-    pub(super) range_deletions: u64,
 }
 
 /// A file of large values. RocksDB learns of its garbage when compaction drops the pointers.
+/// Both sizes are those on disk, after compression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlobFile {
     pub(super) number: u64,
@@ -38,6 +45,29 @@ impl Tables {
             .iter()
             .for_each(|file| (&file.name, file.level).hash(&mut hasher));
         hasher.finish()
+    }
+
+    /// RocksDB loads the counts of only 20 files at a start or after a compaction, from level 0 down.
+    /// The others are estimated by size, and above the last level they may hold only tombstones.
+    pub(super) fn counts(&self) -> Counts {
+        let (mut counts, last) = (Counts::default(), self.last_level());
+        let known = self.0.iter().filter(|file| file.num_entries > 0);
+        let known_entries: u64 = known.clone().map(|file| file.num_entries).sum();
+        let known_bytes: u64 = known.map(|file| file.size as u64).sum();
+        let entry_bytes = (known_bytes / known_entries.max(1)).max(1);
+        for file in &self.0 {
+            let is_newer = Some(file.level) != last;
+            let estimate = (file.size as u64).div_ceil(entry_bytes);
+            let (entries, deletions) = match file.num_entries {
+                0 if is_newer => (estimate, estimate),
+                0 => (estimate, 0),
+                entries => (entries, file.num_deletions),
+            };
+            counts.entries += entries;
+            counts.newer += if is_newer { entries } else { 0 };
+            counts.deletions += deletions;
+        }
+        counts
     }
 
     /// The first key, and a key after the last one.
@@ -102,20 +132,6 @@ impl RocksStore {
         Tables(files)
     }
 
-    /// The counts of one level, or of all. Those of [`LiveFile`] are loaded lazily, and may be 0.
-    pub(super) fn counts(&self, family: Family, level: Option<i32>) -> Counts {
-        let at = level
-            .map(|level| format!("-at-level{level}"))
-            .unwrap_or_default();
-        let text = self.text(family, &format!("rocksdb.aggregated-table-properties{at}"));
-        let count = |name| number_after(&text, name).unwrap_or(0);
-        Counts {
-            entries: count("# entries="),
-            deletions: count("# deletions="),
-            range_deletions: count("# range deletions="),
-        }
-    }
-
     /// The blob files, oldest first. The C API offers their metadata only as text.
     pub(super) fn blob_files(&self, family: Family) -> Vec<BlobFile> {
         let parse = |line| {
@@ -127,6 +143,19 @@ impl RocksStore {
         };
         let text = self.text(family, "rocksdb.sstables");
         text.lines().filter_map(parse).collect()
+    }
+
+    /// The compression of a blob file, which only its header records. `None` if that is unreadable.
+    pub(super) fn compression_of(&self, file: BlobFile) -> Option<Compression> {
+        let path = self.db.path().join(format!("{:06}.blob", file.number));
+        let mut header = [0; BLOB_COMPRESSION_AT + 1];
+        std::fs::File::open(path)
+            .ok()?
+            .read_exact(&mut header)
+            .ok()?;
+        [Compression::None, Compression::Lz4, Compression::Zstd]
+            .into_iter()
+            .find(|one| compression_type(*one) as u8 == header[BLOB_COMPRESSION_AT])
     }
 
     /// The total length of the store's files whose names end with `suffix`.
@@ -158,3 +187,6 @@ fn number_after(text: &str, label: &str) -> Option<u64> {
         .parse()
         .ok()
 }
+
+/// The offset in RocksDB's `BlobLogHeader`: after a magic number, a version, a family and flags.
+const BLOB_COMPRESSION_AT: usize = 13;

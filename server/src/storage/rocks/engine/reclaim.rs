@@ -1,25 +1,29 @@
 //! One pass that returns the space of dead data to the disk.
 //!
 //! RocksDB compacts only when enough has been written, so by itself it frees nothing on an idle
-//! node or a full disk. A pass flushes the memtables, looks for garbage, and compacts the parts
-//! where that is at least a fixed share, which bounds write amplification. The temporary space of a
-//! compaction job depends on the write buffer and not on the size of the store.
+//! node or a full disk. A pass looks for garbage, and compacts the parts where that is at least a
+//! fixed share, which bounds write amplification. The temporary space of a compaction job depends
+//! on the write buffer and not on the size of the store.
+//!
+//! A routine pass flushes records only if that frees enough space, because RocksDB rewrites the
+//! whole base level after a few flushes of any size.
 //!
 //! A compaction that meets corrupt data makes RocksDB refuse writes, which stops the node. It would
 //! do so again after every restart, so a marker file then suspends passes until a requested one
 //! succeeds.
 
+use super::files::Tables;
 use super::garbage::{Region, Survey};
 use crate::storage::rocks::{RocksStore, failed};
 use crate::storage::{Engine, Reclaimed, Stall, Urgency};
-use annulet_replica::storage::{Family, StoreError};
+use annulet_replica::storage::{Batch, Change, Family, StoreError};
 use rocksdb::properties::{
     CUR_SIZE_ALL_MEM_TABLES, ESTIMATE_NUM_KEYS, NUM_DELETES_ACTIVE_MEM_TABLE,
     NUM_ENTRIES_ACTIVE_MEM_TABLE,
 };
 use rocksdb::{BottommostLevelCompaction, CompactOptions, ErrorKind, WriteBatch};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Less garbage than this is not worth a compaction.
@@ -31,6 +35,8 @@ pub(in crate::storage::rocks) struct Space {
     /// Locked for the length of a pass.
     history: Mutex<History>,
     cancelled: AtomicBool,
+    /// The ranges deleted in each family since the store was opened.
+    range_deletions: [AtomicU64; Family::ALL.len()],
 }
 
 /// What earlier passes saw, which spares later ones from looking again.
@@ -43,11 +49,14 @@ struct History {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
-    /// The fingerprint of the SST files, and the share of garbage that was looked for in them.
-    files: Option<(u64, u64)>,
+    /// The family's [`Pass::contents`], and the share of garbage that was looked for in them.
+    contents: Option<((u64, u64), u64)>,
     /// The sequence number and the share of garbage of the last usual survey.
     survey: Option<(u64, u64)>,
-    range_deletions: u64,
+    /// The count of deleted ranges. The first pass has none, and looks for those of an earlier run.
+    range_deletions: Option<u64>,
+    /// Whether a deleted range may still cover entries.
+    has_ranges: bool,
 }
 
 /// A pass in progress.
@@ -68,6 +77,18 @@ pub(super) enum Halt {
 }
 
 impl Space {
+    /// Call it after the write, so that a pass that sees the count also sees the tombstones.
+    pub(super) fn count_range_deletions(&self, batches: &[&Batch]) {
+        for change in batches.iter().copied().flatten() {
+            let family = match change {
+                Change::DeleteRange(family, ..) => *family,
+                Change::DeleteBucket(_) => Family::Records,
+                Change::Put(..) | Change::Delete(..) => continue,
+            };
+            self.range_deletions[family as usize].fetch_add(1, Ordering::Release);
+        }
+    }
+
     /// Makes a running pass end after its current compaction, and later ones do nothing.
     pub(super) fn cancel(&self) {
         self.cancelled.store(true, Ordering::Relaxed);
@@ -202,14 +223,9 @@ impl Pass<'_> {
         if self.should_release_log() {
             self.store.settle().map_err(Halt::Failed)?;
         }
-        let (mut outcome, mut has_new_ranges) = (Ok(()), false);
-        // Records come first, and a range of values is deleted together with its records.
+        let mut outcome = Ok(());
         for (family, seen) in Family::ALL.into_iter().zip(seen) {
-            if has_new_ranges || self.should_flush(family) {
-                let flushed = self.store.db.flush_cf(self.store.family(family));
-                flushed.map_err(|error| Halt::Failed(failed(error)))?;
-            }
-            match self.reclaim(family, seen, &mut has_new_ranges) {
+            match self.reclaim(family, seen) {
                 // Another family may free enough for the next pass.
                 Err(Halt::NeedsRoom(bytes)) => outcome = Err(Halt::NeedsRoom(bytes)),
                 other => other?,
@@ -223,20 +239,22 @@ impl Pass<'_> {
     fn should_release_log(&self) -> bool {
         let is_flushed = |family| self.store.number(family, NUM_ENTRIES_ACTIVE_MEM_TABLE) == 0;
         let (log, usage) = (self.store.file_bytes(".log"), self.store.usage());
+        let suits_values =
+            is_flushed(Family::Values) || log >= (usage.tables + usage.blobs) / FLUSH_FRACTION;
         let is_worth_it = self.percent <= FULL_PERCENT
             || is_flushed(Family::Records)
-            || is_flushed(Family::Values)
-            || log >= (usage.tables + usage.blobs) / FLUSH_FRACTION;
+            || (suits_values && log >= usage.tables / LOG_FRACTION);
         self.percent == 0 || (log >= LOG_BYTES_MIN && is_worth_it)
     }
 
-    /// Garbage is found only in files. Large values wait until they may replace a fair share.
+    /// Records wait until a survey finds garbage, and large values until they may replace a fair
+    /// share.
     fn should_flush(&self, family: Family) -> bool {
         let number = |property| self.store.number(family, property);
         let entries = number(NUM_ENTRIES_ACTIVE_MEM_TABLE);
         entries > 0
             && match family {
-                Family::Records => true,
+                Family::Records => self.percent <= FULL_PERCENT,
                 Family::Values | Family::Hints => {
                     number(NUM_DELETES_ACTIVE_MEM_TABLE) > 0
                         || entries >= number(ESTIMATE_NUM_KEYS) / FLUSH_FRACTION
@@ -246,23 +264,44 @@ impl Pass<'_> {
             }
     }
 
+    fn flush(&self, family: Family) -> Result<(), Halt> {
+        let flushed = self.store.db.flush_cf(self.store.family(family));
+        flushed.map_err(|error| Halt::Failed(failed(error)))
+    }
+
+    /// Changes whenever a search for garbage may find more.
+    fn contents(&self, family: Family, tables: &Tables) -> (u64, u64) {
+        (tables.fingerprint(), self.unflushed_records(family))
+    }
+
+    fn unflushed_records(&self, family: Family) -> u64 {
+        match family {
+            Family::Records => self.store.number(family, NUM_ENTRIES_ACTIVE_MEM_TABLE),
+            Family::Values | Family::Hints | Family::Notes => 0,
+        }
+    }
+
     /// Updates `seen` only on success, so that the next pass tries again.
-    fn reclaim(&self, family: Family, seen: &mut Seen, new_ranges: &mut bool) -> Result<(), Halt> {
+    fn reclaim(&self, family: Family, seen: &mut Seen) -> Result<(), Halt> {
+        let range_deletions = &self.store.space.range_deletions[family as usize];
+        let range_deletions = Some(range_deletions.load(Ordering::Acquire));
+        let may_have_new_ranges = range_deletions != seen.range_deletions;
+        if may_have_new_ranges || self.should_flush(family) {
+            self.flush(family)?;
+        }
         let tables = self.store.tables(family);
-        let fingerprint = tables.fingerprint();
+        let contents = self.contents(family, &tables);
         let suffices = |percent| self.percent > 0 && percent <= self.percent;
-        if seen
-            .files
-            .is_some_and(|(files, percent)| files == fingerprint && suffices(percent))
-        {
+        let is_same = |(before, percent)| before == contents && suffices(percent);
+        if !may_have_new_ranges && seen.contents.is_some_and(is_same) {
             return Ok(());
         }
-        let counts = self.store.counts(family, None);
-        let has_ranges = counts.range_deletions > 0;
-        let has_new_ranges = has_ranges && counts.range_deletions != seen.range_deletions;
-        *new_ranges |= has_new_ranges;
+        let counts = tables.counts();
+        let has_new_ranges = may_have_new_ranges && counts.deletions > 0;
         let mut next = Seen {
-            files: Some((fingerprint, self.percent)),
+            contents: Some((contents, self.percent)),
+            range_deletions,
+            has_ranges: seen.has_ranges || has_new_ranges,
             ..*seen
         };
         // The SST files of values hold only pointers.
@@ -274,33 +313,46 @@ impl Pass<'_> {
                 suffices(percent) && self.sequence - sequence <= counts.entries / SURVEY_FRACTION
             };
             if !seen.survey.is_some_and(is_recent) {
-                self.reclaim_tables(family, Survey::USUAL, has_ranges)?;
+                next.has_ranges = self.reclaim_tables(family, Survey::USUAL, next.has_ranges)?;
                 next.survey = Some((self.sequence, self.percent));
             }
         }
         if matches!(family, Family::Values | Family::Hints) {
-            self.reclaim_blobs(family, counts)?;
+            self.reclaim_blobs(family, has_new_ranges)?;
         }
-        next.range_deletions = match has_ranges {
-            true => self.store.counts(family, None).range_deletions,
-            false => 0,
-        };
         *seen = next;
         Ok(())
     }
 
-    fn reclaim_tables(&self, family: Family, survey: Survey, has_ranges: bool) -> Result<(), Halt> {
-        let tables = self.store.tables(family);
-        let regions = self.store.survey(family, &tables, survey, has_ranges);
-        let regions = regions.map_err(Halt::Failed)?;
+    /// Returns whether it found entries under a deleted range.
+    fn reclaim_tables(
+        &self,
+        family: Family,
+        survey: Survey,
+        has_ranges: bool,
+    ) -> Result<bool, Halt> {
+        let find_regions = || {
+            let tables = self.store.tables(family);
+            let regions = self.store.survey(family, &tables, survey, has_ranges);
+            regions.map_err(Halt::Failed)
+        };
         let garbage_of = |region: &Region| region.dead + region.covered;
-        let mut garbage: u64 = regions.iter().map(garbage_of).sum();
         let is_worth_it = |region: &Region| {
             let weighted = region.dead + RANGE_WEIGHT * region.covered;
             self.percent == 0
                 || (garbage_of(region) >= GARBAGE_BYTES_MIN
                     && weighted * 100 >= region.bytes * self.percent)
         };
+        let mut regions = find_regions()?;
+        // The dead entries may be in the memtable, and then a flush is enough to drop them.
+        if self.percent > FULL_PERCENT
+            && self.unflushed_records(family) > 0
+            && regions.iter().any(is_worth_it)
+        {
+            self.flush(family)?;
+            regions = find_regions()?;
+        }
+        let mut garbage: u64 = regions.iter().map(garbage_of).sum();
         // Neighbours go together, because each call first compacts level 0.
         for run in regions.chunk_by(|a, b| is_worth_it(a) == is_worth_it(b)) {
             if is_worth_it(&run[0]) {
@@ -309,7 +361,7 @@ impl Pass<'_> {
                 garbage -= run.iter().map(garbage_of).sum::<u64>();
             }
         }
-        Ok(())
+        Ok(regions.iter().any(|region| region.covered > 0))
     }
 }
 
@@ -320,7 +372,7 @@ const SUSPENDED: &str = "an earlier compaction met corrupt data; replace this no
 /// The share of garbage that is worth a compaction: under load, on a quiet node, on a full disk.
 const BUSY_PERCENT: u64 = 25;
 const QUIET_PERCENT: u64 = 10;
-const FULL_PERCENT: u64 = 2;
+pub(super) const FULL_PERCENT: u64 = 2;
 /// A deleted range counts this many times: an operator waits for its space, and it is rare.
 const RANGE_WEIGHT: u64 = 10;
 /// The most writes between two passes of a quiet node.
@@ -329,5 +381,7 @@ const QUIET_WRITES_MAX: u64 = 1_000;
 const SURVEY_FRACTION: u64 = 256;
 /// Large values are flushed early once they exceed the stored ones divided by this.
 const FLUSH_FRACTION: u64 = 32;
+/// Records are flushed early once the write-ahead log exceeds the SST files divided by this.
+const LOG_FRACTION: u64 = 8;
 /// A shorter write-ahead log is not worth a flush.
 const LOG_BYTES_MIN: u64 = 512 << 10;
