@@ -55,6 +55,12 @@ class Nodes(Cluster):
         found = re.findall(r"(?m)^annulet_(\w+) (\S+)$", body.decode())
         return {name: float(value) for name, value in found}
 
+    def bucket_metrics(self, node: int, bucket: str) -> dict[str, float]:
+        """The metrics of one bucket, by name without the `annulet_bucket_` prefix."""
+        text = self.request(node, "GET", "/metrics")[2].decode()
+        found = re.findall(rf'(?m)^annulet_bucket_(\w+){{bucket="{bucket}"}} (\S+)$', text)
+        return {name: float(value) for name, value in found}
+
     def total(self, metric: str) -> float:
         return sum(self.metrics(node)[metric] for node in self.all())
 

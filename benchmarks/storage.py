@@ -5,20 +5,19 @@ Fails if a target is missed. ANNULET_BIN names the binary. docs/benchmarks.md de
 
 from __future__ import annotations
 
-import argparse
 import functools
 import os
 import statistics
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import dataclass
 
 import annulet
 import annulet.sync
 
+from figures import Case, Figure, run_cases, spread
 from harness import PATIENCE, Build, wait_for
 from nodes import MIB, Nodes, cluster
 
@@ -31,15 +30,6 @@ GRACE_SECONDS = 10
 SCAN_ROUNDS = 31
 PUT_ROUNDS = 9
 PUT_SECONDS = 5
-
-
-@dataclass(frozen=True)
-class Figure:
-    """A result and its target."""
-
-    text: str
-    target: str
-    met: bool
 
 
 def write(nodes: Nodes, name: str, keys: Sequence[int], size: int | None, ttl: int = 0) -> None:
@@ -238,10 +228,6 @@ def put_cost(build: Build, scale: float) -> Iterator[Figure]:
     yield Figure(text, "a rate of at least 0.9", statistics.median(rates) >= 0.9)
 
 
-def spread(ratios: list[float]) -> str:
-    return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-
-
 def memory(build: Build, scale: float) -> Iterator[Figure]:
     """Measures one node after clean restarts, which load the fingerprints and empty all else."""
     step = round(1_000_000 * scale)
@@ -264,7 +250,7 @@ def memory(build: Build, scale: float) -> Iterator[Figure]:
     yield Figure(text, "under 1 byte", growth < 1)
 
 
-CASES: dict[str, Callable[[Build, float], Iterator[Figure]]] = {
+CASES: dict[str, Case] = {
     "dead-keys": dead_keys,
     "large-values": large_values,
     "buckets": buckets,
@@ -273,26 +259,5 @@ CASES: dict[str, Callable[[Build, float], Iterator[Figure]]] = {
 }
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("cases", nargs="*", help=f"of {', '.join(CASES)}; all by default")
-    parser.add_argument("--scale", type=float, default=1, help="multiplies the number of keys")
-    options = parser.parse_args()
-    if unknown := set(options.cases) - set(CASES):
-        parser.error(f"unknown case {unknown.pop()}; choose from {', '.join(CASES)}")
-    if not 0.001 <= options.scale <= 10:
-        parser.error("--scale must be between 0.001 and 10")
-    missed = False
-    for name in options.cases or CASES:
-        print(name)
-        for figure in CASES[name](Build.current(), options.scale):
-            verdict = "met" if figure.met else "MISSED"
-            # Fixed costs dominate a smaller run.
-            judged = options.scale >= 1
-            print(f"{figure.text} (target: {figure.target}; {verdict if judged else 'not judged'})")
-            missed |= judged and not figure.met
-    sys.exit(missed)
-
-
 if __name__ == "__main__":
-    main()
+    sys.exit(run_cases(CASES, __doc__))

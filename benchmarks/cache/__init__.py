@@ -1,0 +1,1 @@
+"""The benchmark of eviction, the near cache, watches and compression: `make bench-cache`."""

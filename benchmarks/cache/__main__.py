@@ -1,0 +1,26 @@
+"""Measures eviction, the near cache, watches and compression against targets.
+
+Fails if a target is missed. ANNULET_BIN names the binary. docs/benchmarks.md describes the method.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from cache import clients, compression, eviction, hit_ratio
+from compare.processes import run_main
+from figures import Case, run_cases
+
+CASES: dict[str, Case] = {
+    "evict-small": partial(eviction.measure, value_bytes=1 << 10),
+    "evict-large": partial(eviction.measure, value_bytes=16 << 10),
+    "hit-ratio": hit_ratio.measure,
+    "near-cache": clients.near_cache,
+    "watch-latency": clients.watch_latency,
+    "watch-idle": clients.watch_idle,
+    "compression-speed": compression.speed,
+    "compression-space": compression.space,
+}
+
+if __name__ == "__main__":
+    run_main(partial(run_cases, CASES, __doc__))

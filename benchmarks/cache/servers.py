@@ -1,0 +1,62 @@
+"""The load generator and the Valkey server that the cases share."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import redis
+
+from compare.peers import HOST, find_program, flags, version_of
+from compare.processes import (
+    COMMAND_SECONDS,
+    BenchError,
+    await_ready,
+    reserve_port,
+    run,
+    start_server,
+)
+from nodes import Nodes
+
+# Among this many keys, almost every put is an insert.
+KEYS_MANY = 1_000_000_000
+
+
+def bench(
+    nodes: Nodes,
+    seconds: float,
+    options: dict[str, object],
+    watch: Callable[[int], None] | None = None,
+) -> dict[str, Any]:
+    """Runs `annulet bench` without loading keys first, and returns its report."""
+    settings = flags({"seconds": f"{seconds:.3f}", "warmup": 0} | options)
+    command = nodes.build.command("--json", "bench", "--no-load", *settings)
+    done = run(command, seconds + COMMAND_SECONDS, watch, env=nodes.build.env(nodes.profile))
+    return dict(json.loads(done.stdout))
+
+
+@contextmanager
+def valkey() -> Iterator[Any]:
+    """Runs one Valkey server without TLS and persistence, and yields a redis-py client."""
+    program = find_program("valkey")
+    if not program:
+        raise BenchError("valkey-server is not installed: run `make bench-setup`")
+    with ExitStack() as stack:
+        root, port = Path(stack.enter_context(tempfile.TemporaryDirectory())), reserve_port(stack)
+        options = flags({"bind": HOST, "port": port, "dir": root, "save": ""})
+        start_server([program, *options], root / "valkey.log", stack)
+        client = stack.enter_context(redis.Redis(HOST, port))
+
+        def is_ready() -> bool:
+            with suppress(redis.ConnectionError):
+                return bool(client.ping())
+            return False
+
+        await_ready("Valkey", is_ready, root)
+        parser = "with" if redis.utils.HIREDIS_AVAILABLE else "without"
+        print(f"  Valkey {version_of(program)}, redis-py {redis.__version__} {parser} hiredis")
+        yield client
