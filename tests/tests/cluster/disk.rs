@@ -99,9 +99,12 @@ async fn full_disks_take_deletes_and_lose_nothing() {
     let bucket = client.bucket("default");
     let taken = fill(&bucket).await;
     assert!(taken >= 300, "only {taken} values were taken");
+    let (mut more, noise) = (0, value(0));
     until("all say that they are full", async || {
-        // Which of them was full first is chance.
-        let _ = bucket.put("more", value(0)).await;
+        // A full node frees its write-ahead log and overwritten values, so only new keys refill it.
+        while bucket.put(format!("m{more}"), noise.clone()).await.is_ok() {
+            more += 1;
+        }
         states(&client)
             .await
             .iter()
