@@ -33,6 +33,7 @@
 //!   [`Bucket::lock`], [`Bucket::put_if_version`], [`Bucket::put_if_absent`], [`Bucket::update`]
 //! - Keep and merge concurrent writes in a [`Mode::Siblings`] bucket: [`Entry::context`],
 //!   [`Bucket::get_merged`]
+//! - Follow the changes of a key: [`Bucket::watch`]
 //! - Read your own writes at any consistency level: [`Client::session`]
 //! - Choose the consistency level: [`ReadOptions::level`], [`WriteOptions::level`], [`Level`]
 //! - Manage buckets: [`Client::create_bucket`], [`Client::set_bucket`], [`Client::delete_bucket`]
@@ -142,6 +143,7 @@ mod system;
 mod testing;
 #[cfg(feature = "tower-sessions")]
 pub mod tower_sessions;
+mod watch;
 
 pub use admin::buckets::{BucketChanges, BucketOptions};
 #[doc(hidden)]
@@ -168,6 +170,7 @@ pub use profile::{PROFILE_VARIABLE, Profile};
 pub use scan::{Scan, ScanEntry, ScanOptions, ScanPage};
 pub use session::Session;
 pub use statistics::Statistics;
+pub use watch::{Watch, WatchEvent};
 
 // The released paths of the administration types. They are re-exports rather than type aliases,
 // because an alias supports neither `NodeId(..)` nor `use MemberState::*`.

@@ -16,6 +16,7 @@
 //! - [`strong`]: linearizable operations, using CASPaxos
 //! - [`scan`]: one page of a bucket scan
 //! - [`session`]: read-your-writes and monotonic reads
+//! - [`watch`]: when watched keys are read, and which states are yielded
 //! - [`batch`]: many operations that share their messages
 //! - [`sequence`]: an operation in two phases
 //! - [`attempts`]: the state of each replica during an operation
@@ -41,6 +42,7 @@ pub mod strong;
 #[cfg(any(test, feature = "testing"))]
 #[expect(missing_docs, reason = "test fixtures")]
 pub mod testing;
+pub mod watch;
 
 pub use error::{Error, ErrorKind, Outcome, Result};
 pub use op_id::OpId;

@@ -95,6 +95,8 @@ pub struct Reading<S> {
     repair: Option<Box<Repair>>,
     /// What a session has seen of the key.
     floor: Option<Box<Known>>,
+    /// A replica to ask first.
+    included: Option<NodeId>,
     /// The level's owners have answered and shown less than the session has seen: all are asked.
     widened: bool,
     /// How long to wait before another replica is asked; `None`: it is not hedged.
@@ -143,6 +145,7 @@ impl<S: Replies> Reading<S> {
             barred: Vec::new(),
             repair: None,
             floor: None,
+            included: None,
             widened: false,
             hedge_after_ms: None,
             trial: None,
@@ -156,6 +159,13 @@ impl<S: Replies> Reading<S> {
     pub fn at_least(mut self, floor: Known) -> Self {
         self.seen.must_show(&floor);
         self.floor = Some(Box::new(floor));
+        self
+    }
+
+    /// Asks this replica first, whatever its rank.
+    #[must_use]
+    pub fn including(mut self, replica: Option<NodeId>) -> Self {
+        self.included = replica;
         self
     }
 
@@ -401,6 +411,9 @@ impl<S: Replies> Reading<S> {
 
     fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        if let Some(included) = self.included {
+            self.order.sort_by_key(|node| *node != included);
+        }
         self.send_more(now, effects);
         self.learn_delay(core);
         self.try_another(core, now, effects);

@@ -123,6 +123,8 @@ pub struct StrongOperation {
     task: Task,
     /// What its session has seen of the key.
     floor: Option<Ballot>,
+    /// A replica to ask first.
+    included: Option<NodeId>,
     change: Change,
     /// Set for an increment, whose `change` is computed again in each round.
     combined: Option<Combined>,
@@ -213,6 +215,7 @@ impl StrongOperation {
             start,
             task,
             floor: None,
+            included: None,
             change,
             combined: None,
             waiting: hot_key::Waiting::default(),

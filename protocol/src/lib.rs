@@ -22,6 +22,7 @@
 //! - [`message`]: requests and replies; [`batch`]: multi-key operations; [`scan`]: range scans
 //! - [`delegate`]: writes that a replica makes for a read-only client
 //! - [`key_queue`]: turns on a hot strong key; [`top`]: a node's hottest and largest keys
+//! - [`changes`]: change notices for watches and near caches
 //! - [`revocation`]: revoked certificates; [`auto_remove`]: automatic removal of dead nodes
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
@@ -35,6 +36,7 @@ pub mod ballot;
 pub mod batch;
 mod bounded;
 pub mod bucket;
+pub mod changes;
 pub mod clock;
 pub mod codec;
 pub mod delegate;

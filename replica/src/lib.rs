@@ -13,11 +13,13 @@
 //! - [`repair`]: background replication of siblings, corruption repair, and the sweep
 //! - [`metadata`]: a node's copy of the metadata log, and store incarnations
 //! - [`acceptor`]: the state of a Paxos acceptor; [`key_queue`]: turns on a hot strong key
+//! - [`changes`]: the logs of changed keys that clients poll
 //! - [`top`]: a sample of the hottest and largest keys
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
 pub mod acceptor;
+pub mod changes;
 pub mod hints;
 pub mod key_queue;
 pub mod metadata;

@@ -98,6 +98,10 @@ impl Scope {
         Some(Refusal::new(RefusalKind::Forbidden, why))
     }
 
+    pub(crate) fn can_read(&self, bucket: &str) -> bool {
+        covers(&self.read, bucket) || covers(&self.write, bucket)
+    }
+
     /// The numbers of these operations' buckets that the scope cannot write to.
     pub(crate) fn read_only(&self, view: &View, operations: &[Operation]) -> Vec<u32> {
         let numbers: BTreeSet<u32> = operations.iter().filter_map(Operation::bucket).collect();

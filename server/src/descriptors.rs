@@ -76,19 +76,24 @@ pub(crate) fn questions() -> usize {
 /// Connections to accept: as configured, or fewer where the process may not open so many files.
 /// Accepting more would starve the store of descriptors, and a store that cannot open a file fails.
 pub(crate) fn connections(limits: &Limits) -> usize {
-    // More data files than these are kept open only where connections leave room for them.
-    let data_files = limits.open_files.unwrap_or(DATA_FILES_LEAST) as usize;
-    let reserved = data_files + IDLE_MAX + SPARE + questions();
-    let most = open_files();
-    let room = most.saturating_sub(reserved).max(1);
+    let room = connection_slots(limits);
     if room < limits.connections {
         tracing::warn!(
             connections = room,
-            open_files = most,
+            open_files = open_files(),
             "the open file limit is too low for the configured connections; raise it (ulimit -n), \
              or lower limits.open_files"
         );
     }
+    room
+}
+
+/// The same number, without the warning.
+pub(crate) fn connection_slots(limits: &Limits) -> usize {
+    // More data files than these are kept open only where connections leave room for them.
+    let data_files = limits.open_files.unwrap_or(DATA_FILES_LEAST) as usize;
+    let reserved = data_files + IDLE_MAX + SPARE + questions();
+    let room = open_files().saturating_sub(reserved).max(1);
     room.min(limits.connections)
 }
 

@@ -3,6 +3,7 @@
 //! | endpoint | who | answer |
 //! |---|---|---|
 //! | `POST /v1/ops` | any role; anyone if data is open | a reply to a request |
+//! | `POST /v1/changes` | the same | the changed keys of a bucket, once there are any |
 //! | `GET /v1/view` | the same | the view, compressed if the caller takes zstd |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
 //! | `POST /v1/buckets` | admin | a bucket that was made, changed or deleted |
@@ -29,12 +30,13 @@
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
 //! - `survey`: how all nodes are; `quarantine`: quarantined hints
-//! - `key_queue`: turns on hot keys; `top`: samples of keys
+//! - `key_queue`: turns on hot keys; `top`: samples of keys; `changes`: change notices
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
 
 pub(crate) mod accept;
 mod body;
+mod changes;
 mod coalesce;
 mod handshake;
 pub(crate) mod key_queue;
@@ -153,6 +155,7 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Endpoint {
     Ops,
+    Changes,
     View,
     Hints,
     Quarantine,
@@ -180,6 +183,7 @@ impl Endpoint {
     fn at(path: &str) -> Option<Self> {
         Some(match path {
             "/v1/ops" => Self::Ops,
+            "/v1/changes" => Self::Changes,
             "/v1/view" => Self::View,
             "/v1/hints" => Self::Hints,
             "/v1/hints/quarantine" => Self::Quarantine,
@@ -210,7 +214,7 @@ impl Endpoint {
             Self::Ops | Self::Hello | Self::Propose | Self::TrustClocks => Method::POST,
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
-            Self::StartRepair | Self::Survey | Self::Quarantine => Method::POST,
+            Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
             Self::Repair | Self::Summary | Self::Top => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
@@ -225,6 +229,7 @@ impl Endpoint {
     fn name(self) -> &'static str {
         match self {
             Self::Ops => "ops",
+            Self::Changes => "changes",
             Self::View => "view",
             Self::Hints => "hints",
             Self::Quarantine => "hints_quarantine",
@@ -255,7 +260,7 @@ impl Endpoint {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
-            Self::Quarantine => false,
+            Self::Quarantine | Self::Changes => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
             Self::TrustClocks | Self::Top => false,
         }
@@ -275,6 +280,7 @@ impl Endpoint {
             | Self::StartRepair
             | Self::Quarantine => Some(&[Role::Admin]),
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
+            Self::Changes => Self::Ops.roles(open_data),
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
@@ -365,6 +371,7 @@ async fn answer(
     }
     match endpoint {
         Endpoint::Ops => ops::answer(state, request, caller).await,
+        Endpoint::Changes => changes::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,
         Endpoint::Quarantine => quarantine::answer(state, request).await,

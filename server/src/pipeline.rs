@@ -15,10 +15,11 @@
 //! - `readers`: the threads that read, and what is read without them
 //! - `prefetch`: reads a request's uncached records in parallel
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
-//! - `ranges`: purge marks and fingerprints
+//! - `ranges`: purge marks and fingerprints; `changes`: change notices
 //! - `delay`: what is refused since it would be done too late
 //! - `warnings`: of which bucket it is time to warn
 
+mod changes;
 mod commit;
 mod delay;
 mod lobby;
@@ -51,6 +52,7 @@ use annulet_replica::repair::siblings::confirmed::Confirmed;
 use annulet_replica::rules::{Moment, Mutation, Replica};
 use annulet_replica::storage::{Batch, StoreError};
 use bytes::Bytes;
+use changes::Changes;
 use commit::GroupCommit;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use delay::Delay;
@@ -87,6 +89,7 @@ struct Shared {
     lobby: Lobby,
     write_delay: Delay,
     commits: GroupCommit,
+    changes: Changes,
     /// Held by each shard for one batch; exclusively for work that may concern any key.
     turn: RwLock<()>,
     shards_running: AtomicUsize,
@@ -157,6 +160,7 @@ impl Pipeline {
             lobby: Lobby::default(),
             write_delay: Delay::default(),
             commits: GroupCommit::default(),
+            changes: Changes::new(crate::descriptors::connection_slots(limits)),
             turn: RwLock::default(),
             shards_running: AtomicUsize::new(limits.write_shards),
             stamps: Mutex::default(),

@@ -215,6 +215,7 @@ impl Server {
             task = tasks.died() => (true, Some(task)),
         };
         state.stopping.store(true, Ordering::Release);
+        state.pipeline.stop_polls();
         tracing::info!("stopping");
         tasks.stop(failed).await;
         let (ended, node) = (state.epochs.ended(), state.node);

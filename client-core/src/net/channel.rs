@@ -20,6 +20,7 @@ use annulet_coordinator::policy::retry::AWAY_MS_MAX;
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
+use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::codec::{self, Pieces};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Reply, RequestOf, Source};
@@ -49,6 +50,8 @@ const LONG_REPLY_BYTES: usize = 4 << 20;
 const GRACE: Duration = Duration::from_millis(20);
 /// What a message has besides keys and values, about.
 const MESSAGE_BYTES: usize = 160;
+/// The time that a poll for changes may take beyond its wait.
+const POLL_GRACE: Duration = Duration::from_secs(2);
 /// Longest time to open a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
@@ -82,6 +85,8 @@ pub(crate) struct NodeChannel {
     reply_bytes: AtomicU64,
     /// Whether the messages of its last request were done, and [quickly](QUICK_US).
     is_quick: AtomicBool,
+    /// Each open poll for changes holds a clone.
+    polls: Arc<()>,
 }
 
 /// The channel's connection, or its last failure and reconnect backoff.
@@ -137,6 +142,7 @@ impl NodeChannel {
             is_reset: AtomicBool::new(false),
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
+            polls: Arc::default(),
         }
     }
 
@@ -160,6 +166,36 @@ impl NodeChannel {
         }
         queue.push(host.clock().mono_ms(), pending);
         self.sign_on(host, queue);
+    }
+
+    /// Sends a long poll over the channel's connection. It bypasses the queue, the latency
+    /// statistics and the circuit breaker, because the node is expected to stay silent.
+    pub(crate) async fn poll_changes(
+        self: &Arc<Self>,
+        host: &Arc<impl Host>,
+        poll: &ChangePoll,
+    ) -> Result<Notices, SendFailure> {
+        let _open = Arc::clone(&self.polls);
+        let exchange = async {
+            let mut connection = self.connect(host).await?;
+            connection
+                .post("/v1/changes", codec::encode(poll).into())
+                .await
+        };
+        let limit = Duration::from_millis(poll.wait_ms.into()) + POLL_GRACE;
+        let Ok(body) = tokio::time::timeout(limit, exchange).await else {
+            self.reset();
+            return Err(SendFailure::Unanswered("the poll timed out".into()));
+        };
+        let notices = Notices::decode(&body?)
+            .map_err(|e| SendFailure::Unanswered(format!("invalid response: {e}")))?;
+        if notices.node != self.node {
+            let why = format!("node {} responded instead", notices.node);
+            return Err(SendFailure::Unanswered(why));
+        }
+        self.note_used(host);
+        host.hear_of(notices.epoch, std::slice::from_ref(&self.address));
+        Ok(notices)
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -209,7 +245,7 @@ impl NodeChannel {
     /// Closes the connection unless something is being sent.
     pub(crate) fn close_if_idle(&self) -> bool {
         let queue = self.lock();
-        if queue.workers > 0 {
+        if queue.workers > 0 || Arc::strong_count(&self.polls) > 1 {
             return false;
         }
         let Ok(mut link) = self.connection.try_lock() else {

@@ -34,6 +34,9 @@ impl Coordinator for StrongOperation {
             return effects;
         }
         core.rank(&self.start.op, &self.quorum, &mut self.order, now);
+        if let Some(included) = self.included {
+            self.order.sort_by_key(|node| *node != included);
+        }
         self.resume_turn(core, now);
         self.begin(core, now, &mut effects);
         effects

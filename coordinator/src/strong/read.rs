@@ -25,6 +25,13 @@ impl StrongOperation {
         self
     }
 
+    /// Asks this replica first, whatever its rank.
+    #[must_use]
+    pub fn including(mut self, replica: Option<NodeId>) -> Self {
+        self.included = replica;
+        self
+    }
+
     pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         self.phase = Phase::Look;
         // An earlier round is over: nobody is given up for it, and nothing of it is proposed again.

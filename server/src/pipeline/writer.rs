@@ -195,6 +195,8 @@ impl Writer {
             let mut unready = current.load().unready.to_vec();
             unready.extend(gained);
             current.set(view.with_unready(unready));
+            // Watchers must learn of new replicas and deleted buckets.
+            self.shared.changes.interrupt();
         }
         // Whoever gave up waiting needs no answer.
         let _ = reply.send(());
@@ -266,6 +268,7 @@ impl Writer {
         for job in jobs {
             job.answer(&mut answers);
         }
+        shared.changes.record(&decided.replaced);
         parts.engine.after_write(&decided.batch);
         Ok(())
     }

@@ -238,6 +238,7 @@ impl Shared {
             tracing::info!(epoch = found.epoch, "installed a new view");
             self.view.store(found);
             self.pool.keep_members(&self.view());
+            self.watches.wake();
         }
         Ok(())
     }

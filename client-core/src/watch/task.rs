@@ -1,0 +1,279 @@
+//! The task that reads and polls for all subscribers of one bucket. It exits with the last of them.
+
+use super::{Mailbox, WatchEvent, lock};
+use crate::bucket::Bucket;
+use crate::client::Client;
+use crate::driver::shared::Shared;
+use crate::net::host::Host;
+use crate::options::Entry;
+use annulet_coordinator::policy::admission::Class;
+use annulet_coordinator::watch::{
+    Observed, PollId, Reread, WATCHES_MAX, Watches, Yield, feeds_max,
+};
+use annulet_coordinator::{Error, ErrorKind, Result};
+use annulet_protocol::changes::{ChangePoll, Notices};
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::abortable;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+
+/// The running tasks of one client, by bucket name.
+#[derive(Default)]
+pub(crate) struct WatchTasks {
+    inboxes: Mutex<HashMap<String, Arc<Inbox>>>,
+    next_id: AtomicU64,
+}
+
+/// Keeps a subscriber registered, and its client alive.
+pub(crate) struct Subscription {
+    id: u64,
+    inbox: Arc<Inbox>,
+}
+
+pub(super) enum Subscriber {
+    Watch(Bytes, Arc<Mailbox>),
+    Cache(OnChange),
+}
+
+type OnChange = Box<dyn Fn(&[KeyHash]) + Send + Sync>;
+
+#[derive(Default)]
+struct Inbox {
+    /// The subscribers that have come, or gone (`None`), since the task last looked.
+    changes: Mutex<BTreeMap<u64, Option<Subscriber>>>,
+    wake: Notify,
+}
+
+struct Task {
+    name: String,
+    shared: Arc<Shared>,
+    inbox: Arc<Inbox>,
+    watches: Watches,
+    mailboxes: HashMap<u64, (Bytes, Arc<Mailbox>)>,
+    caches: HashMap<u64, OnChange>,
+}
+
+type ReadResult = (Bytes, Result<(Observed, Option<Entry>)>);
+
+impl WatchTasks {
+    /// Tells the tasks that the view has changed or the client was closed.
+    pub(crate) fn wake(&self) {
+        for inbox in lock(&self.inboxes).values() {
+            inbox.wake.notify_one();
+        }
+    }
+}
+
+impl Subscription {
+    pub(super) fn new(subscriber: Subscriber, bucket: &str, client: &Client) -> Self {
+        let shared = client.shared();
+        let id = shared.watches.next_id.fetch_add(1, Ordering::Relaxed);
+        // A task unregisters under this lock, so it cannot miss the subscriber.
+        let mut inboxes = lock(&shared.watches.inboxes);
+        let is_running = inboxes.contains_key(bucket);
+        let inbox = Arc::clone(inboxes.entry(bucket.into()).or_default());
+        lock(&inbox.changes).insert(id, Some(subscriber));
+        drop(inboxes);
+        if is_running {
+            inbox.wake.notify_one();
+        } else {
+            let task = Task {
+                name: bucket.into(),
+                shared: Arc::clone(shared),
+                inbox: Arc::clone(&inbox),
+                watches: Watches::new(bucket, shared.view(), shared.jitter(NodeId(id))),
+                mailboxes: HashMap::new(),
+                caches: HashMap::new(),
+            };
+            shared.runtime.spawn(task.run());
+            // The other buckets now have a smaller share of the polls.
+            shared.watches.wake();
+        }
+        Self { id, inbox }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut changes = lock(&self.inbox.changes);
+        if changes.remove(&self.id).is_none() {
+            changes.insert(self.id, None);
+        }
+        drop(changes);
+        self.inbox.wake.notify_one();
+    }
+}
+
+impl Task {
+    async fn run(mut self) {
+        let (shared, inbox) = (Arc::clone(&self.shared), Arc::clone(&self.inbox));
+        // This handle has no session, near cache or circuit breaker.
+        let bucket = Client::of(Arc::clone(&shared)).bucket(self.name.clone());
+        let (mut reads, mut polls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut open_polls = Vec::new();
+        while !shared.is_closed() && self.catch_up() {
+            let now_ms = shared.clock.mono_ms();
+            let due = self.watches.start_reads(now_ms);
+            reads.extend(due.into_iter().map(|reread| read(reread, &bucket)));
+            for (id, request) in self.watches.start_polls(now_ms) {
+                let (reply, abort) = abortable(poll(id, request, &shared));
+                polls.push(reply.map(move |reply| (id, reply.ok().flatten())));
+                open_polls.push((id, abort));
+            }
+            let needless = open_polls.extract_if(.., |(id, _)| !self.watches.awaits(*id));
+            needless.for_each(|(_, abort)| abort.abort());
+            let wake_ms = self.watches.next_wake_ms();
+            let timer = tokio::time::sleep_until(shared.clock.instant(wake_ms.unwrap_or(0)));
+            tokio::select! {
+                Some(result) = reads.next() => {
+                    self.handle_read(result);
+                    while let Some(result) = reads.next().now_or_never().flatten() {
+                        self.handle_read(result);
+                    }
+                }
+                Some((id, reply)) = polls.next() => self.handle_poll(id, reply.as_ref()),
+                () = inbox.wake.notified() => {}
+                () = timer, if wake_ms.is_some() => {}
+            }
+        }
+    }
+
+    /// Takes in the current subscribers and view. Returns whether the task is still needed.
+    fn catch_up(&mut self) -> bool {
+        let changes = std::mem::take(&mut *lock(&self.inbox.changes));
+        let now_ms = self.shared.clock.mono_ms();
+        for (id, change) in changes {
+            match change {
+                Some(subscriber) => self.add(id, subscriber, now_ms),
+                None => self.remove(id),
+            }
+        }
+        let mut inboxes = lock(&self.shared.watches.inboxes);
+        let is_unused = self.mailboxes.is_empty() && self.caches.is_empty();
+        if is_unused && lock(&self.inbox.changes).is_empty() {
+            inboxes.remove(&self.name);
+            return false;
+        }
+        let feeds_max = feeds_max(inboxes.len(), self.shared.config.connections_max);
+        drop(inboxes);
+        self.watches.want_all(!self.caches.is_empty());
+        self.watches
+            .handle_view(self.shared.view(), feeds_max, now_ms);
+        true
+    }
+
+    fn add(&mut self, id: u64, subscriber: Subscriber, now_ms: u64) {
+        match subscriber {
+            Subscriber::Watch(_, mailbox) if self.mailboxes.len() >= WATCHES_MAX => {
+                let why = format!(
+                    "this client already has {WATCHES_MAX} watches in bucket `{}`: close some",
+                    self.name
+                );
+                mailbox.put(Err(Error::new(ErrorKind::Overloaded, why)));
+            }
+            Subscriber::Watch(key, mailbox) => {
+                self.watches.add(id, &key, now_ms);
+                self.mailboxes.insert(id, (key, mailbox));
+            }
+            Subscriber::Cache(on_change) => drop(self.caches.insert(id, on_change)),
+        }
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.caches.remove(&id);
+        if let Some((key, _)) = self.mailboxes.remove(&id) {
+            self.watches.remove(id, &key);
+        }
+    }
+
+    fn handle_read(&mut self, (key, result): ReadResult) {
+        let (observed, entry) = match result {
+            Ok((observed, entry)) => (Ok(observed), entry),
+            Err(error) => (Err(error), None),
+        };
+        let now_ms = self.shared.clock.mono_ms();
+        let events = self.watches.handle_read(&key, &observed, now_ms);
+        if let (Ok(observed), false) = (&observed, events.is_empty()) {
+            // A consumer that reacts with a cached get must not see an older state.
+            self.invalidate(&[self.shared.view().hash(observed.bucket, &key)]);
+        }
+        for (id, event) in events {
+            let item = match event {
+                Yield::State => Ok(entry.clone().map_or(WatchEvent::Absent, WatchEvent::Value)),
+                Yield::Unavailable(error) => Ok(WatchEvent::Unavailable(error)),
+                Yield::End(error) => Err(error),
+            };
+            let has_ended = item.is_err();
+            if let Some((_, mailbox)) = self.mailboxes.get(&id) {
+                mailbox.put(item);
+            }
+            if has_ended {
+                self.remove(id);
+            }
+        }
+    }
+
+    fn handle_poll(&mut self, id: PollId, reply: Option<&Notices>) {
+        if let Some(notices) = reply.filter(|notices| !notices.keys.is_empty()) {
+            self.invalidate(&notices.keys);
+        }
+        self.watches
+            .handle_poll(id, reply, self.shared.clock.mono_ms());
+    }
+
+    fn invalidate(&self, keys: &[KeyHash]) {
+        self.caches.values().for_each(|on_change| on_change(keys));
+    }
+}
+
+impl Drop for Task {
+    /// Watches remain only if the client was closed or its runtime has shut down.
+    fn drop(&mut self) {
+        lock(&self.shared.watches.inboxes).retain(|_, inbox| !Arc::ptr_eq(inbox, &self.inbox));
+        self.shared.watches.wake();
+        let why = "the tokio runtime of this client has shut down: connect a new one";
+        let error = self.shared.check_open().err();
+        let error = error.unwrap_or_else(|| Error::new(ErrorKind::Closed, why));
+        let waiting = std::mem::take(&mut *lock(&self.inbox.changes));
+        for subscriber in waiting.into_values().flatten() {
+            if let Subscriber::Watch(_, mailbox) = subscriber {
+                mailbox.put(Err(error.clone()));
+            }
+        }
+        for (_, mailbox) in self.mailboxes.values() {
+            mailbox.put(Err(error.clone()));
+        }
+    }
+}
+
+async fn read(reread: Reread, bucket: &Bucket) -> ReadResult {
+    let result = bucket.reread(&reread).await;
+    (reread.key, result)
+}
+
+async fn poll(id: PollId, poll: ChangePoll, shared: &Arc<Shared>) -> Option<Notices> {
+    let channel = shared.pool.channel(shared, id.node, Class::Queue)?;
+    let reply = channel.poll_changes(shared, &poll).await;
+    reply
+        .inspect_err(|why| tracing::debug!(node = %id.node, ?why, "failed to poll for changes"))
+        .ok()
+}
+
+impl fmt::Debug for WatchTasks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WatchTasks").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Subscription").field(&self.id).finish()
+    }
+}
