@@ -140,6 +140,8 @@ class Tour:
     def keys(self) -> None:
         version = self.cli("put a 1")["version"]
         assert self.cli("get a")["version"] == version
+        if self.client.is_current:
+            assert self.cli("watch a --count 1")["version"] == version
         assert self.cli("touch a --ttl 1h")["found"]
         self.cli("mput b=2 c=3")
         self.cli("mget b missing", code=1)

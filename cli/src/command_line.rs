@@ -24,6 +24,7 @@ use crate::commands::scan::ScanArgs;
 use crate::commands::serve::ServeArgs;
 use crate::commands::top::TopArgs;
 use crate::commands::ui::UiArgs;
+use crate::commands::watch::WatchArgs;
 use clap::{Parser, Subcommand};
 
 /// A distributed key-value store: thin servers, smart clients
@@ -67,6 +68,8 @@ pub(crate) enum Command {
     Exists(ExistsArgs),
     /// Change a value's TTL without rewriting the value
     Touch(TouchArgs),
+    /// Print a key's current state, and then its changes
+    Watch(WatchArgs),
     /// Print the values of multiple keys
     Mget(MgetArgs),
     /// Store multiple values

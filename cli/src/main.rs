@@ -107,7 +107,7 @@ fn run_server(
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
     use commands::{backup, bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{export, gateway, import, many, node, restore, scan, top, ui};
+    use commands::{export, gateway, import, many, node, restore, scan, top, ui, watch};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
         Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {
@@ -124,6 +124,7 @@ async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
         Command::Cas(args) => data::cas(args, &common).await,
         Command::Exists(args) => data::exists(args, &common).await,
         Command::Touch(args) => data::touch(args, &common).await,
+        Command::Watch(args) => watch::run(args, &common).await,
         Command::Mget(args) => many::get(args, &common).await,
         Command::Mput(args) => many::put(args, &common).await,
         Command::Scan(args) => scan::run(args, &common).await,

@@ -22,3 +22,4 @@ pub(crate) mod scan;
 pub(crate) mod serve;
 pub(crate) mod top;
 pub(crate) mod ui;
+pub(crate) mod watch;

@@ -19,3 +19,4 @@ mod top;
 mod transfer;
 mod ui;
 mod usage;
+mod watch;
