@@ -11,6 +11,7 @@
 //! - [`mutator`]: other bytes out of them
 //! - [`memory`]: how much a check takes
 
+mod changes;
 pub mod corpus;
 mod epochs;
 pub mod memory;
@@ -67,6 +68,8 @@ pub const DECODERS: &[Decoder] = &[
     ),
     Decoder::new("quarantine_reply", Shape::Message, status::quarantine_reply),
     Decoder::new("top_keys", Shape::Message, status::top_keys),
+    Decoder::new("change_poll", Shape::Message, changes::poll),
+    Decoder::new("notices", Shape::Message, changes::notices),
     Decoder::new("status_report", Shape::Message, status::report),
     Decoder::new("stop_reply", Shape::Message, status::stop_reply),
     Decoder::new("compact_reply", Shape::Message, status::compact_reply),

@@ -7,6 +7,7 @@
 
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+use annulet_protocol::changes::{ChangePoll, Notices};
 use annulet_protocol::codec::{self, DecodeError, encode};
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::metadata::EpochRecord;
@@ -63,6 +64,8 @@ const MESSAGES: &[(&str, Rewrite)] = &[
         again(QuarantineRequest::decode(bytes))
     }),
     ("top_keys", |bytes| again(TopKeys::decode(bytes))),
+    ("change_poll", |bytes| again(ChangePoll::decode(bytes))),
+    ("notices", |bytes| again(Notices::decode(bytes))),
     ("quarantine_reply", |bytes| {
         again(QuarantineReply::decode(bytes))
     }),

@@ -4,6 +4,7 @@
 //! They are files in `tests/corpus` like those that were found, so that a fuzzer can read them and
 //! a change of the format is seen as a change of files.
 
+mod changes;
 mod epochs;
 mod examples;
 mod messages;
@@ -38,6 +39,7 @@ pub fn all() -> Vec<Seed> {
     session::add(&mut seeds);
     strong::add(&mut seeds);
     texts::add(&mut seeds);
+    changes::add(&mut seeds);
     seeds.list
 }
 

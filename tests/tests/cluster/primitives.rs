@@ -1,6 +1,7 @@
-//! Counters, locks and bulk deletes over real server processes.
+//! Counters, locks, watches and bulk deletes over real server processes.
 
 mod locks;
+pub(crate) mod watch;
 
 use annulet::{
     BucketOptions, Client, ErrorKind, IncrementOptions, LockOptions, Mode, Outcome, ScanOptions,

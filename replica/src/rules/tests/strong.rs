@@ -538,3 +538,28 @@ fn a_page_calls_absent_what_is_deleted_and_settled() {
     );
     assert_ne!(first, second);
 }
+
+#[test]
+fn only_a_new_state_is_reported_to_watchers() {
+    let mut rig = Rig::strong();
+    for (mutation, is_reported) in [
+        (prepare(1), false),
+        (accept(1, long(1)), true),
+        (prepare(2), false),
+        (settle(2, 1, long(1)), false),
+        (learn_of(3, 1, long(1)), false),
+        (learn(4, long(2)), true),
+        (accept(5, None), true),
+    ] {
+        let decided = rig
+            .replica
+            .decide(&rig.store, rig.moment(), [(EPOCH, &mutation)]);
+        let replaced = decided.unwrap().replaced;
+        assert_eq!(
+            crate::changes::is_visible(&replaced[0]),
+            is_reported,
+            "{mutation:?}"
+        );
+        rig.mutate(mutation);
+    }
+}

@@ -1,10 +1,11 @@
 //! Every route and every operation, against every role and scope.
 
 use super::{call, issue, revoke, send, start};
+use annulet_protocol::changes::{ChangePoll, KEYS_MAX};
 use annulet_protocol::codec;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
-use annulet_tests::cluster::Cluster;
 use annulet_tests::cluster::calls::until;
+use annulet_tests::cluster::{CLUSTER, Cluster};
 use annulet_tests::decoders::seeds;
 use std::collections::BTreeSet;
 
@@ -44,6 +45,7 @@ async fn every_route_admits_exactly_its_roles() {
     let everyone = format!("{ANY} revoked anonymous");
     let routes = [
         ("POST", "/v1/ops", ANY),
+        ("POST", "/v1/changes", ANY),
         ("GET", "/v1/view", ANY),
         ("GET", "/v1/chain", ANY),
         ("GET", "/v1/hints", UNSCOPED),
@@ -120,4 +122,33 @@ async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes() {
         }
         assert_eq!(permitted.join(" "), senders(&operation), "{operation:?}");
     }
+}
+
+#[tokio::test]
+async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes() {
+    let cluster = start_with_certificates().await;
+    let status = async |name, change: fn(&mut ChangePoll)| {
+        let mut poll = ChangePoll {
+            cluster: CLUSTER.parse().unwrap(),
+            bucket: 1,
+            ..ChangePoll::default()
+        };
+        change(&mut poll);
+        let route = ("POST", "/v1/changes");
+        call((&cluster, 0), Some(name), route, &codec::encode(&poll))
+            .await
+            .0
+    };
+    for (name, _) in CERTIFICATES {
+        let is_reader = READERS.split(' ').any(|reader| reader == name);
+        assert_eq!(
+            status(name, |_| {}).await,
+            if is_reader { 200 } else { 403 },
+            "{name}"
+        );
+    }
+    assert_eq!(status("client", |poll| poll.bucket = 99).await, 404);
+    assert_eq!(status("client", |poll| poll.cluster.0[0] ^= 1).await, 421);
+    let crowd = |poll: &mut ChangePoll| poll.keys.resize(KEYS_MAX + 1, Default::default());
+    assert_eq!(status("client", crowd).await, 413);
 }

@@ -1,7 +1,8 @@
 //! Reads by a read-only client that an ordinary client would complete with a write.
 
-use super::{client, send, start};
-use annulet::{Client, Level, ScanOptions, Ttl, WriteOptions};
+use super::{client, revoke, send, start};
+use crate::primitives::watch::{idle, state};
+use annulet::{Client, ErrorKind, Level, ScanOptions, Ttl, WriteOptions};
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::{Incarnation, OpId};
@@ -234,4 +235,34 @@ async fn reads_of_keys_that_are_written_without_pause_never_go_back() {
         writing.await.unwrap();
     }
     expect_no_records_sent(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn a_watch_needs_only_read_access_and_ends_without_it() {
+    let cluster = start().await;
+    let reader = client(&cluster, "reader", "client --read default --read strong").await;
+    let [flag, lease, foreign] =
+        ["default", "strong", "carts"].map(|name| reader.bucket(name).watch("k"));
+    assert_eq!(state(&foreign).await, Err(ErrorKind::Unauthorized));
+    assert_eq!(
+        (state(&flag).await, state(&lease).await),
+        (Ok(None), Ok(None))
+    );
+    idle(&reader).await;
+    // Two nodes, because a hedged read may pass over one.
+    for node in 0..2 {
+        diverge(&cluster, node, "k", Some("on".into())).await;
+    }
+    assert_eq!(state(&flag).await.unwrap().unwrap().value, "on");
+    let strong = client(&cluster, "writer", "client").await.bucket("strong");
+    strong.put("k", "held").await.unwrap();
+    assert_eq!(state(&lease).await.unwrap().unwrap().value, "held");
+    let brief = WriteOptions {
+        ttl: Ttl::After(Duration::from_millis(300)),
+        ..WriteOptions::default()
+    };
+    strong.put_with("k", "brief", &brief).await.unwrap();
+    while state(&lease).await.unwrap().is_some() {}
+    revoke(&cluster, "reader");
+    assert_eq!(state(&lease).await, Err(ErrorKind::Unauthorized));
 }

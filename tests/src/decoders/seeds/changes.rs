@@ -1,0 +1,35 @@
+//! Change polls and their replies.
+
+use super::Seeds;
+use annulet_protocol::changes::{ChangePoll, Cursor, KEYS_MAX, Notices};
+use annulet_protocol::codec::encode;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::{ClusterId, NodeId};
+
+pub(super) fn add(seeds: &mut Seeds) {
+    let cursor = Cursor { log: 7, next: 300 };
+    for (name, keys) in [
+        ("whole", vec![KeyHash(u64::MAX)]),
+        ("too_many_keys", vec![KeyHash(1); KEYS_MAX + 1]),
+    ] {
+        let poll = ChangePoll {
+            cluster: ClusterId([1; 16]),
+            bucket: 1,
+            epoch: 2,
+            cursor: Some(cursor),
+            keys: keys.clone(),
+            all: true,
+            wait_ms: 10_000,
+        };
+        seeds.add("change_poll", name, encode(&poll));
+        let notices = Notices {
+            node: NodeId(1),
+            epoch: 2,
+            cursor,
+            keys,
+            partial: true,
+            reset: true,
+        };
+        seeds.add("notices", name, encode(&notices));
+    }
+}
