@@ -8,7 +8,7 @@
 //! - `touch`: TTL renewal; `remove`: deletes that report what they removed
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
-//! - `breaker`: calls that fail fast in an outage
+//! - `breaker`: calls that fail fast in an outage; `near_cache`: gets served from memory
 //! - this file: the steps that these share
 
 mod basic;
@@ -18,6 +18,7 @@ pub(crate) mod increment;
 mod json;
 mod lock;
 mod multi;
+pub(crate) mod near_cache;
 mod pacing;
 mod raw_entry;
 mod reapply;
@@ -92,6 +93,7 @@ pub struct Bucket {
     session: Option<Arc<State>>,
     /// This handle makes the reads and writes of one update.
     is_update: bool,
+    cache: Option<Arc<near_cache::NearCache>>,
 }
 
 impl Bucket {
@@ -101,6 +103,7 @@ impl Bucket {
             name: name.into(),
             session: None,
             is_update: false,
+            cache: None,
         }
     }
 
@@ -140,6 +143,9 @@ impl Bucket {
         key: Bytes,
         options: &ReadOptions,
     ) -> Result<Option<Entry>> {
+        if let Some(found) = self.cache_hit(&key, options) {
+            return Ok(found.map(Arc::unwrap_or_clone));
+        }
         Ok(self.submit_one(options, key).await?.map(Entry::from))
     }
 
@@ -375,7 +381,15 @@ impl Bucket {
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.read", bucket = %self.name, level = %start.level);
         let operation = read_operation(&start, head_only, floor)?;
-        let done = run(span, self.client.shared(), operation, deadline_ms).await?;
+        let mut done = run(span, self.client.shared(), operation, deadline_ms).await?;
+        if done
+            .head
+            .is_some_and(|head| self.lacks_own_touch(start.hash, &head))
+        {
+            let operation = read_operation(&start.clone().at(Level::All), head_only, None)?;
+            let span = tracing::debug_span!("annulet.read", bucket = %self.name);
+            done = run(span, self.client.shared(), operation, deadline_ms).await?;
+        }
         Ok(self.shown(&start, done))
     }
 
@@ -387,16 +401,22 @@ impl Bucket {
         found(done)
     }
 
-    /// What a read must show in its session, if it has one, and how it is made there.
+    /// The read as its session or near cache requires it, and the oldest state that it may return.
     fn in_order(&self, start: OpContext) -> (OpContext, Option<Known>) {
         match &self.session {
             Some(session) => session.prepare(start),
-            None => (start, None),
+            None => {
+                let floor = self.own_floor(start.hash);
+                (start, floor)
+            }
         }
     }
 
-    /// Notes in the session, if there is one, what was seen or written.
-    fn note(&self, start: &OpContext, by: By, known: impl FnOnce() -> Known) {
+    /// Records a version in the session, and a written one for the client's near caches too.
+    fn note(&self, start: &OpContext, by: By, known: impl Fn() -> Known) {
+        if by == By::Write {
+            self.remember(start.hash, &known);
+        }
         if let Some(session) = &self.session {
             session.observe(&self.client, start, by, known());
         }
@@ -438,6 +458,7 @@ impl Bucket {
         condition: Condition,
         options: &WriteOptions,
     ) -> Result<Written> {
+        let _writing = self.writing(&key);
         let attempt = |timeout| {
             let options = options.with_timeout(timeout);
             self.write_once(key.clone(), value.clone(), condition, options)

@@ -111,6 +111,10 @@ counters! {
     connections_closed,
     /// Views fetched.
     views,
+    /// Gets that a near cache answered. They do not count as reads.
+    near_cache_hits,
+    /// Gets that a near cache could not answer. Concurrent misses of a key count as one read.
+    near_cache_misses,
 }
 
 pub(crate) fn add(counter: &AtomicU64, count: usize) {

@@ -50,6 +50,26 @@ impl Clock {
     }
 }
 
+/// Microseconds on a monotonic clock that, unlike [`Clock`], runs while the machine is suspended.
+#[cfg(unix)]
+pub(crate) fn boot_us() -> u64 {
+    use rustix::time::{ClockId, clock_gettime};
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    let now = clock_gettime(ClockId::Boottime);
+    // On Apple's systems this clock counts sleep, and the one behind `Instant` does not.
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    let now = clock_gettime(ClockId::Monotonic);
+    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
+}
+
+/// On Windows, `Instant` counts suspension.
+#[cfg(not(unix))]
+pub(crate) fn boot_us() -> u64 {
+    use std::{sync::LazyLock, time::Instant};
+    static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+    STARTED.elapsed().as_micros() as u64
+}
+
 /// A fresh incarnation.
 pub(crate) fn incarnation() -> Result<Incarnation> {
     let mut bytes = [0; 16];

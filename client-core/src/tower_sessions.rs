@@ -52,7 +52,7 @@ impl std::fmt::Debug for Seen {
 }
 
 impl Store {
-    /// A store in this bucket, with the circuit breaker on.
+    /// A store in this bucket, with the circuit breaker on. It never uses a near cache.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -64,6 +64,7 @@ impl Store {
     /// ```
     pub fn new(bucket: Bucket) -> Self {
         let seen = Arc::default();
+        let bucket = bucket.uncached();
         Self { bucket, seen }.with_circuit_breaker(true)
     }
 

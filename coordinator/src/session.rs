@@ -437,7 +437,7 @@ impl Session {
 }
 
 /// Both together, and whether that is more than the first.
-fn join(before: Known, known: Known) -> (Known, bool) {
+pub fn join(before: Known, known: Known) -> (Known, bool) {
     match (before, known) {
         (Known::Version(before), Known::Version(known)) => {
             (Known::Version(before.max(known)), known > before)

@@ -113,6 +113,7 @@ impl Bucket {
         options: &IncrementOptions,
     ) -> Result<Count> {
         let key = Bytes::copy_from_slice(key.as_ref());
+        let _writing = self.writing(&key);
         let attempt = |timeout| {
             let options = IncrementOptions {
                 timeout,

@@ -57,6 +57,7 @@ impl Bucket {
     /// As `remove`.
     pub async fn remove_with(&self, key: impl AsRef<[u8]>, options: &WriteOptions) -> Result<bool> {
         let key = Bytes::copy_from_slice(key.as_ref());
+        let _writing = self.writing(&key);
         let attempt = |timeout| self.remove_if_strong(key.clone(), options.with_timeout(timeout));
         let removed = self.retrying(Side::Write, options.timeout, attempt).await;
         if let Some(removed) = removed.transpose() {
@@ -69,7 +70,7 @@ impl Bucket {
         };
         let existed = self.exists_with(&key, &reading).await;
         let existed = existed.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-        self.write(key, None, options).await?;
+        self.write(key.clone(), None, options).await?;
         Ok(existed)
     }
 
@@ -194,10 +195,12 @@ impl Bucket {
     }
 
     async fn delete_all(&self, prefix: Bytes, options: &WriteOptions) -> Result<u64> {
+        // The scan does not list a cached key that another client has deleted.
+        let _writing = self.writing_prefix(&prefix);
         let (level, timeout) = (options.level, options.timeout);
         let scanning = ScanOptions {
             keys_only: true,
-            prefix,
+            prefix: prefix.clone(),
             level,
             timeout,
             ..ScanOptions::default()

@@ -120,13 +120,19 @@ impl Bucket {
 
     /// Whether requests of this kind may share messages. Those of a session may not: it tracks each
     /// key separately, and may have to evict another key first.
-    pub(crate) fn can_batch(&self, kind: &impl Kind) -> bool {
-        if self.session.is_some() || !kind.allows_batch() {
+    pub(crate) fn can_batch<K: Kind>(&self, kind: &K) -> bool {
+        if self.session.is_some() || self.uses_cache::<K>() || !kind.allows_batch() {
             return false;
         }
         let view = self.client.shared().view();
         let bucket = view.bucket_named(&self.name);
         bucket.is_some_and(|bucket| bucket.mode == Mode::Lww)
+    }
+
+    /// Whether each request goes to the near cache first. Its misses are then gathered as single
+    /// calls are.
+    fn uses_cache<K: Kind>(&self) -> bool {
+        K::SIDE == Side::Read && self.is_cached()
     }
 
     async fn submit_many<K: Kind, S: Sink<K::Output>>(
@@ -243,7 +249,7 @@ impl Bucket {
 
     /// When a submission must be finished. `None` if it has no explicit timeout, or an invalid one,
     /// which each request then reports.
-    fn end_ms(&self, timeout: Option<Duration>) -> Option<u64> {
+    pub(super) fn end_ms(&self, timeout: Option<Duration>) -> Option<u64> {
         let timeout_ms = self.timeout_ms(Some(timeout?));
         let is_valid = (1..=u64::from(BUDGET_MS_MAX)).contains(&timeout_ms);
         is_valid.then(|| self.client.shared().clock.mono_ms() + timeout_ms)
@@ -253,7 +259,7 @@ impl Bucket {
     ///
     /// # Errors
     /// `Timeout` if the submission has no time left.
-    fn with_time_left<K: Kind>(&self, kind: &K, end_ms: Option<u64>) -> Result<K> {
+    pub(super) fn with_time_left<K: Kind>(&self, kind: &K, end_ms: Option<u64>) -> Result<K> {
         let now_ms = self.client.shared().clock.mono_ms();
         match end_ms.map(|end_ms| end_ms.saturating_sub(now_ms)) {
             None => Ok(kind.with_timeout(kind.timeout())),
@@ -287,7 +293,7 @@ fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
 }
 
 /// A panic in a sink leaves its other results intact, so a poisoned lock is still usable.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

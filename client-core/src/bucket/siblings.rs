@@ -113,7 +113,7 @@ impl Bucket {
     fn note_context(&self, start: &OpContext, context: &Bytes) {
         let seen = Siblings::unseal(start.bucket().number, &start.key, context);
         if let Ok(seen) = seen {
-            self.note(start, By::Write, || Known::Siblings(seen));
+            self.note(start, By::Write, || Known::Siblings(seen.clone()));
         }
     }
 

@@ -243,7 +243,8 @@ impl Bucket {
 
     async fn try_resolve(&self, key: Bytes, op_id: &OpId) -> Result<StrongDone> {
         self.client.shared().check_open()?;
-        let call = self.call(key, None, None);
+        let _writing = self.writing(&key);
+        let call = self.call(key.clone(), None, None);
         let start = self.begin_call(Side::Write, call).await?;
         let _turn = self.turn(&start).await?;
         self.run_strong(start, Task::Resolve(*op_id)).await

@@ -83,6 +83,7 @@ impl Bucket {
         let counters = &self.client.shared().counters;
         add(&counters.writes, 1);
         let key = Bytes::copy_from_slice(key.as_ref());
+        let _writing = self.writing(&key);
         let attempt = |timeout| self.try_touch(key.clone(), options.with_timeout(timeout));
         let done = self.retrying(Side::Write, options.timeout, attempt);
         done.await.inspect_err(|_| add(&counters.errors, 1))
@@ -120,9 +121,13 @@ impl Bucket {
         }
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.touch", bucket = %self.name, level = %start.level);
+        let before = self.before_touch(&start);
         let (operation, reading) = self.touching(&start, expires_at_ms)?;
         let done = run(span, shared, operation, deadline_ms).await?;
         self.note_touched((&reading, &start), &done);
+        if let Some(touch) = done.touched.zip(before) {
+            self.remember_touch(start.hash, touch);
+        }
         let TouchDone {
             touched,
             superseded,

@@ -123,7 +123,7 @@ impl Bucket {
         Ok(Update {
             bucket: Self {
                 is_update: true,
-                ..self.clone()
+                ..self.uncached()
             },
             key,
             hash: start.hash,

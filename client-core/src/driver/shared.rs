@@ -4,6 +4,7 @@
 mod refresh;
 
 use crate::bucket::increment::IncrementQueues;
+use crate::bucket::near_cache::own_writes::NearCaches;
 use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
@@ -88,6 +89,7 @@ pub(crate) struct Shared {
     pub(crate) writes: Arc<KeyLocks>,
     pub(crate) increments: IncrementQueues,
     pub(crate) gather: Gather,
+    pub(crate) near_caches: NearCaches,
     /// Operations that go on in the background, to be woken.
     later: Mutex<Later>,
     /// Why it takes no more calls, once it does not.
@@ -181,6 +183,7 @@ impl Shared {
             writes: Arc::default(),
             increments: IncrementQueues::default(),
             gather: Gather::default(),
+            near_caches: NearCaches::default(),
             later: Mutex::default(),
             closed: OnceLock::new(),
         });

@@ -28,6 +28,7 @@ impl Claim {
     /// Writes the claim with a full TTL.
     pub(super) async fn write(&self, condition: Condition) -> Result<Lease> {
         let bucket = &self.bucket;
+        let _writing = bucket.writing(&self.key);
         let attempt = |_| async move {
             let options = WriteOptions::default();
             let start = bucket.begin_write(self.key.clone(), &options).await?;
@@ -38,10 +39,11 @@ impl Claim {
                 expires_at_ms: Some(bucket.now_ms() + self.ttl_ms),
                 condition,
             };
-            let deadline_ms = start.deadline_ms;
+            let (deadline_ms, hash) = (start.deadline_ms, start.hash);
             let operation = StrongOperation::new(start, Task::Write(change))?.fenced();
             let version = bucket.drive(operation, deadline_ms).await?.written;
             let version = version.unwrap_or_default();
+            bucket.remember(hash, || Known::Register(version));
             Ok(Lease { version, until_ms })
         };
         bucket.counted_write(bucket.retrying(Side::Write, None, attempt).await)
@@ -61,6 +63,7 @@ impl Claim {
     /// Deletes the key if it has this version. Returns the version of the tombstone.
     pub(super) async fn delete(&self, version: Ballot) -> Result<Ballot> {
         let (bucket, condition) = (&self.bucket, Condition::Version(version));
+        let _writing = bucket.writing(&self.key);
         let attempt = |_| async move {
             let call = bucket.call(self.key.clone(), None, None);
             let start = bucket.begin_call(Side::Write, call).await.map_err(unsent)?;

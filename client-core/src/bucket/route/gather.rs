@@ -110,6 +110,7 @@ impl Bucket {
         let may_join = others >= CALLS_MIN
             && K::written_bytes(&request) <= VALUE_BYTES_MAX
             && self.session.is_none()
+            && !self.uses_cache::<K>()
             && !tracing::span_enabled!(target: "annulet::bucket", tracing::Level::DEBUG);
         let joined = match may_join {
             true => self.join(kind, request),

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use futures_util::future::{self, Either};
 use futures_util::{Stream, StreamExt, stream};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::Span;
 
@@ -70,7 +71,13 @@ impl Kind for ReadOptions {
     }
 
     async fn run_one(&self, bucket: &Bucket, key: Bytes) -> Result<Self::Output> {
-        let entry = bucket.counted_read(bucket.try_get(key, self).await)?;
+        let entry = match bucket.cache_for(self) {
+            Some(cache) => {
+                let found = Box::pin(bucket.get_cached(cache, key, self)).await?;
+                found.map(Arc::unwrap_or_clone)
+            }
+            None => bucket.counted_read(bucket.try_get(key, self).await)?,
+        };
         Ok(entry.map(|entry| RawEntry::Whole(Box::new(entry))))
     }
 
@@ -177,15 +184,14 @@ impl Kind for WriteOptions {
         }
         let deadlines = begun.iter().flatten().map(|(start, _)| start.deadline_ms);
         let deadline_ms = deadlines.max().unwrap_or(0);
+        let tell = move |index, done: Result<WriteDone>| tell(index, done.map(|d| written(&d)));
+        let starts = begun.iter().map(|begun| Some(&begun.as_ref().ok()?.0));
+        let tell = bucket.writing_batch(starts, Box::new(tell));
         let writes = begun.into_iter().zip(values).map(|(begun, value)| {
             let (start, stamped) = begun?;
             write_operation(start, value, stamped).map(Box::new)
         });
-        let tell = move |index, done: Result<WriteDone>| tell(index, done.map(|d| written(&d)));
-        let (shared, batch) = (
-            bucket.client.shared(),
-            BatchWrite::new(writes, Box::new(tell)),
-        );
+        let (shared, batch) = (bucket.client.shared(), BatchWrite::new(writes, tell));
         run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
         paced
     }
