@@ -16,14 +16,18 @@ class KeyvStore extends EventEmitter {
   namespace
   #connection
   #log
+  #nearCache
+  /** @type {Bucket | undefined} */
+  #cached
   #isKeyv6 = false
 
   /** @param {import('./keyv.js').KeyvStoreOptions} [options] */
   constructor(options = {}) {
     super()
-    const { ignoreErrors, logger, ...rest } = asObject(options)
+    const { ignoreErrors, logger, nearCache, ...rest } = asObject(options)
     const log = new OutageLog('cache call', logger)
     this.#log = given.flag('ignoreErrors', ignoreErrors) ? log : undefined
+    this.#nearCache = nearCache === undefined ? undefined : nearCacheLimits(nearCache)
     this.#connection = new Connection(rest)
   }
 
@@ -46,7 +50,8 @@ class KeyvStore extends EventEmitter {
   async get(key) {
     try {
       return await this.#call(key, undefined, async (bucket, stored) => {
-        const text = (await bucket.get(stored))?.text()
+        if (this.#nearCache) this.#cached ??= bucket.cached(...this.#nearCache)
+        const text = (await (this.#cached ?? bucket).get(stored))?.text()
         return text !== undefined && isHashed(stored) ? unpack(text)[1] : text
       })
     } catch (error) {
@@ -124,6 +129,17 @@ class KeyvStore extends EventEmitter {
       return fallback
     }
   }
+}
+
+/**
+ * @param {import('./keyv.js').NearCacheOptions} option
+ * @returns {[maxStaleMs: number, maxBytes: number]}
+ */
+function nearCacheLimits(option) {
+  const { maxStaleMs, maxBytes, ...rest } = { ...option }
+  const isValid = typeof maxStaleMs === 'number' && Number.isSafeInteger(maxBytes)
+  if (isValid && Object.keys(rest).length === 0) return [maxStaleMs, maxBytes]
+  throw new TypeError('nearCache must be `{ maxStaleMs, maxBytes }`, a number and an integer')
 }
 
 /**

@@ -3,6 +3,12 @@
 import { EventEmitter } from 'node:events'
 import type { Logger, StoreOptions } from './store.js'
 
+/** The arguments of `Bucket.cached`. */
+export interface NearCacheOptions {
+  maxStaleMs: number
+  maxBytes: number
+}
+
 export interface KeyvStoreOptions extends StoreOptions {
   /**
    * During an outage, reads miss, and writes and deletes return `false`. The failures are logged.
@@ -11,6 +17,11 @@ export interface KeyvStoreOptions extends StoreOptions {
   ignoreErrors?: boolean | undefined
   /** Where ignored failures are logged. The default is `console`. */
   logger?: Logger | undefined
+  /**
+   * Serves `get` and `getMany` from this process's memory. Another client's write can then stay
+   * unseen for `maxStaleMs`, so do not keep sessions in this store. It is off by default.
+   */
+  nearCache?: NearCacheOptions | undefined
 }
 
 /**

@@ -2,13 +2,16 @@
 
     pip install django limits gunicorn
     annulet dev &
+    annulet bucket create cache --cache 1GiB
     annulet bucket create web --mode strong
     gunicorn --preload --workers 4 --pythonpath examples/python sessions:application
     curl -c jar -d name=Ada http://127.0.0.1:8000/login
     curl -b jar http://127.0.0.1:8000/
     curl -b jar http://127.0.0.1:8000/search
     curl http://127.0.0.1:8000/news
+    curl http://127.0.0.1:8000/lottery
 
+The cache evicts entries when it is full, so the sessions and the counters have their own bucket.
 All workers share the sessions and the counters, and both survive the loss of one server.
 While the whole cluster is down, pages that need a session answer 503, the others keep working, and
 no one is logged out.
@@ -29,24 +32,28 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.utils.deprecation import MiddlewareMixin
+from django.views.decorators.cache import cache_page
 from django.views.decorators.http import require_POST
 from limits import parse
 from limits.strategies import FixedWindowRateLimiter
 
-# This URL names only the bucket. The seeds and certificates come from ANNULET_* variables or from
+# These URLs name only the bucket. The seeds and certificates come from ANNULET_* variables or from
 # `.annulet/profile.toml`.
-URL = os.environ.get("CACHE_URL", "annulet:///web")
+CACHE_URL = os.environ.get("CACHE_URL", "annulet:///cache")
+WEB_URL = os.environ.get("WEB_URL", "annulet:///web")
 SEARCHES = parse(os.environ.get("SEARCH_LIMIT", "10/minute"))
 
 settings.configure(
     CACHES={
         "default": {
             "BACKEND": "annulet.django.AnnuletCache",
-            "LOCATION": URL,
-            # A failed cache call is a miss. This never applies to sessions.
+            "LOCATION": CACHE_URL,
+            # A failed cache call is a miss.
             "OPTIONS": {"IGNORE_EXCEPTIONS": True},
-        }
+        },
+        "sessions": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": WEB_URL},
     },
+    SESSION_CACHE_ALIAS="sessions",
     SESSION_ENGINE="annulet.django_sessions",
     SESSION_COOKIE_AGE=1800,
     MIDDLEWARE=[
@@ -57,7 +64,7 @@ settings.configure(
     ROOT_URLCONF=__name__,
     SECRET_KEY=os.environ.get("SECRET_KEY") or secrets.token_urlsafe(),
 )
-limiter = FixedWindowRateLimiter(AnnuletStorage(URL))
+limiter = FixedWindowRateLimiter(AnnuletStorage(WEB_URL))
 
 
 def text(body: str, status: int = 200) -> HttpResponse:
@@ -110,6 +117,11 @@ def news(request: HttpRequest) -> HttpResponse:
     return text(f"no news as of {cache.get_or_set('news', time.ctime, 60)}")
 
 
+@cache_page(600)
+def lottery(request: HttpRequest) -> HttpResponse:
+    return text(f"the winning ticket is {secrets.token_hex(8)}")
+
+
 def about(request: HttpRequest) -> HttpResponse:
     return text("this page needs no store")
 
@@ -120,6 +132,7 @@ urlpatterns = [
     path("logout", logout),
     path("search", search),
     path("news", news),
+    path("lottery", lottery),
     path("about", about),
 ]
 application = get_wsgi_application()

@@ -256,3 +256,24 @@ test('every store has the circuit breaker, unless it is turned off', async (t) =
     } while (!(await failsFast(store)))
   }
 })
+
+test('only Keyv has a near cache, which is off by default and sees its own writes', async () => {
+  const nearCache = { maxStaleMs: 3_600_000, maxBytes: 1 << 20 }
+  const hits = () => client.statistics().nearCacheHits
+  for (const options of [{ client }, { client, nearCache }]) {
+    const cache = Object.assign(new KeyvStore(options), { namespace: `near${!options.nearCache}` })
+    const before = hits()
+    assert.equal(await cache.get('k'), undefined)
+    assert.deepEqual(await cache.getMany(['k']), [undefined])
+    assert.equal(hits() - before, options.nearCache ? 1 : 0)
+    await cache.set('k', 'v')
+    assert.equal(await cache.get('k'), 'v')
+    await cache.clear()
+    assert.equal(await cache.get('k'), undefined)
+  }
+  assert.throws(() => sessionStore(session, { nearCache }), /unknown option `nearCache`/)
+  assert.throws(() => new RateLimitStore({ nearCache }), /unknown option `nearCache`/)
+  for (const wrong of [true, null, {}, { ...nearCache, ttlMs: 1 }]) {
+    assert.throws(() => new KeyvStore({ nearCache: wrong }), /nearCache must be/)
+  }
+})

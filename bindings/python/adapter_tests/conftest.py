@@ -17,13 +17,14 @@ EXCLUDED = {
 
 @pytest.fixture(scope="session", autouse=True)
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes with the strong buckets `web` and `strong`, and the lww `default` and `plain`."""
+    """Three nodes with strong buckets `web` and `strong`, and lww `default`, `plain`, `cache`."""
     build, root = Build.current(), tmp_path_factory.mktemp("adapters") / "cluster"
     lay_out(build, root)
     with Cluster(build, root) as cluster, pytest.MonkeyPatch.context() as patch:
         cluster.start(*NODES)
         for name, mode in {"web": "strong", "strong": "strong", "plain": "lww"}.items():
             cluster.cli("bucket", "create", name, "--mode", mode)
+        cluster.cli("bucket", "create", "cache", "--cache", "64MiB")
         patch.setenv("ANNULET_PROFILE", str(cluster.profile))
         yield cluster
 

@@ -14,13 +14,17 @@ PAGE = (ROOT / "docs/python-frameworks.md").read_text()
 EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 APP = "import flask\napp = flask.Flask('example')\n"
 
-# A word of the example, the start of the keys that it stores, and the check.
+# A word of the example, the buckets that it uses, the start of its keys, and the check.
 CHECKS = {
     "CACHES": (
+        ["cache", "web"],
         "django/",
         """
         from django.conf import settings
         settings.configure(CACHES=CACHES, SESSION_ENGINE=SESSION_ENGINE, SECRET_KEY="test")
+        settings.SESSION_CACHE_ALIAS = SESSION_CACHE_ALIAS
+        from django.core.cache import cache
+        assert [cache.get_or_set("news", n) for n in (1, 2)] == [1, 1]
         from importlib import import_module
         SessionStore = import_module(SESSION_ENGINE).SessionStore
         session = SessionStore()
@@ -30,6 +34,7 @@ CHECKS = {
         """,
     ),
     "flask_caching": (
+        ["cache"],
         "cachelib/pages/",
         """
         calls = []
@@ -44,6 +49,7 @@ CHECKS = {
         """,
     ),
     "flask_session": (
+        ["web"],
         "cachelib/",
         """
         @app.get("/")
@@ -55,6 +61,7 @@ CHECKS = {
         """,
     ),
     "flask_limiter": (
+        ["web"],
         "limits/",
         """
         @app.get("/")
@@ -73,8 +80,9 @@ CHECKS = {
 def test_the_example_stores_its_data_in_annulet(word: str) -> None:
     assert len(EXAMPLES) == len(CHECKS)
     (example,) = (example for example in EXAMPLES if word in example)
-    prefix, check = CHECKS[word]
+    buckets, prefix, check = CHECKS[word]
     with annulet.sync.connect(timeout=30) as client:
-        client.bucket("web").clear()
+        for name in buckets:
+            client.bucket(name).clear()
         execute([sys.executable, "-c", APP + example + dedent(check)])
-        assert list(client.bucket("web").scan(prefix=prefix))
+        assert all(list(client.bucket(name).scan(prefix=prefix)) for name in buckets)

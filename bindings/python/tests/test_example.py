@@ -28,7 +28,8 @@ asyncio.run(main())
 def test_the_example_site_keeps_sessions_and_limits_searches(profile: str) -> None:
     script = f"""
         import os, sys
-        os.environ.update(CACHE_URL="annulet:///strong", SEARCH_LIMIT="2/hour")
+        os.environ.update(CACHE_URL="annulet:///plain", WEB_URL="annulet:///strong")
+        os.environ.update(SEARCH_LIMIT="2/hour")
         sys.path.insert(0, {str(EXAMPLES)!r})
         import sessions
         from django.test import Client
@@ -36,6 +37,7 @@ def test_the_example_site_keeps_sessions_and_limits_searches(profile: str) -> No
         browser = Client(headers={{"host": "localhost"}})
         assert browser.get("/").status_code == 401
         assert browser.get("/news").status_code == browser.get("/about").status_code == 200
+        assert browser.get("/lottery").content == browser.get("/lottery").content
         assert browser.post("/login").status_code == 400
         assert browser.post("/login", {{"name": "<b>Ada"}}).status_code == 200
         home = browser.get("/")

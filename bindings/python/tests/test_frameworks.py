@@ -57,7 +57,7 @@ def django_site(url: str, prefix: str, **more: Any) -> override_settings:
     if not settings.configured:
         settings.configure(SECRET_KEY="test")
     cache = {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": url, "KEY_PREFIX": prefix}
-    more["OPTIONS"] = {"approximate": url == LWW, "IGNORE_EXCEPTIONS": True}
+    more.setdefault("OPTIONS", {"approximate": url == LWW, "IGNORE_EXCEPTIONS": True})
     return override_settings(
         CACHES={
             "default": cache | more,

@@ -2,7 +2,8 @@
 //!
 //! ```sh
 //! annulet dev &
-//! cargo run -p annulet-examples -- 8080
+//! annulet bucket create web --mode strong
+//! cargo run -p annulet-examples -- 8080 web
 //! curl -c jar -d name=Ada http://127.0.0.1:8080/login
 //! curl -b jar http://127.0.0.1:8080/
 //! ```

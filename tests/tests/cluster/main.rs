@@ -21,6 +21,7 @@ mod loss;
 mod members;
 #[cfg(target_os = "linux")]
 mod migration;
+mod near_cache;
 mod outage;
 mod plan;
 mod primitives;

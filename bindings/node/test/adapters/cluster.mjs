@@ -21,7 +21,8 @@ export async function startCluster(t) {
   appendFileSync(profile, 'timeout_ms = 30000\n')
   const client = await connect({ profile })
   t.after(() => client.close())
-  await client.createBucket('limits', { mode: 'strong' })
+  await client.createBucket('web', { mode: 'strong' })
+  await client.createBucket('cache', { cache: 64 << 20 })
   await dev.stop()
   const serve = (node) => {
     const config = join(directory, `node-${node + 1}`, 'server.toml')

@@ -17,11 +17,13 @@ const HOUR_MS = 3_600_000
 let client
 before(async () => {
   client = await connect({ timeoutMs: 30_000 })
-  await client.createBucket('limits', { mode: 'strong' })
+  await client.createBucket('web', { mode: 'strong' })
+  await client.createBucket('cache', { cache: 64 << 20 })
 })
 after(async () => {
   // This file runs once for each set of versions, on the same cluster.
-  await client.deleteBucket('limits')
+  await client.deleteBucket('web')
+  await client.deleteBucket('cache')
   for (const bucket of ['plain', 'strong']) await client.bucket(bucket).clear()
   await client.close()
 })
@@ -148,7 +150,7 @@ test('an unreachable cluster is an error, not a logout', async (t) => {
 })
 
 function limitedSite(t, options, settings) {
-  const store = new RateLimitStore({ client, bucket: 'limits', ...options })
+  const store = new RateLimitStore({ client, bucket: 'web', ...options })
   return site(t, rateLimit({ store, windowMs: HOUR_MS, ...settings }))
 }
 
@@ -180,7 +182,7 @@ test('a skipped request is taken off the count', async (t) => {
   const base = await limitedSite(t, { namespace: 'skip' }, { limit: 1, skipFailedRequests: true })
   const visit = visitor()
   assert.equal((await visit(`${base}/fail`))[0], 400)
-  const count = async () => (await client.bucket('limits').get('rate-limit:skip:127.0.0.1')).text()
+  const count = async () => (await client.bucket('web').get('rate-limit:skip:127.0.0.1')).text()
   await waitFor('the decrement', async () => (await count()) === '0')
   assert.equal((await visit(base))[0], 200)
 })
@@ -220,6 +222,13 @@ test('the example serves its health page during an outage, and 503 elsewhere', a
   const { base } = await startExample(t, { ANNULET_PROFILE: scene.profiles.unreachable })
   assert.deepEqual(await visitor()(`${base}/health`), [200, 'OK'])
   assert.deepEqual(await visitor()(base), [503, 'try again later'])
+})
+
+test('the example caches its news in the evicting bucket', async (t) => {
+  const { base } = await startExample(t)
+  const [status, news] = await visitor()(`${base}/news`)
+  assert.deepEqual([status, await visitor()(`${base}/news`)], [200, [200, news]])
+  assert.equal(await client.bucket('cache').deletePrefix('keyv:news:'), 1)
 })
 
 test("the README's adapter examples run", async () => {

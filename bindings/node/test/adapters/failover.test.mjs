@@ -67,6 +67,6 @@ test('logins and an exact rate limit survive killed servers', { timeout: 600_000
     }),
   ])
   assert.equal(allowed, LIMIT)
-  const counter = await client.bucket('limits').get('rate-limit::127.0.0.1')
+  const counter = await client.bucket('web').get('rate-limit::127.0.0.1')
   assert.equal(Number(counter.text()), sent)
 })

@@ -15,7 +15,7 @@ const sessions = session({
   saveUninitialized: false,
 })
 const limiter = rateLimit({
-  store: new RateLimitStore({ bucket: 'limits', timeoutMs }),
+  store: new RateLimitStore({ bucket: 'web', timeoutMs }),
   windowMs: 3_600_000,
   limit,
   keyGenerator: (request) => request.params.key,

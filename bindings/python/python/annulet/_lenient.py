@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from . import Entry, Error, Overloaded, Timeout, Unavailable
-from ._store import Store
+from ._store import NearCache, Store
 
 _T = TypeVar("_T")
 
@@ -34,8 +34,8 @@ class _LenientStore(Store):
         vars(self).update(vars(store))
         self._is_session = is_session
 
-    async def get(self, key: str) -> Entry | None:
-        return await self._attempt(key, super().get(key), None)
+    async def get(self, key: str, near: NearCache | None = None) -> Entry | None:
+        return await self._attempt(key, super().get(key, near), None)
 
     async def exists(self, key: str) -> bool:
         return await self._attempt(key, super().exists(key), False)

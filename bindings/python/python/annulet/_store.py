@@ -7,9 +7,10 @@ Each operation is written once, as a coroutine. Those of a blocking `Store` neve
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from copy import copy
 from dataclasses import dataclass
 from hashlib import sha256
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 from urllib.parse import quote
 
 from . import DELETE, Bucket, Conflict, Entry, Error, InvalidInput, Written, _annulet, _calls, sync
@@ -54,10 +55,27 @@ class Framework:
     opt_in: str
 
 
+class NearCache(NamedTuple):
+    """The arguments of `Bucket.cached`."""
+
+    max_stale: float
+    max_bytes: int
+
+    @staticmethod
+    def parse(option: object) -> NearCache | None:
+        match option:
+            case None:
+                return None
+            case {"max_stale": int() | float() as age, "max_bytes": int(size), **rest} if not rest:
+                return NearCache(age, size)
+        raise TypeError('near_cache must be None or {"max_stale": SECONDS, "max_bytes": BYTES}')
+
+
 class Store:
     """The keys of one framework and prefix in a bucket.
 
     A TTL is in seconds. `math.inf` never expires, and zero or less has expired already.
+    Only a read that is given `near` uses a near cache.
     """
 
     def __init__(
@@ -79,8 +97,8 @@ class Store:
         # Quoted, so that no prefix is the start of another.
         self._prefix = f"{framework.name}/{quote(prefix, safe='')}/".encode()
 
-    async def get(self, key: str) -> Entry | None:
-        return await self._bucket().get(self._key(key))
+    async def get(self, key: str, near: NearCache | None = None) -> Entry | None:
+        return await self._bucket(near).get(self._key(key))
 
     async def exists(self, key: str) -> bool:
         return await self._bucket().exists(self._key(key))
@@ -119,8 +137,8 @@ class Store:
     async def remove(self, key: str) -> bool:
         return await self._bucket().remove(self._key(key))
 
-    async def get_many(self, keys: Iterable[str]) -> list[Entry | None]:
-        return await self._each(self._bucket().multi_get, [self._key(key) for key in keys])
+    async def get_many(self, keys: Iterable[str], near: NearCache | None = None) -> list[Entry | None]:
+        return await self._each(self._bucket(near).multi_get, [self._key(key) for key in keys])
 
     async def set_many(self, values: Mapping[str, bytes], ttl: float) -> dict[str, bool]:
         """Returns the result of `set` for each key."""
@@ -149,6 +167,12 @@ class Store:
                 deleted += len(_checked(await self._bucket().multi_delete(batch)))
                 batch = []
         return deleted + len(_checked(await self._bucket().multi_delete(batch)))
+
+    def approximate(self) -> Store:
+        """This store with the option `approximate`."""
+        store = copy(self)
+        store._is_approximate = True
+        return store
 
     def may_share_keys(self, other: Store) -> bool:
         """Compares prefixes and bucket names, because two URLs can name one cluster."""
@@ -227,8 +251,8 @@ class Store:
             encoded = encoded[:_KEY_BYTES_KEPT] + b"\xff" + digest
         return self._prefix + encoded
 
-    def _bucket(self) -> Bucket:
-        return self._connection.bucket(self._blocking)
+    def _bucket(self, near: NearCache | None = None) -> Bucket:
+        return self._connection.bucket(self._blocking, near)
 
     def _is_exact(self) -> bool:
         return not (self._is_approximate and self._connection.is_not_strong)
@@ -265,7 +289,9 @@ class _Connection:
         _calls.connect(**settings)
         self.is_not_strong = False
         self._settings = settings
-        self._process: int | None = None
+        # By process. Threads that connect at once must end up with one client, because a near
+        # cache sees only the writes of its own.
+        self._buckets: dict[int, dict[NearCache | None, tuple[Bucket, Bucket]]] = {}
 
     @staticmethod
     def shared(settings: dict[str, Any]) -> _Connection:
@@ -273,17 +299,19 @@ class _Connection:
         known = _CONNECTIONS.get(identity)
         return known or _CONNECTIONS.setdefault(identity, _Connection(settings))
 
-    def bucket(self, blocking: bool) -> Bucket:
+    def bucket(self, blocking: bool, near: NearCache | None = None) -> Bucket:
         process = _annulet.process()
-        if self._process != process:
+        if process not in self._buckets:
             # A lazy connect only reads local files. It does not yield to other tasks or greenlets,
             # so that a burst of first requests makes one client.
             client = _calls.connect(**self._settings).wait()
             name = client.default_bucket()
-            native = client.bucket(name)
-            self._buckets = (Bucket(native, name), cast(Bucket, BlockingBucket(native, name)))
-            self._process = process
-        return self._buckets[blocking]
+            plain = _with_blocking(Bucket(client.bucket(name), name))
+            self._buckets.setdefault(process, {None: plain})
+        buckets = self._buckets[process]
+        if near is not None and near not in buckets:
+            buckets.setdefault(near, _with_blocking(buckets[None][False].cached(*near)))
+        return buckets[near][blocking]
 
     def __reduce__(self) -> tuple[object, ...]:
         return _Connection.shared, (self._settings,)
@@ -321,6 +349,10 @@ class BlockingBucket(_calls.BucketCalls):
     @staticmethod
     async def _drive(steps: Any) -> Any:
         return cast(Any, sync.Bucket)._drive(steps)
+
+
+def _with_blocking(bucket: Bucket) -> tuple[Bucket, Bucket]:
+    return bucket, cast(Bucket, BlockingBucket(cast(Any, bucket)._native, bucket.name))
 
 
 def _checked(results: Iterable[_T | Error]) -> list[_T]:

@@ -1,12 +1,13 @@
 """A cachelib cache. `annulet.flask_caching` and `annulet.flask_session` build on it.
 
-cache = AnnuletCache("annulet:///web")
+cache = AnnuletCache("annulet:///cache")
 """
 
 from __future__ import annotations
 
 import math
 import sys
+from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any
 
@@ -15,7 +16,7 @@ from cachelib.serializers import BaseSerializer, RedisSerializer
 
 from . import Entry
 from ._lenient import LOG, lenient_if
-from ._store import Framework, Store, finish
+from ._store import Framework, NearCache, Store, finish
 
 __all__ = ["AnnuletCache"]
 
@@ -26,6 +27,7 @@ class AnnuletCache(BaseCache):
     """A cache in the bucket that `url` names.
 
     With `ignore_exceptions`, a call that fails in an outage is logged and treated as a miss.
+    `near_cache` holds the arguments of `Bucket.cached`, and makes `get` and `get_many` use it.
     `options` are `approximate` and the options of `annulet.connect`.
     """
 
@@ -40,10 +42,12 @@ class AnnuletCache(BaseCache):
         ignore_delete_many_errors: bool = True,
         *,
         ignore_exceptions: bool = False,
+        near_cache: Mapping[str, float] | None = None,
         **options: Any,
     ) -> None:
         # Not `super()`: before 2.5, Flask-Caching's base class takes other arguments.
         BaseCache.__init__(self, default_timeout, ignore_delete_many_errors)
+        self._near_cache = NearCache.parse(near_cache)
         self._strict = Store(_CACHELIB, url, key_prefix or "", options, blocking=True)
         self._store = lenient_if(ignore_exceptions, "ignore_exceptions", self._strict, _is_session)
         if key_prefix is None and sys._getframe(1).f_globals.get("__name__") == "flask_caching":
@@ -54,10 +58,11 @@ class AnnuletCache(BaseCache):
             )
 
     def get(self, key: str) -> Any:
-        return self._loads(finish(self._store.get(str(key))))
+        return self._loads(finish(self._store.get(str(key), self._near(key))))
 
     def get_many(self, *keys: str) -> list[Any]:
-        return [self._loads(entry) for entry in finish(self._store.get_many(map(str, keys)))]
+        entries = finish(self._store.get_many(map(str, keys), self._near(*keys)))
+        return [self._loads(entry) for entry in entries]
 
     def has(self, key: str) -> bool:
         return finish(self._store.exists(str(key)))
@@ -95,6 +100,10 @@ class AnnuletCache(BaseCache):
 
     def dec(self, key: str, delta: int = 1) -> int:
         return self.inc(key, -delta)
+
+    def _near(self, *keys: str) -> NearCache | None:
+        near = self._near_cache
+        return None if near is None or any(map(_is_session, map(str, keys))) else near
 
     def _loads(self, entry: Entry | None) -> Any:
         return None if entry is None else self.serializer.loads(entry.value)

@@ -1,8 +1,8 @@
 """A Django cache backend. `annulet.django_sessions` stores sessions in it.
 
-    CACHES = {"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": "annulet:///web"}}
+    CACHES = {"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": "annulet:///cache"}}
 
-`OPTIONS` takes `IGNORE_EXCEPTIONS`, `approximate` and the options of `annulet.connect`.
+`OPTIONS` takes `IGNORE_EXCEPTIONS`, `approximate`, `near_cache` and the options of `annulet.connect`.
 """
 
 from __future__ import annotations
@@ -21,17 +21,18 @@ from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperatio
 
 from . import Entry
 from ._lenient import lenient_if
-from ._store import Framework, Store, finish
+from ._store import Framework, NearCache, Store, finish
 
 __all__ = ["AnnuletCache"]
 
 _T = TypeVar("_T")
 
 _DJANGO = Framework("django", ImproperlyConfigured, '"OPTIONS": {"approximate": True}')
-# Options of Django's own backends. Annulet expires entries, but never evicts them.
+# Options of Django's own backends. In Annulet, the size limit is a setting of the bucket.
 _IGNORED_OPTIONS = ("MAX_ENTRIES", "CULL_FREQUENCY")
 # Part of every key of the session engines `cache`, `cached_db` and `annulet.django_sessions`.
 _SESSION_MARKER = "django.contrib.sessions.cache"
+_MISSING = object()
 
 
 class AnnuletCache(BaseCache):
@@ -42,17 +43,18 @@ class AnnuletCache(BaseCache):
         given = params.get("OPTIONS", {})
         options = {name: given[name] for name in given if name not in _IGNORED_OPTIONS}
         ignore = options.pop("IGNORE_EXCEPTIONS", False)
+        self._near_cache = NearCache.parse(options.pop("near_cache", None))
         self._strict_sync = Store(_DJANGO, location, str(self.key_prefix), options, blocking=True)
         self._strict_async = Store(_DJANGO, location, str(self.key_prefix), options, blocking=False)
         self._sync = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_sync, _is_session)
         self._async = lenient_if(ignore, "IGNORE_EXCEPTIONS", self._strict_async, _is_session)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        entry = finish(self._sync.get(self.make_and_validate_key(key, version)))
+        entry = finish(self._sync.get(self.make_and_validate_key(key, version), self._near(key)))
         return default if entry is None else _loads(entry)
 
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
-        entry = await self._async.get(self.make_and_validate_key(key, version))
+        entry = await self._async.get(self.make_and_validate_key(key, version), self._near(key))
         return default if entry is None else await _from_async(_loads, entry)
 
     def set(
@@ -95,6 +97,22 @@ class AnnuletCache(BaseCache):
         key = self.make_and_validate_key(key, version)
         return await self._async.add(key, await _from_async(_dumps, value), self._ttl(timeout))
 
+    def get_or_set(self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+        """Unlike `add`, this works in an lww bucket, where a race only stores a value twice."""
+        if (value := self.get(key, _MISSING, version)) is not _MISSING:
+            return value
+        value = default() if callable(default) else default
+        entry = finish(self._fill(self._sync, key, _dumps(value), timeout, version))
+        return value if entry is None else _loads(entry)
+
+    async def aget_or_set(self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+        if (value := await self.aget(key, _MISSING, version)) is not _MISSING:
+            return value
+        value = default() if callable(default) else default
+        data = await _from_async(_dumps, value)
+        entry = await self._fill(self._async, key, data, timeout, version)
+        return value if entry is None else await _from_async(_loads, entry)
+
     def touch(
         self, key: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool:
@@ -127,11 +145,11 @@ class AnnuletCache(BaseCache):
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
-        return _found(keys, finish(self._sync.get_many(self._keys(keys, version))))
+        return _found(keys, finish(self._sync.get_many(self._keys(keys, version), self._near(*keys))))
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
-        entries = await self._async.get_many(self._keys(keys, version))
+        entries = await self._async.get_many(self._keys(keys, version), self._near(*keys))
         return await _from_async(_found, keys, entries)
 
     def set_many(
@@ -173,6 +191,17 @@ class AnnuletCache(BaseCache):
             return await store.increment(self.make_and_validate_key(key, version), delta, None)
         except KeyError:
             raise ValueError(f"Key '{key}' not found") from None
+
+    async def _fill(self, store: Store, key: Any, data: bytes, timeout: float | None, version: int | None) -> Entry | None:
+        """Adds a value, and returns the stored one, which may be another caller's."""
+        key = self.make_and_validate_key(key, version)
+        await store.approximate().add(key, data, self._ttl(timeout))
+        return await store.get(key)
+
+    def _near(self, *keys: Any) -> NearCache | None:
+        # These are the caller's keys, because a `KEY_FUNCTION` can hide which are sessions.
+        near = self._near_cache
+        return None if near is None or any(map(_is_session, map(str, keys))) else near
 
     def _session_marker(self) -> str | None:
         """Text in the keys of the sessions that `clear` must keep, if there are any."""

@@ -1,7 +1,7 @@
 """A Flask-Caching backend.
 
     app.config["CACHE_TYPE"] = "annulet.flask_caching.AnnuletCache"
-    app.config["CACHE_OPTIONS"] = {"url": "annulet:///web"}
+    app.config["CACHE_OPTIONS"] = {"url": "annulet:///cache"}
 
 This is a separate module because Flask-Caching passes no application settings to a backend whose
 import path contains "cachelib".
