@@ -31,6 +31,7 @@ mod strong;
 mod text;
 mod touch;
 mod update;
+mod watch;
 
 use crate::client::Client;
 use crate::driver::run::run;

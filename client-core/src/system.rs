@@ -95,3 +95,15 @@ fn fill(bytes: &mut [u8]) -> Result<()> {
     getrandom::fill(bytes)
         .map_err(|e| Error::new(ErrorKind::Internal, format!("cannot get random bytes: {e}")))
 }
+
+#[cfg(test)]
+mod tests {
+    /// The uptime includes suspension, and has a resolution of 10 ms.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_near_cache_clock_is_not_behind_the_uptime() {
+        let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
+        let seconds: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
+        assert!(super::boot_us() + 10_000 >= (seconds * 1e6) as u64);
+    }
+}

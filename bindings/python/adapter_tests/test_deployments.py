@@ -51,7 +51,12 @@ def gunicorn(worker_class: str, url: str = STRONG, workers: int = 4) -> Iterator
             *("gunicorn", "--preload", "--workers", str(workers), "--worker-class", worker_class),
             *("--bind", f"fd://{listener.fileno()}", "--no-control-socket", "--timeout", "120"),
             *("--pythonpath", str(ROOT / "examples/python"), "preloaded_site:application"),
-            env={**os.environ, "CACHE_URL": url.replace("/web", "/cache"), "WEB_URL": url, "SEARCH_LIMIT": f"{LIMIT}/day"},
+            env={
+                **os.environ,
+                "CACHE_URL": url.replace("/web", "/cache"),
+                "WEB_URL": url,
+                "SEARCH_LIMIT": f"{LIMIT}/day",
+            },
             pass_fds=[listener.fileno()],
         ):
             # If Gunicorn exits, requests are now refused instead of hanging.

@@ -13,6 +13,7 @@ use crate::net::host::Host;
 use crate::options::{Entry, ReadOptions};
 use crate::statistics::add;
 use crate::system::boot_us;
+use crate::watch::Subscription;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -28,6 +29,7 @@ use store::{Found, SharedRead, Store};
 pub(super) struct NearCache {
     store: Arc<Mutex<Store>>,
     writes: Arc<OwnWrites>,
+    _notices: Subscription,
 }
 
 impl Bucket {
@@ -36,7 +38,8 @@ impl Bucket {
     ///
     /// A hit equals the result of a read at the same level that started at most `max_stale` ago,
     /// and is never an expired value. Absent keys are cached too, and errors are not. Concurrent
-    /// misses of one key share a read.
+    /// misses of one key share a read. Change notices from the replicas usually drop an outdated
+    /// entry early.
     ///
     /// The handle sees the writes that any handle of this client makes from now on. At levels
     /// such as `one`, where a replica may lag, that covers the last 16,384 keys written, for ten
@@ -70,7 +73,14 @@ impl Bucket {
         }
         let store = Store::new(max_stale.as_micros() as u64, max_bytes);
         let store = Arc::new(Mutex::new(store));
+        let weak = Arc::downgrade(&store);
+        let notices = self.client.subscribe(&self.name, move |hashes| {
+            if let Some(store) = weak.upgrade() {
+                lock(&store).handle_notices(hashes);
+            }
+        });
         let cache = Arc::new(NearCache {
+            _notices: notices,
             writes: self.client.shared().near_caches.add(&self.name, &store),
             store,
         });

@@ -19,6 +19,7 @@ use crate::net::target::{Out, Sent, Sleeper, Target};
 use crate::net::views::{self, Told};
 use crate::statistics::Counters;
 use crate::system::Clock;
+use crate::watch::WatchTasks;
 use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::policy::admission::Class;
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) pool: Pool,
+    pub(crate) watches: WatchTasks,
     /// Set once a handle enables the circuit breaker.
     pub(super) breaker: OnceLock<Mutex<Breaker>>,
     pub(crate) core: Mutex<Core>,
@@ -163,6 +165,7 @@ impl Shared {
             runtime: Handle::current(),
             counters: Counters::default(),
             pool: Pool::default(),
+            watches: WatchTasks::default(),
             breaker: OnceLock::new(),
             core: Mutex::new(parts.core),
             view: ArcSwap::new(view),
@@ -217,6 +220,7 @@ impl Shared {
             self.view.store(Arc::clone(&view));
             let _ = self.cluster.set(view.cluster);
         }
+        self.watches.wake();
         if let Some(path) = self.view_cache.clone() {
             let held = Arc::downgrade(self);
             let newest = move || held.upgrade().map(|shared| shared.view());
@@ -228,6 +232,7 @@ impl Shared {
     /// Takes no more calls, which are told why. The first reason stays.
     pub(crate) fn close(&self, why: &'static str) {
         let _ = self.closed.set(why);
+        self.watches.wake();
     }
 
     /// # Errors

@@ -347,3 +347,22 @@ async fn the_entries_of_a_deleted_bucket_are_dropped() {
         assert!(!is_hit(&near, "k"));
     }
 }
+
+#[tokio::test]
+async fn a_notice_drops_the_entry_that_another_client_changed() {
+    let (cluster, client) = start(1).await;
+    let other = connect(&cluster).await;
+    for name in BUCKETS {
+        let (near, plain) = (cached(&client, name), other.bucket(name));
+        warm(&near, "k").await;
+        warm(&near, "unchanged").await;
+        // A write before the first poll causes no notice.
+        until("a notice", async || {
+            plain.delete("k").await.unwrap();
+            plain.put("k", "v").await.unwrap();
+            near.get("k").await.unwrap().is_some()
+        })
+        .await;
+        assert!(is_hit(&near, "unchanged"));
+    }
+}

@@ -137,7 +137,9 @@ class Store:
     async def remove(self, key: str) -> bool:
         return await self._bucket().remove(self._key(key))
 
-    async def get_many(self, keys: Iterable[str], near: NearCache | None = None) -> list[Entry | None]:
+    async def get_many(
+        self, keys: Iterable[str], near: NearCache | None = None
+    ) -> list[Entry | None]:
         return await self._each(self._bucket(near).multi_get, [self._key(key) for key in keys])
 
     async def set_many(self, values: Mapping[str, bytes], ttl: float) -> dict[str, bool]:

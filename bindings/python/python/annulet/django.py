@@ -2,7 +2,8 @@
 
     CACHES = {"default": {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": "annulet:///cache"}}
 
-`OPTIONS` takes `IGNORE_EXCEPTIONS`, `approximate`, `near_cache` and the options of `annulet.connect`.
+`OPTIONS` takes `IGNORE_EXCEPTIONS`, `approximate`, `near_cache` and the options of
+`annulet.connect`.
 """
 
 from __future__ import annotations
@@ -97,7 +98,13 @@ class AnnuletCache(BaseCache):
         key = self.make_and_validate_key(key, version)
         return await self._async.add(key, await _from_async(_dumps, value), self._ttl(timeout))
 
-    def get_or_set(self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+    def get_or_set(
+        self,
+        key: Any,
+        default: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> Any:
         """Unlike `add`, this works in an lww bucket, where a race only stores a value twice."""
         if (value := self.get(key, _MISSING, version)) is not _MISSING:
             return value
@@ -105,7 +112,13 @@ class AnnuletCache(BaseCache):
         entry = finish(self._fill(self._sync, key, _dumps(value), timeout, version))
         return value if entry is None else _loads(entry)
 
-    async def aget_or_set(self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+    async def aget_or_set(
+        self,
+        key: Any,
+        default: Any,
+        timeout: float | None = DEFAULT_TIMEOUT,
+        version: int | None = None,
+    ) -> Any:
         if (value := await self.aget(key, _MISSING, version)) is not _MISSING:
             return value
         value = default() if callable(default) else default
@@ -145,7 +158,9 @@ class AnnuletCache(BaseCache):
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
-        return _found(keys, finish(self._sync.get_many(self._keys(keys, version), self._near(*keys))))
+        return _found(
+            keys, finish(self._sync.get_many(self._keys(keys, version), self._near(*keys)))
+        )
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         keys = list(keys)
@@ -192,7 +207,9 @@ class AnnuletCache(BaseCache):
         except KeyError:
             raise ValueError(f"Key '{key}' not found") from None
 
-    async def _fill(self, store: Store, key: Any, data: bytes, timeout: float | None, version: int | None) -> Entry | None:
+    async def _fill(
+        self, store: Store, key: Any, data: bytes, timeout: float | None, version: int | None
+    ) -> Entry | None:
         """Adds a value, and returns the stored one, which may be another caller's."""
         key = self.make_and_validate_key(key, version)
         await store.approximate().add(key, data, self._ttl(timeout))

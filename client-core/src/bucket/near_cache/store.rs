@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +127,19 @@ impl Store {
         self.entries
             .retain(|_, cached| !cached.key.starts_with(prefix));
         self.reads.retain(|key, _| !key.starts_with(prefix));
+    }
+
+    pub(super) fn handle_notices(&mut self, hashes: &[KeyHash]) {
+        for hash in hashes {
+            self.entries.remove(hash);
+        }
+        if let Some((view, number)) = &self.bucket
+            && !self.reads.is_empty()
+        {
+            let changed: HashSet<_> = hashes.iter().collect();
+            self.reads
+                .retain(|key, _| !changed.contains(&view.hash(*number, key)));
+        }
     }
 
     /// Drops everything if the bucket has been deleted or replaced.
