@@ -221,6 +221,7 @@ function called(name, given) {
 const TAKERS = {
   addressMap,
   ca: text,
+  cache: number,
   cert: text,
   checkOneIn: whole,
   circuitBreaker: flag,
@@ -230,12 +231,15 @@ const TAKERS = {
   // As a scan tells it: `null` is the beginning.
   cursor: (name, given) => text(name, given ?? undefined),
   durability: text,
+  // Omitting it is not the same as `false`.
+  evict: (name, given) => (given === undefined ? undefined : flag(name, given)),
   expiresAtMs: moment,
   graceMs: number,
   idleAfterMs: number,
   key: text,
   lazy: flag,
   level: text,
+  maxBytes: number,
   merge: text,
   mode: text,
   mustExist: flag,
@@ -321,6 +325,7 @@ module.exports = {
   keys,
   options,
   packed,
+  size: duration,
   stored,
   value,
   words,

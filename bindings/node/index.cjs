@@ -6,9 +6,10 @@ const gets = require('./gets.cjs')
 const { awaited, given, join, port, run, shown } = require('./calls.cjs')
 const { counterAdd, counterTotal, setElements, setOf } = require('./merges.cjs')
 const { called, connecting, entries, key, keys, options, value, words } = require('./given.cjs')
-const { amount64, duration, encoded, json } = require('./given.cjs')
+const { amount64, duration, encoded, json, size } = require('./given.cjs')
 const { Lock, acquired } = require('./lock.cjs')
 const { AnnuletError, BucketPolicy, Entry, ScanEntry, Written, read } = require('./values.cjs')
+const { Watch } = require('./watch.cjs')
 
 const reading = options('level', 'timeoutMs', 'stale', 'signal')
 const leveled = options('level', 'timeoutMs', 'signal')
@@ -28,9 +29,20 @@ const creating = options(
   'ttlMs',
   'merge',
   'graceMs',
+  'maxBytes',
+  'evict',
+  'cache',
   'signal',
 )
-const setting = options('readLevel', 'writeLevel', 'ttlMs', 'graceMs', 'signal')
+const setting = options(
+  'readLevel',
+  'writeLevel',
+  'ttlMs',
+  'graceMs',
+  'maxBytes',
+  'evict',
+  'signal',
+)
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
 
 /** Options that were read already. */
@@ -110,6 +122,7 @@ class Scan {
 class Bucket {
   #native
   #name
+  #isCached = false
 
   constructor(bucket, name) {
     if (typeof bucket?.multiGet !== 'function') {
@@ -124,9 +137,31 @@ class Bucket {
   }
 
   get(of, given) {
+    if (this.#isCached) return this.#getCached(of, given)
     return join(reading, given, read.entry, (id, options) =>
       gets.add(this.#native, id, key(of), options),
     )
+  }
+
+  async #getCached(of, given) {
+    const options = reading(given)
+    options.signal?.throwIfAborted()
+    const at = key(of)
+    const hit = this.#native.hit(at, options.level, options.timeoutMs, options.stale)
+    if (hit !== null) return shown(hit, read.entry)
+    return await join(asRead, options, read.entry, (id) => gets.add(this.#native, id, at, options))
+  }
+
+  cached(maxStaleMs, maxBytes) {
+    const limits = [duration('maxStaleMs', maxStaleMs), size('maxBytes', maxBytes)]
+    const bucket = new Bucket(given(this.#native.cached(...limits), read.handle), this.#name)
+    bucket.#isCached = true
+    return bucket
+  }
+
+  watch(of, options) {
+    const { signal } = aborting(options)
+    return new Watch(given(this.#native.watch(key(of)), read.handle), signal)
   }
 
   async getMerged(of, resolve, given_) {
@@ -355,14 +390,19 @@ class Client {
         ttlMs,
         merge,
         graceMs,
+        options.maxBytes,
+        options.evict,
+        options.cache,
       )
     })
   }
 
   setBucket(name, given) {
-    return run(setting, given, read.policy, (id, { readLevel, writeLevel, ttlMs, graceMs }) =>
-      this.#native.setBucket(port, id, words('a name', name), readLevel, writeLevel, ttlMs, graceMs),
-    )
+    return run(setting, given, read.policy, (id, options) => {
+      const { readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict } = options
+      words('a name', name)
+      this.#native.setBucket(port, id, name, readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict)
+    })
   }
 
   deleteBucket(name, given) {
@@ -408,6 +448,7 @@ module.exports = {
   Scan,
   ScanEntry,
   Session,
+  Watch,
   Written,
   connect,
   counterAdd,

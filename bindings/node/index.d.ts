@@ -177,6 +177,10 @@ export declare class BucketPolicy {
   readonly merge: Merge | null
   /** How long tombstones and expired records are kept before they are purged. */
   readonly graceMs: number
+  /** The limit on the keys and values in one copy of the bucket, if there is one. */
+  readonly maxBytes: number | null
+  /** Whether the bucket evicts values at `maxBytes`. Otherwise the limit is a quota. */
+  readonly evict: boolean
 }
 
 export interface CallOptions {
@@ -250,6 +254,12 @@ export interface CreateBucketOptions extends CallOptions {
   merge?: Merge | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
   graceMs?: number | undefined
+  /** The limit on the keys and values in one copy of the bucket: at least 1,024. */
+  maxBytes?: number | undefined
+  /** Evict values at `maxBytes` instead of refusing writes. Only for mode `lww`. */
+  evict?: boolean | undefined
+  /** A size in bytes. It sets `maxBytes`, `evict` and the other defaults that suit a cache. */
+  cache?: number | undefined
 }
 
 export interface SetBucketOptions extends CallOptions {
@@ -258,6 +268,10 @@ export interface SetBucketOptions extends CallOptions {
   ttlMs?: number | undefined
   /** How long tombstones and expired records are kept: 10 seconds to 365 days. */
   graceMs?: number | undefined
+  /** The new size limit. `Infinity` removes it. */
+  maxBytes?: number | undefined
+  /** Whether to evict values at the limit. `false` turns the limit into a quota. */
+  evict?: boolean | undefined
 }
 
 export interface ConnectOptions extends CallOptions {
@@ -465,6 +479,44 @@ export declare class Bucket {
   scan(options?: ScanOptions): Scan<Buffer>
   /** Goes through all keys of the bucket with their values. */
   scanEntries(options?: ScanOptions): Scan<ScanEntry>
+  /**
+   * A handle of this bucket with a new near cache of at most `maxBytes` (at least 1,024). Its `get`
+   * and `multiGet` may return the result of a read that started up to `maxStaleMs` ago (1 ms to 24
+   * hours), but always reflect this client's completed writes. Create the handle once and keep it.
+   */
+  cached(maxStaleMs: number, maxBytes: number): Bucket
+  /**
+   * Iterates over the current state of a key and then later ones. It may skip states, but never
+   * returns to an older one. Aborting the signal closes the watch, and the loop throws its reason.
+   */
+  watch(key: Key, options?: CallOptions): Watch
+}
+
+/**
+ * A state of a watched key.
+ *
+ * - `value`: the key has the value in `entry`.
+ * - `absent`: the key does not exist, or its value was deleted, has expired or was evicted.
+ * - `unavailable`: the key cannot be read, and `error` has the reason. The watch continues.
+ */
+export type WatchEvent =
+  | { readonly state: 'value'; readonly entry: Entry; readonly error: null }
+  | { readonly state: 'absent'; readonly entry: null; readonly error: null }
+  | { readonly state: 'unavailable'; readonly entry: null; readonly error: AnnuletError }
+
+/**
+ * A watch of one key. It closes when a loop over it ends, or when it is garbage-collected. A loop
+ * that waits for an event keeps the process alive.
+ */
+export declare class Watch implements AsyncIterableIterator<WatchEvent>, AsyncDisposable {
+  private constructor()
+  /** Rejects if the watch cannot continue, for example because the client was closed. */
+  next(): Promise<IteratorResult<WatchEvent, undefined>>
+  return(): Promise<IteratorResult<WatchEvent, undefined>>
+  /** Stops the watch, and ends every loop over it. */
+  close(): void
+  [Symbol.asyncIterator](): this
+  [Symbol.asyncDispose](): Promise<void>
 }
 
 /**

@@ -15,6 +15,7 @@ export const {
   Scan,
   ScanEntry,
   Session,
+  Watch,
   Written,
   connect,
   counterAdd,

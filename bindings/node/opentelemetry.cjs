@@ -16,8 +16,8 @@ const [KIND_CLIENT, STATUS_ERROR] = [2, 2]
 const BATCHES = ['multiGet', 'multiPut', 'multiDelete']
 const SCANS = ['scan', 'scanEntries']
 const ADMINISTRATION = ['createBucket', 'setBucket', 'deleteBucket', 'buckets']
-/** `putJson` calls `put`, which records its span. */
-const UNTRACED = ['constructor', 'name', 'putJson']
+/** `putJson` calls `put`, which records its span. `cached` and `watch` only create a handle. */
+const UNTRACED = ['constructor', 'name', 'putJson', 'cached', 'watch']
 
 /** @type {Tracer | undefined} */
 let tracer

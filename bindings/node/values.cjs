@@ -91,6 +91,8 @@ class BucketPolicy {
     this.ttlMs = parcel.maybe(number)
     this.merge = parcel.maybe(text)
     this.graceMs = parcel.number()
+    this.maxBytes = parcel.maybe(number)
+    this.evict = parcel.flag()
   }
 }
 
@@ -110,6 +112,11 @@ const count = (parcel) => [parcel.text(), parcel.number()]
 const counter = (parcel) => ({ value: parcel.integer(), expiresAtMs: parcel.maybe(number) })
 const page = (parcel) => ({ entries: parcel.list(scanEntry), cursor: parcel.maybe(text) })
 const numberedPage = (parcel) => ({ number: parcel.count(), page: parcel.maybe(page) })
+const watchEvent = (parcel) => ({
+  state: parcel.text(),
+  entry: parcel.maybe(entry),
+  error: parcel.maybe(() => new AnnuletError(parcel)),
+})
 
 /** What may not be there: `null`. */
 const maybe = (read) => (parcel) => parcel.maybe(read)
@@ -141,6 +148,7 @@ module.exports = {
     policy,
     resolved,
     siblings: maybe(list(bytes)),
+    watchEvent: maybe(watchEvent),
     written,
     writtenEach: each(written),
     writtenIfAny: maybe(written),

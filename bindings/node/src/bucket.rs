@@ -420,6 +420,37 @@ impl Bucket {
         };
         shown(env, self.bucket.scan(options))
     }
+
+    #[napi]
+    pub fn cached<'env>(
+        &self,
+        env: &'env Env,
+        max_stale_ms: f64,
+        max_bytes: f64,
+    ) -> Result<Vec<Unknown<'env>>> {
+        let cached = self.bucket.cached(max_stale_ms, max_bytes);
+        shown(env, cached.map(|bucket| Self::new(bucket, &self.port)))
+    }
+
+    /// The result of a get if the near cache has it, else `null`.
+    #[napi]
+    pub fn hit<'env>(
+        &self,
+        env: &'env Env,
+        key: Key<'_>,
+        level: Option<String>,
+        timeout_ms: Option<f64>,
+        stale: bool,
+    ) -> Result<Option<Vec<Unknown<'env>>>> {
+        let options = reading(level.as_ref(), timeout_ms, stale);
+        let hit = Get::new(&self.bucket, bytes_of(key), options).hit();
+        hit.map(|entry| shown(env, entry)).transpose()
+    }
+
+    #[napi]
+    pub fn watch<'env>(&self, env: &'env Env, key: Key<'_>) -> Result<Vec<Unknown<'env>>> {
+        shown(env, self.bucket.watch(&bytes_of(key)))
+    }
 }
 
 impl Show for Bucket {

@@ -122,6 +122,9 @@ impl Client {
         ttl_ms: Option<f64>,
         merge: Option<String>,
         grace_ms: Option<f64>,
+        max_bytes: Option<f64>,
+        evict: Option<bool>,
+        cache: Option<f64>,
     ) {
         let options = BucketOptions {
             mode,
@@ -132,6 +135,9 @@ impl Client {
             ttl_ms,
             merge,
             grace_ms,
+            max_bytes,
+            evict,
+            cache,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }
@@ -147,12 +153,16 @@ impl Client {
         write_level: Option<String>,
         ttl_ms: Option<f64>,
         grace_ms: Option<f64>,
+        max_bytes: Option<f64>,
+        evict: Option<bool>,
     ) {
         let changes = BucketChanges {
             read_level,
             write_level,
             ttl_ms,
             grace_ms,
+            max_bytes,
+            evict,
         };
         port.begin(id, self.client.set_bucket(name, changes));
     }

@@ -5,7 +5,7 @@
 //! from here costs: the package around this module makes objects of them.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`]: handles, whose calls begin operations
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls begin operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`port`]: operations that run, and how results reach an event loop, many with one wake-up
 //! - [`values`]: what JavaScript gets, written to a [`parcel`]
@@ -21,3 +21,4 @@ mod merges;
 mod parcel;
 mod port;
 mod values;
+mod watch;

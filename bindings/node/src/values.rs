@@ -127,6 +127,8 @@ impl Show for facade::BucketPolicy {
         parcel.maybe(self.ttl_ms, milliseconds);
         parcel.maybe(self.merge.as_deref(), Parcel::text);
         milliseconds(parcel, self.grace_ms);
+        self.max_bytes.show(parcel);
+        parcel.flag(self.evict);
     }
 }
 
@@ -178,7 +180,7 @@ impl Show for i64 {
 }
 
 impl Show for u64 {
-    /// A number of keys, which stays far below 2^53.
+    /// A number of keys or bytes, which stays below 2^53.
     fn show(self, parcel: &mut Parcel) {
         parcel.number(self as f64);
     }

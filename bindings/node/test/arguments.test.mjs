@@ -6,6 +6,7 @@ import {
   AnnuletError,
   Bucket,
   Scan,
+  Watch,
   connect,
   counterAdd,
   counterTotal,
@@ -169,6 +170,8 @@ test('text that has no UTF-8 is refused wherever text goes in', async () => {
     (half) => bucket.get(half),
     (half) => bucket.getMerged(half, () => stored),
     (half) => bucket.exists(half),
+    (half) => bucket.cached(1, 1024).get(half),
+    async (half) => bucket.watch(half),
     (half) => bucket.put(half, stored),
     (half) => bucket.put('k', half),
     (half) => bucket.multiPut([['k', half]]),
@@ -259,7 +262,7 @@ const SETTINGS = [
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',
-  'signal',
+  'signal', 'maxBytes', 'evict', 'cache',
 ]
 const REFUSED = Symbol('refused')
 
@@ -269,8 +272,8 @@ async function tried(about, call) {
   let given
   try {
     given = await call()
-    if (given instanceof Scan) {
-      // It asks nobody before its first key is wanted.
+    if (given instanceof Scan || given instanceof Watch) {
+      // Some errors appear only with the first item.
       await given.next()
       await given.return()
     }
@@ -290,6 +293,7 @@ test('odd arguments at random harm nobody', { timeout: 120_000 }, async () => {
   const draw = draws(seed)
   const session = client.session()
   const buckets = [bucket, client.bucket('strong'), client.bucket('carts'), session.bucket('plain')]
+  buckets.push(bucket.cached(60_000, 1 << 20))
   const spared = new Set(['constructor', 'close', 'createBucket', 'deleteBucket', 'name'])
   const calls = [...buckets, session, client].flatMap((of) =>
     Object.getOwnPropertyNames(Object.getPrototypeOf(of))

@@ -46,9 +46,16 @@ function item(shown, name) {
   if (name === 'expires') return shown.expiresAtMs !== null
   if (name === 'says') return shown.message
   if (name === 'kind') return shown.code
-  const part = shown[camel(name)]
+  const part = shown[name] ?? shown[camel(name)]
   assert.notEqual(part, undefined, `there is no ${name} in ${shown}`)
   return part
+}
+
+async function nextState(watch) {
+  const { done, value } = await watch.next()
+  if (done) return null
+  const { state, entry, error } = value
+  return { state, value: entry && entry.value, retryable: error && error.retryable }
 }
 
 class Runner {
@@ -59,6 +66,8 @@ class Runner {
     this.sessions = new Map()
     this.saved = new Map()
     this.locks = new Map()
+    this.caches = new Map()
+    this.watches = new Map()
   }
 
   async step(step) {
@@ -170,6 +179,10 @@ class Runner {
         return this.locks.get(step.lock).isHeld
       case 'release':
         return this.locks.get(step.lock).release()
+      case 'next':
+        return nextState(this.watches.get(step.watch))
+      case 'close_watch':
+        return this.watches.get(step.watch).close()
       case 'signal':
         send(this.scene.servers[step.server], step.signal)
         return undefined
@@ -192,7 +205,8 @@ class Runner {
       case 'create_bucket':
       case 'set_bucket': {
         const names = ['mode', 'replicas', 'durability', 'read_level', 'write_level', 'ttl_ms']
-        const options = this.options(step, ...names, 'merge', 'grace_ms')
+        names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache')
+        const options = this.options(step, ...names)
         return client[camel(step.do)](this.name(step, 'name'), options)
       }
       case 'delete_bucket':
@@ -203,6 +217,7 @@ class Runner {
         return all.find((bucket) => bucket.name === this.name(step.lists, 'name'))
       }
       default: {
+        if (step.through !== undefined) return this.inBucket(step, this.caches.get(step.through))
         const of = step.session === undefined ? client : this.sessions.get(step.session)
         return this.inBucket(step, of.bucket(this.name(step, 'bucket')))
       }
@@ -238,7 +253,7 @@ class Runner {
     return call(...given, options)
   }
 
-  /** The steps for counters, locks, bulk deletes, text and JSON; `undefined` for any other. */
+  /** The steps for counters, handles, bulk deletes, text and JSON; `undefined` for any other. */
   async primitive(step, bucket, options) {
     const key = step.key === undefined ? undefined : this.key(step, step.key)
     switch (step.do) {
@@ -254,6 +269,12 @@ class Runner {
         this.locks.set(step.lock, lock)
         return { highestToken }
       }
+      case 'cached':
+        this.caches.set(step.name, bucket.cached(step.max_stale_ms, step.max_bytes))
+        return null
+      case 'watch':
+        this.watches.set(step.watch, bucket.watch(key))
+        return null
       case 'delete_prefix':
         return { deleted: await bucket.deletePrefix(this.key(step, step.prefix), options) }
       case 'clear':
@@ -305,6 +326,8 @@ export function testCases({ test, after }, scene, cases, run) {
       runner.case = number
       runner.saved.clear()
       runner.locks.clear()
+      runner.caches.clear()
+      runner.watches.clear()
       for (const step of steps) {
         try {
           await runner.step(step)

@@ -45,6 +45,8 @@ test('a closed client leaves no handle, and the next client works', () =>
       await bucket.put('handles', 'v')
       await bucket.lock('handles/' + round, 60_000)
       for await (const key of bucket.scan({ pageEntries: 1 })) break
+      for await (const event of bucket.watch('handles')) break
+      await bucket.cached(60_000, 1024).get('handles')
       await client.close()
       await bucket.get('handles').catch(() => {})
       await setImmediate()

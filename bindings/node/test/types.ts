@@ -57,3 +57,13 @@ export async function carts(signal: AbortSignal): Promise<void> {
   // @ts-expect-error: a kind that there is not
   if (new Error() instanceof AnnuletError && ({} as AnnuletError).code === 'Busy') return
 }
+
+export async function flags(bucket: Bucket, signal: AbortSignal): Promise<void> {
+  await using watch = bucket.cached(1_000, 1 << 20).watch('k', { signal })
+  for await (const { state, entry, error } of watch) {
+    if (state === 'value') entry.text()
+    if (state === 'unavailable' && !error.retryable) watch.close()
+    // @ts-expect-error: only a value has an entry
+    entry.text()
+  }
+}

@@ -4,6 +4,7 @@ use crate::convert::{Binary, Key, Milliseconds, Moment, Value, Whole};
 use crate::errors::raised;
 use crate::operation::{Operation, Work};
 use crate::values::{Show, all_bytes};
+use crate::watch::Watch;
 use annulet::facade::{
     self, Get, IncrementOptions, LockOptions, Put, ReadOptions, ScanOptions, WriteOptions,
 };
@@ -330,6 +331,16 @@ impl Bucket {
             .scan(options)
             .map_err(|error| raised(py, &error))?;
         Ok(Scan { scan })
+    }
+
+    fn cached(&self, py: Python<'_>, max_stale: Milliseconds, max_bytes: f64) -> PyResult<Self> {
+        let cached = self.bucket.cached(max_stale.0, max_bytes);
+        cached.map(Self::new).map_err(|error| raised(py, &error))
+    }
+
+    fn watch(&self, py: Python<'_>, key: Key) -> PyResult<Watch> {
+        let watch = self.bucket.watch(&key.0);
+        watch.map(Watch).map_err(|error| raised(py, &error))
     }
 }
 

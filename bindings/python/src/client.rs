@@ -115,6 +115,9 @@ impl Client {
         ttl: Option<Milliseconds>,
         merge: Option<String>,
         grace: Option<Milliseconds>,
+        max_bytes: Option<f64>,
+        evict: Option<bool>,
+        cache: Option<f64>,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -125,10 +128,17 @@ impl Client {
             ttl_ms: ttl.map(|ms| ms.0),
             merge,
             grace_ms: grace.map(|ms| ms.0),
+            max_bytes,
+            evict,
+            cache,
         };
         Operation::new(self.client.create_bucket(name, options))
     }
 
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "each is a keyword argument in Python"
+    )]
     fn set_bucket(
         &self,
         name: String,
@@ -136,12 +146,16 @@ impl Client {
         write_level: Option<String>,
         ttl: Option<Milliseconds>,
         grace: Option<Milliseconds>,
+        max_bytes: Option<f64>,
+        evict: Option<bool>,
     ) -> Operation {
         let changes = BucketChanges {
             read_level,
             write_level,
             ttl_ms: ttl.map(|ms| ms.0),
             grace_ms: grace.map(|ms| ms.0),
+            max_bytes,
+            evict,
         };
         Operation::new(self.client.set_bucket(name, changes))
     }

@@ -2,7 +2,7 @@
 //! core, and decides nothing.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`]: handles, whose calls give operations
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls give operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`operation`]: a call that was made, and two ways to let it run: for a caller that blocks, and
 //!   for an event loop
@@ -24,6 +24,7 @@ mod merges;
 mod operation;
 mod port;
 mod values;
+mod watch;
 
 /// The module; the package around it is what users import.
 #[pyo3::pymodule]
@@ -46,6 +47,8 @@ mod _annulet {
     use crate::port::{Port, forked};
     #[pymodule_export]
     use crate::values::{BucketPolicy, Count, Entry, ScanEntry, Written};
+    #[pymodule_export]
+    use crate::watch::Watch;
 
     #[pymodule_init]
     fn init(_module: &Bound<'_, PyModule>) -> PyResult<()> {

@@ -3,8 +3,9 @@
 use crate::errors::raised;
 use crate::port::{Port, running_loop};
 use crate::values::Show;
-use annulet::facade::{self, Call, Get, Put};
+use annulet::facade::{self, Call, Get, Next, Put};
 use pyo3::exceptions::PyRuntimeError;
+use pyo3::intern;
 use pyo3::prelude::*;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,7 @@ pub(crate) type Answer =
 pub(crate) enum Work {
     Get(Get),
     Put(Put),
+    Watch(Next),
     Other(Pin<Box<dyn Future<Output = annulet::Result<Answer>> + Send>>),
 }
 
@@ -29,15 +31,27 @@ impl Work {
         match self {
             Self::Get(get) => get.begin(|got| tell(got.map(answer))),
             Self::Put(put) => put.begin(|done| tell(done.map(answer))),
+            Self::Watch(next) => facade::begin(next, |event| tell(event.map(answer))),
             Self::Other(work) => facade::begin(work, tell),
         }
     }
 
-    async fn alone(self) -> annulet::Result<Answer> {
+    /// See [`facade::wait`].
+    fn wait(self, keep_waiting: impl FnMut() -> bool) -> Option<annulet::Result<Answer>> {
+        Some(match self {
+            Self::Get(get) => facade::wait(get.alone(), keep_waiting)?.map(answer),
+            Self::Put(put) => facade::wait(put.alone(), keep_waiting)?.map(answer),
+            Self::Watch(next) => next.wait(keep_waiting)?.map(answer),
+            Self::Other(work) => facade::wait(work, keep_waiting)?,
+        })
+    }
+
+    /// See [`Get::hit`]. The cache is read when the operation starts, because a coroutine may be
+    /// awaited long after it was created.
+    fn hit<'py>(&self, py: Python<'py>) -> Option<PyResult<Bound<'py, PyAny>>> {
         match self {
-            Self::Get(get) => get.alone().await.map(answer),
-            Self::Put(put) => put.alone().await.map(answer),
-            Self::Other(work) => work.await,
+            Self::Get(get) => get.hit().map(|entry| entry.show(py)),
+            Self::Put(_) | Self::Watch(_) | Self::Other(_) => None,
         }
     }
 }
@@ -108,7 +122,13 @@ impl Operation {
     /// event loop.
     fn begin_on<'py>(&self, event_loop: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
         let port = Port::of(event_loop)?;
-        let (future, call) = Port::begin(&port, event_loop, self.take()?)?;
+        let (py, work) = (event_loop.py(), self.take()?);
+        if let Some(entry) = work.hit(py) {
+            let future = event_loop.call_method0(intern!(py, "create_future"))?;
+            future.call_method1(intern!(py, "set_result"), (entry?,))?;
+            return Ok(future);
+        }
+        let (future, call) = Port::begin(&port, event_loop, work)?;
         *self.lock() = State::Running(call);
         Ok(future)
     }
@@ -126,6 +146,9 @@ impl Operation {
     /// Lets it run and waits for its result. Signals are heeded meanwhile, and raise as usual.
     fn wait<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         let work = self.take()?;
+        if let Some(entry) = work.hit(py) {
+            return entry;
+        }
         let mut interrupted = None;
         let heed = || {
             let heeded = Python::try_attach(|py| match py.check_signals() {
@@ -138,7 +161,7 @@ impl Operation {
             // An interpreter that has ended heeds nothing, and the process may go on for a while.
             heeded.unwrap_or(true)
         };
-        let result = py.detach(|| facade::wait(work.alone(), heed));
+        let result = py.detach(|| work.wait(heed));
         match (result, interrupted) {
             (Some(Ok(answer)), _) => answer(py),
             (Some(Err(error)), _) => Err(raised(py, &error)),

@@ -70,6 +70,8 @@ pub(crate) struct BucketPolicy {
     merge: Option<String>,
     /// In seconds.
     grace: f64,
+    max_bytes: Option<u64>,
+    evict: bool,
 }
 
 /// For fewer bytes there is memory, or there is none for anything.
@@ -274,6 +276,10 @@ impl Count {
 #[pymethods]
 impl BucketPolicy {
     #[new]
+    #[pyo3(signature = (
+        name, mode, replicas, durability, read_level, write_level, ttl, merge, grace,
+        max_bytes = None, evict = false,
+    ))]
     #[expect(clippy::too_many_arguments, reason = "one for each field")]
     fn new(
         name: String,
@@ -285,6 +291,8 @@ impl BucketPolicy {
         ttl: Option<f64>,
         merge: Option<String>,
         grace: f64,
+        max_bytes: Option<u64>,
+        evict: bool,
     ) -> Self {
         Self {
             name,
@@ -296,6 +304,8 @@ impl BucketPolicy {
             ttl,
             merge,
             grace,
+            max_bytes,
+            evict,
         }
     }
 
@@ -311,6 +321,8 @@ impl BucketPolicy {
             this.ttl,
             &this.merge,
             this.grace,
+            this.max_bytes,
+            this.evict,
         );
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
@@ -393,6 +405,8 @@ impl Show for facade::BucketPolicy {
             ttl: seconds(self.ttl_ms),
             merge: self.merge,
             grace: self.grace_ms as f64 / 1e3,
+            max_bytes: self.max_bytes,
+            evict: self.evict,
         };
         policy.into_bound_py_any(py)
     }

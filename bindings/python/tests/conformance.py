@@ -48,6 +48,8 @@ class Runner:
         self.clients: dict[str, Any] = {}
         self.sessions: dict[str, Any] = {}
         self.locks: dict[str, Any] = {}
+        self.caches: dict[str, Any] = {}
+        self.watches: dict[str, Any] = {}
         self.saved: dict[str, Any] = {}
         self.case = 0
 
@@ -57,6 +59,7 @@ class Runner:
     async def run_case(self, number: int, case: Step) -> None:
         """Runs one case to its end, or to the first step that does not go as it says."""
         self.case, self.saved, self.locks = number, {}, {}
+        self.caches, self.watches = {}, {}
         if "main" not in self.clients:
             self.clients["main"] = await self.connect({"profile": "main"})
         for step in case["steps"]:
@@ -211,6 +214,8 @@ class Runner:
             return self.locks[step["lock"]].is_held
         if do == "release":
             return await self.settle(self.locks[step["lock"]].release())
+        if do in ("next", "close_watch"):
+            return await self.in_watch(do, self.watches[step["watch"]])
         if do == "signal":
             send(self.scene["servers"][step["server"]], step["signal"])
             return None
@@ -220,14 +225,29 @@ class Runner:
             return self.merge(step)
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
-            options = {name: step[name] for name in names if name in step}
+            limits = ("max_bytes", "evict", "cache")
+            options = {name: step[name] for name in names + limits if name in step}
+            if step.get("max_bytes") == "infinite":
+                options["max_bytes"] = math.inf
             for name in ("ttl", "grace"):
                 if f"{name}_ms" in step:
                     options[name] = seconds(step[f"{name}_ms"])
             return await self.settle(getattr(client, do)(self.name(step, "name"), **options))
         of = self.sessions[step["session"]] if "session" in step else client
-        bucket = of.bucket(self.name(step, "bucket"))
-        return await self.in_bucket(step, bucket)
+        if "through" in step:
+            return await self.in_bucket(step, self.caches[step["through"]])
+        return await self.in_bucket(step, of.bucket(self.name(step, "bucket")))
+
+    async def in_watch(self, do: str, watch: Any) -> Any:
+        is_async = self.module is annulet
+        if do == "close_watch":
+            return await watch.aclose() if is_async else watch.close()
+        event = await anext(watch, None) if is_async else next(watch, None)
+        return event and {
+            "state": event.state,
+            "value": event.entry and event.entry.value,
+            "retryable": event.error and event.error.retryable,
+        }
 
     def merge(self, step: Step) -> dict[str, Any]:
         """What buckets that merge by themselves hold, which asks no server."""
@@ -254,6 +274,13 @@ class Runner:
 
     async def in_bucket(self, step: Step, bucket: Any) -> Any:
         do = step["do"]
+        if do == "cached":
+            max_stale = seconds(step["max_stale_ms"])
+            self.caches[step["name"]] = bucket.cached(max_stale, step["max_bytes"])
+            return None
+        if do == "watch":
+            self.watches[step["watch"]] = bucket.watch(self.key(step, step["key"]))
+            return None
         names = ("level", "stale", "by", "must_exist")
         options: dict[str, Any] = {name: step[name] for name in names if name in step}
         if "prefix" in step:

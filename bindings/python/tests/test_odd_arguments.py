@@ -151,7 +151,10 @@ SETTINGS = (
     "circuit_breaker",
 )  # fmt: skip
 
-POLICIES = ("mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace")
+POLICIES = (
+    "mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace",
+    "max_bytes", "evict", "cache",
+)  # fmt: skip
 
 REFUSED = object()
 
@@ -170,8 +173,8 @@ def tried(call: Any, *arguments: Any, **options: Any) -> Any:
     """The same of a call that is made here, and blocks."""
     try:
         given = call(*arguments, **options)
-        if isinstance(given, annulet.sync.Scan):
-            # It asks nobody before its first key is wanted.
+        if isinstance(given, (annulet.sync.Scan, annulet.sync.Watch)):
+            # Some errors appear only with the first item.
             given = next(given, None)
     except BaseException as error:
         given = error
@@ -181,7 +184,7 @@ def tried(call: Any, *arguments: Any, **options: Any) -> Any:
 async def awaited(call: Any, arguments: list[Any], options: dict[str, Any]) -> Any:
     """What a call of the client for `asyncio` gives."""
     given = call(*arguments, **options)
-    if isinstance(given, annulet.Scan):
+    if isinstance(given, (annulet.Scan, annulet.Watch)):
         return await anext(given, None)
     return await given if isawaitable(given) else given
 
@@ -200,6 +203,7 @@ def odd_calls(client: Any, draw: random.Random) -> list[tuple[Any, list[Any], di
     """Calls of everything that a client has, with odd arguments at random."""
     session = client.session()
     buckets = [client.bucket(name) for name in ("plain", "strong", "carts")]
+    buckets.append(buckets[0].cached(60, 1 << 20))
     calls: list[Any] = [
         getattr(of, name)
         for of in (*buckets, session.bucket("plain"), session, client)

@@ -91,6 +91,23 @@ def test_each_call_has_one_span(api: Any, spans: InMemorySpanExporter) -> None:
 
 
 @both_apis
+def test_cached_gets_have_spans_and_watches_have_none(
+    api: Any, spans: InMemorySpanExporter
+) -> None:
+    async def main() -> None:
+        client = await result(api.connect(URL))
+        bucket = client.bucket("strong").cached(60, 1 << 20)
+        for _ in range(2):
+            assert await result(bucket.get("secret-absent")) is None
+        watch = bucket.watch("secret-absent")
+        assert (await anext(watch) if api is annulet else next(watch)).state == "absent"
+        await result(client.close())
+
+    asyncio.run(main())
+    assert recorded(spans, "error.type") == [("get strong", None)] * 2
+
+
+@both_apis
 def test_a_failure_records_only_its_type(api: Any, spans: InMemorySpanExporter) -> None:
     async def main() -> None:
         client = await result(api.connect(URL))

@@ -44,6 +44,11 @@ def test_every_result_type_can_be_pickled(client: Any) -> None:
     assert all(again is annulet.DELETE for again in copies(annulet.DELETE))
 
 
+def test_a_policy_that_was_pickled_before_size_limits_has_none() -> None:
+    policy = annulet.BucketPolicy("b", "lww", 3, "group", "quorum", "quorum", None, None, 60)
+    assert (policy.max_bytes, policy.evict) == (None, False)
+
+
 @pytest.mark.parametrize("kind", annulet.Error.__subclasses__())
 def test_every_error_can_be_pickled_with_its_notes(kind: type[annulet.Error]) -> None:
     error = kind("failed", outcome="unknown", retryable=True, op_id="1-2")

@@ -5,6 +5,7 @@ use crate::lock::Lock;
 use crate::steps::{Merging, Scan, Update};
 use crate::token::Token;
 use crate::values::{Entry, Failure, Read, Resolved, Write, Written};
+use crate::watch::Watch;
 use annulet::facade;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -254,5 +255,20 @@ impl Bucket {
 
     fn scan(&self, mut options: ScanOptions) -> Result<Arc<Scan>, Failure> {
         Ok(Scan::new(self.get_bucket()?.scan(options.given())?))
+    }
+
+    fn cached(&self, max_stale_ms: f64, max_bytes: f64) -> Result<Arc<Self>, Failure> {
+        let cached = self.get_bucket()?.cached(max_stale_ms, max_bytes)?;
+        Ok(Self::new(Ok(cached)))
+    }
+
+    /// The result of a get, if the near cache has it.
+    fn hit(&self, key: Vec<u8>, options: ReadOptions) -> Option<Read> {
+        let get = facade::Get::new(self.bucket.as_ref().ok()?, key.into(), options.given());
+        Some(Ok(get.hit()?).into())
+    }
+
+    fn watch(&self, key: &[u8]) -> Result<Arc<Watch>, Failure> {
+        Ok(Arc::new(Watch(self.get_bucket()?.watch(key)?)))
     }
 }

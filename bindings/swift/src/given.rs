@@ -86,6 +86,9 @@ pub(crate) struct BucketOptions {
     ttl_ms: Option<f64>,
     merge: Option<String>,
     grace_ms: Option<f64>,
+    max_bytes: Option<f64>,
+    evict: Option<bool>,
+    cache: Option<f64>,
 }
 
 /// See [`facade::BucketChanges`].
@@ -95,6 +98,8 @@ pub(crate) struct BucketChanges {
     write_level: Option<String>,
     ttl_ms: Option<f64>,
     grace_ms: Option<f64>,
+    max_bytes: Option<f64>,
+    evict: Option<bool>,
 }
 
 /// A value that is to be put.
@@ -174,6 +179,9 @@ impl From<BucketOptions> for facade::BucketOptions {
             ttl_ms: given.ttl_ms,
             merge: given.merge,
             grace_ms: given.grace_ms,
+            max_bytes: given.max_bytes,
+            evict: given.evict,
+            cache: given.cache,
         }
     }
 }
@@ -185,6 +193,8 @@ impl From<BucketChanges> for facade::BucketChanges {
             write_level: given.write_level,
             ttl_ms: given.ttl_ms,
             grace_ms: given.grace_ms,
+            max_bytes: given.max_bytes,
+            evict: given.evict,
         }
     }
 }

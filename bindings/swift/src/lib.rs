@@ -6,7 +6,7 @@
 //! is cancelled, so each operation is given a [`token::Token`] that does.
 //!
 //! # Layout
-//! - [`client`], [`bucket`], [`lock`]: handles, whose calls begin operations
+//! - [`client`], [`bucket`], [`lock`], [`watch`]: handles, whose calls begin operations
 //! - [`merges`]: what is in buckets that merge by themselves
 //! - [`steps`]: operations in steps
 //! - [`token`]: an operation that runs, and how it is given up
@@ -26,3 +26,4 @@ mod merges;
 mod steps;
 mod token;
 mod values;
+mod watch;

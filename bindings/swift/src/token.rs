@@ -40,17 +40,26 @@ impl Token {
         &self,
         operation: impl Future<Output = annulet::Result<T>> + Send + 'static,
     ) -> Result<T, Failure> {
-        let task = {
-            let mut state = self.lock();
-            if matches!(*state, State::Cancelled) {
-                let error = Error::new(ErrorKind::Closed, "the operation was cancelled");
-                return Err(error.into());
-            }
+        let task = self.start(|| {
             let task = facade::spawn(operation)?;
-            *state = State::Running(task.call());
-            task
-        };
+            let call = task.call();
+            Ok((task, call))
+        })?;
         Ok(task.await?)
+    }
+
+    /// Calls `start` unless the token is cancelled, and returns the future that it creates.
+    pub(crate) fn start<F>(
+        &self,
+        start: impl FnOnce() -> annulet::Result<(F, Call)>,
+    ) -> annulet::Result<F> {
+        let mut state = self.lock();
+        if matches!(*state, State::Cancelled) {
+            return Err(Error::new(ErrorKind::Closed, "the operation was cancelled"));
+        }
+        let (future, call) = start()?;
+        *state = State::Running(call);
+        Ok(future)
     }
 
     /// Nothing panics while it is held, and nothing tears it.

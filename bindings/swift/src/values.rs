@@ -116,6 +116,8 @@ pub(crate) struct BucketPolicy {
     ttl_ms: Option<u64>,
     merge: Option<String>,
     grace_ms: u64,
+    max_bytes: Option<u64>,
+    evict: bool,
 }
 
 /// See [`facade::Committed`].
@@ -256,6 +258,8 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             ttl_ms,
             merge,
             grace_ms,
+            max_bytes,
+            evict,
         } = policy;
         Self {
             name,
@@ -267,6 +271,8 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             ttl_ms,
             merge,
             grace_ms,
+            max_bytes,
+            evict,
         }
     }
 }

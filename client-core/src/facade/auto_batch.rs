@@ -42,6 +42,13 @@ impl Get {
         }
     }
 
+    /// The result, if the bucket's near cache has it. It neither blocks nor uses the runtime.
+    /// After `None`, run the get, which also reports any error.
+    pub fn hit(&self) -> Option<Option<Entry>> {
+        let (bucket, options) = (self.bucket.ours().ok()?, self.options.as_ref().ok()?);
+        Some(bucket.cache_hit(&self.key, options)?.as_deref().cloned())
+    }
+
     /// It by itself, for a caller that blocks.
     ///
     /// # Errors

@@ -4,7 +4,9 @@ use super::auto_batch::{Get, Put};
 use super::client::Owned;
 use super::lock::Lock;
 use super::options::{IncrementOptions, LockOptions, ReadOptions, ScanOptions, WriteOptions};
+use super::options::{duration, size};
 use super::steps::{Merging, Scan, Update};
+use super::watch::Watch;
 use crate::bucket::route::Kind;
 use crate::bucket::{self, RawEntry};
 use crate::options::{self, Entry, Written};
@@ -393,6 +395,24 @@ impl Bucket {
     pub fn scan(&self, options: ScanOptions<'_>) -> Result<Scan> {
         let bucket = self.owned.get()?;
         Ok(Scan::new(bucket.scan(options.read()?)?))
+    }
+
+    /// See [`crate::Bucket::cached`]. [`Get::hit`] reads the cache without the runtime.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn cached(&self, max_stale_ms: f64, max_bytes: f64) -> Result<Self> {
+        let max_stale = duration("maximum staleness", max_stale_ms)?;
+        let max_bytes = size("near cache size", max_bytes)?;
+        self.ours()?.cached(max_stale, max_bytes).map(Self::new)
+    }
+
+    /// See [`crate::Bucket::watch`].
+    ///
+    /// # Errors
+    /// `Closed` in a forked process. [`Watch::next`] reports every other error.
+    pub fn watch(&self, key: &[u8]) -> Result<Watch> {
+        Ok(Watch::new(self.ours()?.watch(key)))
     }
 }
 

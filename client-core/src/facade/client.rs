@@ -105,9 +105,9 @@ impl Client {
     ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let (grace, options) = (options.grace()?, options.read()?);
+            let spec = options.read()?;
             let client = owned.get()?;
-            let made = client.create(name, &options, grace).await?;
+            let made = client.create_bucket_with(name, &spec).await?;
             Ok(BucketPolicy::of(made, &client.view()))
         }
     }

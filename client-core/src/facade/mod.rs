@@ -7,7 +7,7 @@
 //! not given is left to the core: a binding knows no default.
 //!
 //! # Layout
-//! - [`Client`], [`Session`], [`Bucket`], [`Lock`]: handles;
+//! - [`Client`], [`Session`], [`Bucket`], [`Lock`], [`Watch`]: handles;
 //!   an operation is a future that owns all it needs
 //! - [`Scan`], [`Update`], [`Merging`]: operations in steps, for languages that cannot pass a
 //!   function or a loop
@@ -32,9 +32,10 @@ mod options;
 mod process;
 mod runtime;
 mod steps;
+mod watch;
 
-pub use crate::Count;
 pub use crate::bucket::RawEntry;
+pub use crate::{Count, WatchEvent};
 #[doc(inline)]
 pub use annulet_protocol::limits::VALUE_BYTES_MAX;
 pub use auto_batch::{Get, Put};
@@ -50,3 +51,4 @@ pub use options::{
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};
+pub use watch::{Next, NumberedEvent, Watch};

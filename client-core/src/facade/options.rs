@@ -2,7 +2,7 @@
 //! times as floating-point milliseconds. This module validates and converts them. It defines no
 //! defaults of its own for options that are unset.
 
-use crate::admin::buckets as policy;
+use crate::admin::{BucketSpec, buckets as policy};
 use crate::options::{self, Context, Ttl};
 use crate::scan;
 use annulet_coordinator::OpId;
@@ -116,7 +116,7 @@ pub struct LockOptions {
     pub timeout_ms: Option<f64>,
 }
 
-/// The policy of a new bucket, see [`crate::BucketOptions`].
+/// The policy of a new bucket, see [`BucketSpec`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct BucketOptions {
     /// The mode's name: `lww`, `siblings` or `strong`.
@@ -135,6 +135,12 @@ pub struct BucketOptions {
     pub merge: Option<String>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: Option<f64>,
+    /// See [`BucketSpec::max_bytes`].
+    pub max_bytes: Option<f64>,
+    /// See [`BucketSpec::evict`].
+    pub evict: Option<bool>,
+    /// A size in bytes, which also selects the defaults of a cache.
+    pub cache: Option<f64>,
 }
 
 /// Changes to a bucket's policy, see [`crate::BucketChanges`].
@@ -148,6 +154,10 @@ pub struct BucketChanges {
     pub ttl_ms: Option<f64>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: Option<f64>,
+    /// The size limit in bytes. Infinity removes it.
+    pub max_bytes: Option<f64>,
+    /// See [`crate::BucketChanges::evict`].
+    pub evict: Option<bool>,
 }
 
 /// The policy of an existing bucket, see [`crate::BucketPolicy`].
@@ -171,6 +181,10 @@ pub struct BucketPolicy {
     pub merge: Option<String>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: u64,
+    /// The size limit in bytes, if there is one.
+    pub max_bytes: Option<u64>,
+    /// Whether the bucket evicts values at its limit. Otherwise the limit is a quota.
+    pub evict: bool,
 }
 
 impl ReadOptions<'_> {
@@ -253,28 +267,27 @@ impl LockOptions {
 }
 
 impl BucketOptions {
-    pub(super) fn read(&self) -> Result<policy::BucketOptions> {
-        let default = policy::BucketOptions::new(Mode::Lww);
+    pub(super) fn read(&self) -> Result<BucketSpec> {
         let replicas = self
             .replicas
             .map(|given| whole("number of replicas", given, 1));
         // Every field by name, as above.
-        Ok(policy::BucketOptions {
-            mode: parsed(self.mode.as_deref())?.unwrap_or(default.mode),
+        Ok(BucketSpec {
+            mode: parsed(self.mode.as_deref())?.or(Some(Mode::Lww)),
             replicas: replicas.transpose()?,
-            durability: parsed(self.durability.as_deref())?.unwrap_or(default.durability),
-            read_level: parsed(self.read_level.as_deref())?.unwrap_or(default.read_level),
-            write_level: parsed(self.write_level.as_deref())?.unwrap_or(default.write_level),
+            durability: parsed(self.durability.as_deref())?,
+            read_level: parsed(self.read_level.as_deref())?,
+            write_level: parsed(self.write_level.as_deref())?,
             ttl: match self.ttl_ms.map(ttl).transpose()? {
                 Some(Ttl::After(ttl)) => Some(ttl),
                 Some(Ttl::Bucket | Ttl::Never | Ttl::Until(_)) | None => None,
             },
             merge: parsed(self.merge.as_deref())?,
+            grace: grace(self.grace_ms)?,
+            max_bytes: size_limit(self.max_bytes)?,
+            evict: self.evict,
+            cache: size_limit(self.cache)?,
         })
-    }
-
-    pub(super) fn grace(&self) -> Result<Option<Duration>> {
-        grace(self.grace_ms)
     }
 }
 
@@ -285,13 +298,21 @@ impl BucketChanges {
             read_level: parsed(self.read_level.as_deref())?,
             write_level: parsed(self.write_level.as_deref())?,
             grace: grace(self.grace_ms)?,
+            max_bytes: match self.max_bytes {
+                Some(f64::INFINITY) => Some(None),
+                bytes => size_limit(bytes)?.map(Some),
+            },
+            evict: self.evict,
         })
     }
 }
 
 impl BucketPolicy {
     pub(super) fn of(bucket: Bucket, view: &View) -> Self {
+        let limit = view.size_limit(bucket.number);
         Self {
+            max_bytes: limit.map(|limit| limit.max_bytes),
+            evict: limit.is_some_and(|limit| limit.evict),
             grace_ms: view.grace_ms(bucket.number),
             name: bucket.name,
             mode: bucket.mode.to_string(),
@@ -334,6 +355,20 @@ pub(super) fn timeout(ms: Option<f64>) -> Result<Option<Duration>> {
 
 fn grace(ms: Option<f64>) -> Result<Option<Duration>> {
     ms.map(|ms| duration("grace period", ms)).transpose()
+}
+
+fn size_limit(bytes: Option<f64>) -> Result<Option<u64>> {
+    bytes.map(|bytes| size("size limit", bytes)).transpose()
+}
+
+/// A number of bytes. The core checks its range.
+pub(super) fn size(what: &str, bytes: f64) -> Result<u64> {
+    if bytes >= 0.0 && bytes.fract() == 0.0 {
+        return Ok(bytes as u64);
+    }
+    Err(invalid(format!(
+        "invalid {what} of {bytes} bytes: it must be a positive integer"
+    )))
 }
 
 fn ttl(ms: f64) -> Result<Ttl> {
@@ -392,7 +427,7 @@ mod tests {
             BucketChanges::default().read(),
             Ok(policy::BucketChanges::default())
         );
-        let policy = policy::BucketOptions::new(Mode::Lww);
+        let policy = BucketSpec::new(Mode::Lww);
         assert_eq!(BucketOptions::default().read(), Ok(policy));
         let given = WriteOptions {
             level: Some("r=2,w=3"),

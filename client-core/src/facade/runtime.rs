@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// How often a caller that waits is asked whether it still wants to.
-const LOOK: Duration = Duration::from_millis(50);
+pub(super) const LOOK: Duration = Duration::from_millis(50);
 /// How long a thread that awaits an operation may drive the runtime for it, at most.
 const MOMENT: Duration = Duration::from_millis(1);
 /// How many operations are begun before that is tried again, once one took longer.
@@ -232,6 +232,13 @@ pub(super) enum Runs {
 }
 
 impl Call {
+    pub(super) fn alone(abort: AbortHandle) -> Self {
+        Self {
+            process: process(),
+            runs: Runs::Alone(abort),
+        }
+    }
+
     /// Gives the operation up: nothing more is sent for it, and whoever waits for it is told so,
     /// unless it was over. A write may be applied all the same: a message that it shares with other
     /// calls goes on for their sake. In a process that was forked from the one that it runs in

@@ -1,5 +1,6 @@
 //! Runs the cases by the façade that all bindings wrap.
 
+mod caching;
 mod primitives;
 
 use super::shown::{Item, Items, Shown, bytes, expect, short};
@@ -31,6 +32,8 @@ pub fn run(scene: &Scene) -> Vec<Failed> {
         clients: BTreeMap::new(),
         sessions: BTreeMap::new(),
         locks: BTreeMap::new(),
+        caches: BTreeMap::new(),
+        watches: BTreeMap::new(),
         saved: BTreeMap::new(),
         case: 0,
     };
@@ -40,6 +43,8 @@ pub fn run(scene: &Scene) -> Vec<Failed> {
         runner.clients.clear();
         runner.sessions.clear();
         runner.locks.clear();
+        runner.caches.clear();
+        runner.watches.clear();
         runner.saved.clear();
         let steps = case["steps"].as_array().expect("a list of steps");
         for step in steps {
@@ -61,6 +66,9 @@ struct Runner<'a> {
     clients: BTreeMap<String, Client>,
     sessions: BTreeMap<String, Session>,
     locks: BTreeMap<String, facade::Lock>,
+    caches: BTreeMap<String, Bucket>,
+    /// Each with the number of its latest event.
+    watches: BTreeMap<String, (facade::Watch, u64)>,
     saved: BTreeMap<String, Item>,
     case: usize,
 }
@@ -159,6 +167,8 @@ impl Runner<'_> {
             "lock" | "is_held" | "release" => self.lock(step),
             "delete_prefix" | "clear" => self.delete_many(step),
             "put_json" | "get_text" | "get_json" => self.encoded(step),
+            "cached" => self.cached(step),
+            "watch" | "next" | "close_watch" => self.watch(step),
             _ => self.write(step),
         }
     }
@@ -222,6 +232,9 @@ impl Runner<'_> {
     }
 
     fn bucket(&mut self, step: &Value) -> Result<Bucket> {
+        if let Some(cache) = text(step, "through") {
+            return Ok(self.caches[cache].clone());
+        }
         let name = self.name(step, "bucket");
         match text(step, "session") {
             Some(session) => self.sessions[session].bucket(&name),
@@ -440,6 +453,9 @@ impl Runner<'_> {
                     ttl_ms: float(step, "ttl_ms"),
                     merge: owned("merge"),
                     grace_ms: float(step, "grace_ms"),
+                    max_bytes: float(step, "max_bytes"),
+                    evict: step["evict"].as_bool(),
+                    cache: float(step, "cache"),
                 };
                 self.policy_shown(step, wait(client.create_bucket(name, options))?)
             }
@@ -449,6 +465,8 @@ impl Runner<'_> {
                     write_level: owned("write_level"),
                     ttl_ms: float(step, "ttl_ms"),
                     grace_ms: float(step, "grace_ms"),
+                    max_bytes: float(step, "max_bytes"),
+                    evict: step["evict"].as_bool(),
                 };
                 self.policy_shown(step, wait(client.set_bucket(name, changes))?)
             }

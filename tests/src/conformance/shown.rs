@@ -78,6 +78,8 @@ impl From<BucketPolicy> for Shown {
             ("write_level", Item::Text(bucket.write_level)),
             ("ttl_ms", number(bucket.ttl_ms)),
             ("grace_ms", Item::Number(bucket.grace_ms)),
+            ("max_bytes", number(bucket.max_bytes)),
+            ("evict", Item::Flag(bucket.evict)),
             ("merge", bucket.merge.map_or(Item::None, Item::Text)),
         ]))
     }
@@ -85,11 +87,8 @@ impl From<BucketPolicy> for Shown {
 
 impl From<Statistics> for Shown {
     fn from(statistics: Statistics) -> Self {
-        Self::Items(Items::from([
-            ("reads", Item::Number(statistics.reads)),
-            ("writes", Item::Number(statistics.writes)),
-            ("errors", Item::Number(statistics.errors)),
-        ]))
+        let item = |(name, count)| (name, Item::Number(count));
+        Self::Items(statistics.by_name().into_iter().map(item).collect())
     }
 }
 

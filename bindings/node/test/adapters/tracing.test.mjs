@@ -56,6 +56,17 @@ test('each call has one span', async () => {
   await check('release', () => lock[Symbol.asyncDispose]())
 })
 
+test('cached gets have spans, and watches have none', async () => {
+  const cached = bucket.cached(60_000, 1 << 20)
+  await check('get', () => cached.get('traced absent'))
+  await check('get', async () => {
+    const watch = cached.watch('traced absent')
+    assert.equal((await watch.next()).value.state, 'absent')
+    watch.close()
+    await cached.get('traced absent')
+  })
+})
+
 test('a batch has its size and its first error', async () => {
   const size = { 'db.operation.batch.size': 2 }
   await check('multiGet', () => bucket.multiGet(['a', 'b'].values()), size)

@@ -28,7 +28,7 @@ from ._annulet import (
     set_elements,
     set_of,
 )
-from ._async import Bucket, Client, Connecting, Lock, Locking, Scan, Session, connect
+from ._async import Bucket, Client, Connecting, Lock, Locking, Scan, Session, Watch, connect
 from ._calls import DELETE
 from ._errors import (
     Closed,
@@ -41,6 +41,7 @@ from ._errors import (
     Unauthorized,
     Unavailable,
 )
+from ._watch import WatchEvent
 
 __all__ = [
     "DELETE",
@@ -64,6 +65,8 @@ __all__ = [
     "Timeout",
     "Unauthorized",
     "Unavailable",
+    "Watch",
+    "WatchEvent",
     "Written",
     "connect",
     "counter_add",

@@ -129,6 +129,8 @@ class BucketPolicy:
         ttl: float | None,
         merge: str | None,
         grace: float,
+        max_bytes: int | None = None,
+        evict: bool = False,
     ) -> BucketPolicy: ...
     @property
     def name(self) -> str: ...
@@ -158,6 +160,12 @@ class BucketPolicy:
     @property
     def grace(self) -> float:
         """How many seconds tombstones and expired records are kept before they are purged."""
+    @property
+    def max_bytes(self) -> int | None:
+        """The limit on the keys and values in one copy of the bucket, if there is one."""
+    @property
+    def evict(self) -> bool:
+        """Whether the bucket evicts values at `max_bytes`. Otherwise the limit is a quota."""
 
 def counter_total(value: Buffer | None) -> int: ...
 def counter_add(value: Buffer | None, amount: int) -> bytes: ...

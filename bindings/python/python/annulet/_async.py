@@ -11,6 +11,7 @@ from os import register_at_fork
 from . import _annulet, _calls
 from ._calls import BucketCalls, ClientCalls, LockCalls, ScanCalls, ScanIterator, SessionCalls
 from ._errors import Error
+from ._watch import WatchCalls, WatchEvent
 
 _Operation = _annulet.Operation
 # What event loops of the parent wait for would never come in a forked process.
@@ -138,12 +139,40 @@ class Locking(_Opening):
         super().__init__(Lock, operation)
 
 
+class Watch(WatchCalls):
+    __slots__ = ()
+
+    def __aiter__(self) -> Watch:
+        return self
+
+    async def __anext__(self) -> WatchEvent:
+        try:
+            event: WatchEvent | None = await _drive(self._next())
+        except Error:
+            self._native.close()
+            raise
+        if event is None:
+            raise StopAsyncIteration
+        return event
+
+    async def aclose(self) -> None:
+        """Stops the watch, and ends every loop over it."""
+        self._native.close()
+
+    async def __aenter__(self) -> Watch:
+        return self
+
+    async def __aexit__(self, *_raised: object) -> None:
+        self._native.close()
+
+
 class Bucket(BucketCalls):
     __slots__ = ()
 
     _run = staticmethod(_run)
     _drive = staticmethod(_drive)
     _scan = Scan
+    _watch = Watch
     _lock = Locking
 
 

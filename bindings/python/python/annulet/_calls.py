@@ -85,6 +85,7 @@ class BucketCalls:
     _drive: Any
     _scan: Any
     _lock: Any
+    _watch: Any
 
     def __init__(self, native: Any, name: str) -> None:
         self._native = native
@@ -213,6 +214,17 @@ class BucketCalls:
         native = self._native.scan(False, prefix, page_entries, cursor, level, timeout)
         return self._scan(native, cursor, _whole)
 
+    def cached(self, max_stale: Any, max_bytes: int) -> Any:
+        """A handle of this bucket with a new near cache of at most `max_bytes`. Its `get` and
+        `multi_get` may return the result of a read that started up to `max_stale` ago, but always
+        reflect this client's own writes. Create the handle once and keep it."""
+        return type(self)(self._native.cached(max_stale, max_bytes), self._name)
+
+    def watch(self, key: Any) -> Any:
+        """Iterates over the current state of a key and then later ones, as `WatchEvent`s. It may
+        skip states, but never returns to an older one."""
+        return self._watch(self._native.watch(key))
+
 
 class LockCalls:
     """A held lock. It is released in the background if it is garbage collected."""
@@ -300,17 +312,32 @@ class ClientCalls:
         ttl=None,
         merge=None,
         grace=None,
+        max_bytes=None,
+        evict=None,
+        cache=None,
     ):
-        """Makes a bucket. Needs the role `admin`."""
-        return self._run(
-            self._native.create_bucket(
-                name, mode, replicas, durability, read_level, write_level, ttl, merge, grace
-            )
-        )
+        """Creates a bucket. Needs the role `admin`. `max_bytes` is a quota, unless `evict` makes
+        the bucket evict values at that size. `cache` is a size in bytes: it sets both, and the
+        other defaults that suit a cache."""
+        policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
+        return self._run(self._native.create_bucket(name, *policy, max_bytes, evict, cache))
 
-    def set_bucket(self, name, *, read_level=None, write_level=None, ttl=None, grace=None):
-        """Changes a bucket's policy. Needs the role `admin`."""
-        return self._run(self._native.set_bucket(name, read_level, write_level, ttl, grace))
+    def set_bucket(
+        self,
+        name,
+        *,
+        read_level=None,
+        write_level=None,
+        ttl=None,
+        grace=None,
+        max_bytes=None,
+        evict=None,
+    ):
+        """Changes a bucket's policy. Needs the role `admin`. `max_bytes=math.inf` removes the size
+        limit, and `evict=False` turns it into a quota."""
+        return self._run(
+            self._native.set_bucket(name, read_level, write_level, ttl, grace, max_bytes, evict)
+        )
 
     def delete_bucket(self, name):
         """Deletes a bucket with all that is in it, for good. Needs the role `admin`."""

@@ -38,6 +38,7 @@ from ._errors import (
     Unauthorized,
     Unavailable,
 )
+from ._watch import WatchCalls, WatchEvent
 
 __all__ = [
     "DELETE",
@@ -59,6 +60,8 @@ __all__ = [
     "Timeout",
     "Unauthorized",
     "Unavailable",
+    "Watch",
+    "WatchEvent",
     "Written",
     "connect",
     "counter_add",
@@ -126,12 +129,40 @@ class Lock(LockCalls):
             self.release()
 
 
+class Watch(WatchCalls):
+    __slots__ = ()
+
+    def __iter__(self) -> Watch:
+        return self
+
+    def __next__(self) -> WatchEvent:
+        try:
+            event: WatchEvent | None = _drive(self._next())
+        except Error:
+            self._native.close()
+            raise
+        if event is None:
+            raise StopIteration
+        return event
+
+    def close(self) -> None:
+        """Stops the watch, and ends every loop over it."""
+        self._native.close()
+
+    def __enter__(self) -> Watch:
+        return self
+
+    def __exit__(self, *_raised: object) -> None:
+        self._native.close()
+
+
 class Bucket(BucketCalls):
     __slots__ = ()
 
     _run = staticmethod(_run)
     _drive = staticmethod(_drive)
     _scan = Scan
+    _watch = Watch
 
     @staticmethod
     def _lock(operation):

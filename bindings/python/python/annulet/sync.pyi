@@ -27,6 +27,7 @@ from ._errors import Overloaded as Overloaded
 from ._errors import Timeout as Timeout
 from ._errors import Unauthorized as Unauthorized
 from ._errors import Unavailable as Unavailable
+from ._watch import WatchEvent as WatchEvent
 
 __all__ = [
     "DELETE",
@@ -48,6 +49,8 @@ __all__ = [
     "Timeout",
     "Unauthorized",
     "Unavailable",
+    "Watch",
+    "WatchEvent",
     "Written",
     "connect",
     "counter_add",
@@ -80,6 +83,9 @@ class Client:
         ttl: _Duration | None = None,
         merge: Literal["union", "max", "counter", "lww"] | None = None,
         grace: _Duration | None = None,
+        max_bytes: int | None = None,
+        evict: bool | None = None,
+        cache: int | None = None,
     ) -> BucketPolicy: ...
     def set_bucket(
         self,
@@ -89,6 +95,8 @@ class Client:
         write_level: str | None = None,
         ttl: _Duration | None = None,
         grace: _Duration | None = None,
+        max_bytes: float | None = None,
+        evict: bool | None = None,
     ) -> BucketPolicy: ...
     def delete_bucket(self, name: str) -> None: ...
     def buckets(self) -> list[BucketPolicy]: ...
@@ -316,6 +324,21 @@ class Bucket:
         level: str | None = None,
         timeout: _Duration | None = None,
     ) -> Scan[ScanEntry]: ...
+    def cached(self, max_stale: _Duration, max_bytes: int) -> Bucket: ...
+    def watch(self, key: _Key) -> Watch: ...
+
+class Watch:
+    def __init__(self, native: Any) -> None: ...
+    def __iter__(self) -> Watch: ...
+    def __next__(self) -> WatchEvent: ...
+    def close(self) -> None: ...
+    def __enter__(self) -> Watch: ...
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        raised: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None: ...
 
 class Scan(Generic[_T_co]):
     def __init__(self, native: Any, cursor: str | None, show: Any) -> None: ...

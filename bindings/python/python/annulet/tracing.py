@@ -25,10 +25,12 @@ _Method = Callable[..., Any]
 
 _CLIENT_CALLS = ("buckets", "create_bucket", "delete_bucket", "set_bucket")
 _SCANS = ("scan", "scan_entries")
+# These only create a handle.
+_UNTRACED = ("cached", "watch")
 _BUCKET_CALLS = tuple(
     name
     for name, member in vars(_calls.BucketCalls).items()
-    if isfunction(member) and not name.startswith("_") and name not in _SCANS
+    if isfunction(member) and not name.startswith("_") and name not in _SCANS + _UNTRACED
 )
 
 # Restores the replaced methods.

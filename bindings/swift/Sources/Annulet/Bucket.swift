@@ -11,10 +11,12 @@ public final class Bucket: Sendable {
     /// Its name.
     public let name: String
     private let native: AnnuletCore.Bucket
+    private let isCached: Bool
 
-    init(_ native: AnnuletCore.Bucket, name: String) {
+    init(_ native: AnnuletCore.Bucket, name: String, isCached: Bool = false) {
         self.native = native
         self.name = name
+        self.isCached = isCached
     }
 
     /// The entry under a key; `nil` if there is none or it has expired.
@@ -29,6 +31,11 @@ public final class Bucket: Sendable {
     ) async throws -> Entry? {
         let (key, options) = (key.keyBytes, reading(level, timeout, stale))
         try checkFits([key.count])
+        if isCached, !Task.isCancelled,
+            case .done(let found)? = native.hit(key: key, options: options)
+        {
+            return found.map(Entry.init)
+        }
         let found = try await run {
             try await self.native.get(token: $0, key: key, options: options)
         }
@@ -433,6 +440,26 @@ public final class Bucket: Sendable {
     ) -> Scan<ScanEntry> {
         let options = scanning(false, prefix, pageEntries, cursor, level, timeout)
         return Scan(native, options) { ScanEntry($0) }
+    }
+
+    /// A handle of this bucket with a new near cache, which its `get` and `multiGet` use. They always
+    /// reflect this client's own writes. Create the handle once and keep it.
+    ///
+    /// - Parameters:
+    ///   - maxStale: How long the result of a read is reused after that read started: 1 ms to 24
+    ///     hours.
+    ///   - maxBytes: The size of the cache, at least 1,024.
+    /// - Throws: ``AnnuletError`` of kind `invalidInput` if either is out of range.
+    public func cached(maxStale: Duration, maxBytes: Int) throws -> Bucket {
+        let cached = try given {
+            try native.cached(maxStaleMs: maxStale.milliseconds, maxBytes: Double(maxBytes))
+        }
+        return Bucket(cached, name: name, isCached: true)
+    }
+
+    /// Starts a ``Watch`` of a key. Any error is thrown by the loop over it.
+    public func watch(_ key: some Key) -> Watch {
+        Watch(native, key: key.keyBytes)
     }
 }
 

@@ -93,18 +93,23 @@ public final class Client: Sendable {
     ///   - merge: What readers make of concurrent values by themselves.
     ///   - grace: How long tombstones and expired records are kept, 10 seconds to 365 days. The
     ///     default is 7 days, or a shorter `ttl` but at least 1 hour.
+    ///   - maxBytes: The limit on the keys and values in one copy of the bucket, at least 1,024.
+    ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
+    ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and other defaults that suit a cache.
     /// - Returns: The bucket as it is.
     @discardableResult
     public func createBucket(
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
         readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
-        merge: Merge? = nil, grace: Duration? = nil
+        merge: Merge? = nil, grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil,
+        cache: Int? = nil
     ) async throws -> BucketPolicy {
         let options = BucketOptions(
             mode: mode?.rawValue, replicas: replicas.map(Int64.init),
             durability: durability?.rawValue, readLevel: readLevel?.rawValue,
             writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
-            graceMs: grace?.milliseconds)
+            graceMs: grace?.milliseconds, maxBytes: maxBytes.map { Double($0) }, evict: evict,
+            cache: cache.map { Double($0) })
         let made = try await run {
             try await self.native.createBucket(token: $0, name: name, options: options)
         }
@@ -112,17 +117,19 @@ public final class Client: Sendable {
     }
 
     /// Changes a bucket's policy; what is not given stays, and a `ttl` of `.forever` takes it away.
+    /// A `maxBytes` of `.max` removes the size limit, and `evict: false` turns it into a quota.
     /// Needs the role `admin`.
     ///
     /// - Returns: The bucket as it is now.
     @discardableResult
     public func setBucket(
         _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
-        grace: Duration? = nil
+        grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil
     ) async throws -> BucketPolicy {
         let changes = BucketChanges(
             readLevel: readLevel?.rawValue, writeLevel: writeLevel?.rawValue,
-            ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds)
+            ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds,
+            maxBytes: maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }, evict: evict)
         let set = try await run {
             try await self.native.setBucket(token: $0, name: name, changes: changes)
         }
@@ -150,6 +157,30 @@ public final class Client: Sendable {
     public func shutdown() async {
         // Nothing can be done about what fails here, and nothing needs to be.
         _ = try? await native.shutdown(token: Token())
+    }
+}
+
+// The signatures of version 0.2.0, for protocol conformances and references that name them in full.
+extension Client {
+    /// Creates a bucket without a size limit.
+    @discardableResult
+    public func createBucket(
+        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
+        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?
+    ) async throws -> BucketPolicy {
+        try await createBucket(
+            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
+            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: nil)
+    }
+
+    /// Changes a bucket's policy, and keeps its size limit.
+    @discardableResult
+    public func setBucket(
+        _ name: String, readLevel: Level?, writeLevel: Level?, ttl: Duration?, grace: Duration?
+    ) async throws -> BucketPolicy {
+        try await setBucket(
+            name, readLevel: readLevel, writeLevel: writeLevel, ttl: ttl, grace: grace,
+            maxBytes: nil)
     }
 }
 

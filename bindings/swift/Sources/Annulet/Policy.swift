@@ -115,6 +115,10 @@ public struct BucketPolicy: Hashable, Sendable {
     public let merge: Merge?
     /// How long tombstones and expired records are kept before they are purged.
     public let grace: Duration
+    /// The limit on the keys and values in one copy of the bucket, if there is one.
+    public let maxBytes: Int?
+    /// Whether the bucket evicts values at ``maxBytes``. Otherwise the limit is a quota.
+    public let evict: Bool
 }
 
 extension BucketPolicy {
@@ -128,5 +132,7 @@ extension BucketPolicy {
         ttl = native.ttlMs.map { .milliseconds($0) }
         merge = native.merge.map(Merge.init(rawValue:))
         grace = .milliseconds(native.graceMs)
+        maxBytes = native.maxBytes.map { Int(clamping: $0) }
+        evict = native.evict
     }
 }

@@ -7,6 +7,8 @@ actor Runner {
     private var clients: [String: Client] = [:]
     private var sessions: [String: Session] = [:]
     private var locks: [String: Lock] = [:]
+    private var caches: [String: Bucket] = [:]
+    private var watches: [String: Watch] = [:]
     private var saved: [String: Part] = [:]
     private var number = 0
 
@@ -17,6 +19,8 @@ actor Runner {
         self.number = number
         saved.removeAll()
         locks.removeAll()
+        caches.removeAll()
+        watches.removeAll()
         for step in steps {
             do {
                 try await take(step)
@@ -209,6 +213,8 @@ actor Runner {
             if action == "is_held" { return .flag(lock.isHeld) }
             try await lock.release()
             return .nothing
+        case "next", "close_watch":
+            return try await actOnWatch(action, step)
         case "statistics":
             return .statistics(try client.statistics())
         case "signal":
@@ -242,12 +248,33 @@ actor Runner {
         case "create_bucket", "set_bucket", "delete_bucket", "buckets":
             return try await administer(action, step, client)
         default:
-            let bucket = try name(step, "bucket")
-            guard let name = step["session"]?.text else {
-                return try await act(action, step, client.bucket(bucket))
-            }
-            guard let session = sessions[name] else { throw Unexpected("no such session") }
-            return try await act(action, step, session.bucket(bucket))
+            return try await act(action, step, handle(step, client))
+        }
+    }
+
+    private func handle(_ step: Json, _ client: Client) throws -> Bucket {
+        if let cache = step["through"]?.text, let cached = caches[cache] { return cached }
+        let bucket = try name(step, "bucket")
+        guard let name = step["session"]?.text else { return client.bucket(bucket) }
+        guard let session = sessions[name] else { throw Unexpected("no such session") }
+        return session.bucket(bucket)
+    }
+
+    private func actOnWatch(_ action: String, _ step: Json) async throws -> Shown {
+        guard let watch = watches[try text(step["watch"])] else { throw Unexpected("no such watch") }
+        if action == "close_watch" {
+            watch.close()
+            return .nothing
+        }
+        switch try await nextEvent(of: watch) {
+        case .value(let entry)?:
+            return .parts(["state": .text("value"), "value": .bytes(entry.value)])
+        case .absent?:
+            return .parts(["state": .text("absent"), "value": .null])
+        case .unavailable(let error)?:
+            return .parts(["state": .text("unavailable"), "retryable": .flag(error.isRetryable)])
+        case nil:
+            return .nothing
         }
     }
 
@@ -256,6 +283,8 @@ actor Runner {
     ) async throws -> Shown {
         let (read, write) = (level(step, "read_level"), level(step, "write_level"))
         let (ttl, grace) = (duration(step, "ttl_ms"), duration(step, "grace_ms"))
+        let maxBytes = step["max_bytes"] == .text("infinite") ? Int.max : whole(step, "max_bytes")
+        let evict = step["evict"]?.flag
         switch action {
         case "create_bucket":
             return .policy(
@@ -264,12 +293,14 @@ actor Runner {
                     replicas: whole(step, "replicas"),
                     durability: step["durability"]?.text.map(Durability.init(rawValue:)),
                     readLevel: read, writeLevel: write, ttl: ttl,
-                    merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace))
+                    merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace,
+                    maxBytes: maxBytes, evict: evict, cache: whole(step, "cache")))
         case "set_bucket":
             let name = try name(step, "name")
             return .policy(
                 try await client.setBucket(
-                    name, readLevel: read, writeLevel: write, ttl: ttl, grace: grace))
+                    name, readLevel: read, writeLevel: write, ttl: ttl, grace: grace,
+                    maxBytes: maxBytes, evict: evict))
         case "delete_bucket":
             try await client.deleteBucket(name(step, "name"))
             return .nothing
@@ -336,7 +367,7 @@ actor Runner {
         }
     }
 
-    /// Counters, locks, bulk deletes, text and JSON.
+    /// Counters, locks, near caches, watches, bulk deletes, text and JSON.
     private func actOnPrimitive(
         _ action: String, _ step: Json, _ bucket: Bucket
     ) async throws -> Shown {
@@ -360,6 +391,15 @@ actor Runner {
             let isHighest = locks.values.allSatisfy { $0.token < lock.token }
             locks[try text(step["lock"])] = lock
             return .parts(["highest_token": .flag(isHighest)])
+        case "cached":
+            caches[try text(step["name"])] = try bucket.cached(
+                maxStale: duration(step, "max_stale_ms") ?? .zero,
+                maxBytes: whole(step, "max_bytes") ?? 0)
+            return .nothing
+        case "watch":
+            let watch = try bucket.watch(key(step))
+            watches[try text(step["watch"])] = watch
+            return .nothing
         case "remove":
             return .flag(try await bucket.remove(key(step), level: level, timeout: timeout))
         case "delete_prefix":

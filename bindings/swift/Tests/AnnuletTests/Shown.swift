@@ -75,12 +75,14 @@ extension Written {
 extension BucketPolicy {
     fileprivate var parts: [String: Part] {
         let ttlMs = ttl.map { $0 / .milliseconds(1) }
+        let limit = maxBytes.map { Part.number(Double($0)) }
         return [
             "name": .text(name), "mode": .text(mode.rawValue),
             "replicas": .number(Double(replicas)), "durability": .text(durability.rawValue),
             "read_level": .text(readLevel.rawValue), "write_level": .text(writeLevel.rawValue),
             "ttl_ms": ttlMs.map(Part.number) ?? .null, "merge": Part(merge?.rawValue),
             "grace_ms": .number(grace / .milliseconds(1)),
+            "max_bytes": limit ?? .null, "evict": .flag(evict),
         ]
     }
 }

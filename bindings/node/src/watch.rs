@@ -1,0 +1,46 @@
+//! A watch of one key.
+
+use crate::parcel::Parcel;
+use crate::port::Port;
+use crate::values::Show;
+use annulet::facade::{self, WatchEvent};
+use napi_derive::napi;
+
+/// A watch. It closes if it is garbage-collected.
+#[napi]
+pub struct Watch {
+    watch: facade::Watch,
+}
+
+#[napi]
+impl Watch {
+    #[napi]
+    pub fn next(&self, port: &Port, id: u32, seen: f64) {
+        port.begin(id, self.watch.next(seen as u64));
+    }
+
+    #[napi]
+    pub fn close(&self) {
+        self.watch.close();
+    }
+}
+
+impl Show for facade::Watch {
+    fn show(self, parcel: &mut Parcel) {
+        parcel.handle(Watch { watch: self });
+    }
+}
+
+impl Show for facade::NumberedEvent {
+    /// `watch.cjs` makes one call at a time and counts the events, so it needs no number.
+    fn show(self, parcel: &mut Parcel) {
+        let (state, entry, error) = match self.event {
+            WatchEvent::Value(entry) => ("value", Some(entry), None),
+            WatchEvent::Absent => ("absent", None, None),
+            WatchEvent::Unavailable(error) => ("unavailable", None, Some(error)),
+        };
+        parcel.text(state);
+        entry.show(parcel);
+        error.show(parcel);
+    }
+}

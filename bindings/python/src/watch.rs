@@ -1,0 +1,35 @@
+//! A watch of one key.
+
+use crate::errors::exception;
+use crate::operation::{Operation, Work};
+use crate::values::Show;
+use annulet::facade::{self, WatchEvent};
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+
+/// A watch. It closes if Python drops it.
+#[pyclass(frozen, module = "annulet._annulet")]
+pub(crate) struct Watch(pub(crate) facade::Watch);
+
+#[pymethods]
+impl Watch {
+    fn next(&self, seen: u64) -> Operation {
+        Operation::of(Work::Watch(self.0.next(seen)))
+    }
+
+    fn close(&self) {
+        self.0.close();
+    }
+}
+
+impl Show for facade::NumberedEvent {
+    /// The number, and the fields of the package's `WatchEvent`.
+    fn show<'py>(self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        let fields = match self.event {
+            WatchEvent::Value(entry) => ("value", Some(entry.show(py)?), None),
+            WatchEvent::Absent => ("absent", None, None),
+            WatchEvent::Unavailable(error) => ("unavailable", None, Some(exception(py, &error)?)),
+        };
+        (self.number, fields).into_bound_py_any(py)
+    }
+}
