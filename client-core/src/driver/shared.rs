@@ -4,6 +4,7 @@
 mod refresh;
 
 use crate::bucket::increment::IncrementQueues;
+use crate::bucket::near_cache::own_writes::NearCaches;
 use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
@@ -18,6 +19,7 @@ use crate::net::target::{Out, Sent, Sleeper, Target};
 use crate::net::views::{self, Told};
 use crate::statistics::Counters;
 use crate::system::Clock;
+use crate::watch::WatchTasks;
 use annulet_coordinator::Response;
 use annulet_coordinator::client::{Core, Now};
 use annulet_coordinator::policy::admission::Class;
@@ -63,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     pub(crate) counters: Counters,
     pub(crate) pool: Pool,
+    pub(crate) watches: WatchTasks,
     /// Set once a handle enables the circuit breaker.
     pub(super) breaker: OnceLock<Mutex<Breaker>>,
     pub(crate) core: Mutex<Core>,
@@ -88,6 +91,7 @@ pub(crate) struct Shared {
     pub(crate) writes: Arc<KeyLocks>,
     pub(crate) increments: IncrementQueues,
     pub(crate) gather: Gather,
+    pub(crate) near_caches: NearCaches,
     /// Operations that go on in the background, to be woken.
     later: Mutex<Later>,
     /// Why it takes no more calls, once it does not.
@@ -161,6 +165,7 @@ impl Shared {
             runtime: Handle::current(),
             counters: Counters::default(),
             pool: Pool::default(),
+            watches: WatchTasks::default(),
             breaker: OnceLock::new(),
             core: Mutex::new(parts.core),
             view: ArcSwap::new(view),
@@ -181,6 +186,7 @@ impl Shared {
             writes: Arc::default(),
             increments: IncrementQueues::default(),
             gather: Gather::default(),
+            near_caches: NearCaches::default(),
             later: Mutex::default(),
             closed: OnceLock::new(),
         });
@@ -214,6 +220,7 @@ impl Shared {
             self.view.store(Arc::clone(&view));
             let _ = self.cluster.set(view.cluster);
         }
+        self.watches.wake();
         if let Some(path) = self.view_cache.clone() {
             let held = Arc::downgrade(self);
             let newest = move || held.upgrade().map(|shared| shared.view());
@@ -225,6 +232,7 @@ impl Shared {
     /// Takes no more calls, which are told why. The first reason stays.
     pub(crate) fn close(&self, why: &'static str) {
         let _ = self.closed.set(why);
+        self.watches.wake();
     }
 
     /// # Errors
