@@ -291,6 +291,7 @@ fn after_the_result_it_goes_on_for_the_other_owners_until_the_deadline() {
 fn a_newer_version_at_an_owner_is_told_and_moves_the_clock() {
     let mut rig = put(Level::Quorum);
     let newer = record(300, None).head.version;
+    rig.pass(300);
     let superseded = Some(newer);
     rig.answer(1, Answer::Written(Written { superseded }));
     rig.answer(2, WRITTEN);
