@@ -141,7 +141,10 @@ impl Bucket {
         // Another call's timeout must neither delay this call nor cut it short.
         let patient = async {
             match read.await {
-                Err(error) if error.kind() == ErrorKind::Timeout => self.fetch(&key, options).await,
+                // Sharing makes the boxed future `Sync`, which that of `get` has to be.
+                Err(error) if error.kind() == ErrorKind::Timeout => {
+                    self.fetch(&key, options).shared().await
+                }
                 result => result,
             }
         };

@@ -220,6 +220,10 @@ async fn expired_values_leave_a_quota_without_being_read() {
 
 /// Node 2 misses the renewals, and anti-entropy cannot tell it before it searches.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "renewals are timed to race with expiry"
+)]
 async fn renewals_survive_on_a_replica_that_missed_them_and_at_the_last_moment() {
     const KEYS: u32 = 60;
     const TTL: Duration = Duration::from_secs(8);
