@@ -189,6 +189,9 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
             "find the full nodes with `annulet cluster status`, then add disk space or delete keys \
              (full nodes still accept deletes)"
         }
+        ErrorKind::Overloaded if error.message().contains(QUOTA_REACHED) => {
+            "check the bucket's usage with `annulet bucket list`"
+        }
         ErrorKind::Overloaded => "retry later with lower concurrency",
         ErrorKind::Unauthorized => {
             "use a profile whose certificate has the required role; `annulet cert` issues \
@@ -202,6 +205,8 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
 /// How a server says that it takes no new values. It has no error kind of its own: to a program it
 /// is one more server that cannot do it now.
 const DISK_FULL: &str = "disk is full";
+/// The same for a bucket's quota.
+const QUOTA_REACHED: &str = "has reached its quota";
 
 #[cfg(test)]
 mod tests {

@@ -99,6 +99,19 @@ fn evictions_and_the_hit_ratio_are_shown() {
 }
 
 #[test]
+fn a_full_quota_is_not_explained_as_overload() {
+    let dev = one_node();
+    object(&dev, &format!("put k {}", "v".repeat(2000)));
+    object(&dev, "bucket set default --max-bytes 1K");
+    wait_until(|| {
+        object(&dev, "delete new");
+        run(&dev, "put new v")
+            .stderr
+            .contains("check the bucket's usage")
+    });
+}
+
+#[test]
 fn a_restore_keeps_limits_and_is_not_stopped_by_a_quota() {
     let (source, target) = (one_node(), one_node());
     let pairs = Vec::from_iter((0..300).map(|key| format!("{key}={key:0100}")));
