@@ -96,6 +96,7 @@ def test_an_old_client_obeys_a_quota_and_sees_an_eviction_as_a_miss(
                 "quota" in old("put", next(keys), "v", "--level", level, code=None)[1]
             ),
         )
+    wait_for("the documented kind", lambda: "Internal" in old("put", next(keys), "v", code=None)[1])
     cluster.cli("bucket", "set", "default", "--evict")
     assert wait_for("an eviction", lambda: old("get", "large", code=None)[0]) == 1
     old("put", "small", "v")
