@@ -69,6 +69,15 @@ bench-contended: rocksdb ## What becomes of clients that all change one key
 bench-bindings: release-bindings ## What the packages of other languages do, beside clients of Redis
 	@$(COMPARE).bindings speed $(BENCH_SECONDS)
 
+.PHONY: bench-cache
+bench-cache: setup rocksdb ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
+	cargo build --release -p annulet-cli
+	scripts/python.sh install release
+	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
+	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
+	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=compat:benchmarks:target/python/bench \
+	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
+
 .PHONY: bench-django
 bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
 	cargo build --release -p annulet-cli

@@ -14,7 +14,15 @@ from typing import Any
 
 UNSTABLE = {"core", "facade"}
 # Callers write `..Default::default()` for these, so they may gain public fields.
-OPTIONS = {"BucketChanges", "Config", "MemberChanges", "ReadOptions", "ScanOptions", "WriteOptions"}
+OPTIONS = {
+    "BucketChanges",
+    "BucketSpec",
+    "Config",
+    "MemberChanges",
+    "ReadOptions",
+    "ScanOptions",
+    "WriteOptions",
+}
 # The keys under which rustdoc stores an item id or a list of item ids.
 ID_KEYS = {"id", "items", "impls", "implementations", "fields", "variants", "tuple"}
 # Keeps the ids of different crates apart.

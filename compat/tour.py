@@ -132,6 +132,9 @@ class Tour:
         self.cli("bucket create brief --mode lww")
         self.cli("bucket set brief --read one")
         assert self.cli("bucket show brief")["read_level"] == "one"
+        if self.client.is_current and self.server.is_current:
+            self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
+            assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
         self.cli("bucket show brief", code=1)
         listed = {bucket["name"] for bucket in self.cli("bucket list")["buckets"]}

@@ -283,9 +283,15 @@ fn the_operators_guide_names_every_metric_and_every_limit() {
     let sources = rust_files().into_iter();
     let sources = sources.filter(|file| file.path.starts_with("server/src/metrics"));
     let metrics: String = sources.map(|file| file.text).collect();
-    // A name is the first word in quotes after a registration.
+    // A name is the first word in quotes after a registration. Those of buckets are in tables.
     let registered = metrics.split(".register(").skip(1);
-    let names = registered.filter_map(|call| call.split('"').nth(1));
+    let registered = registered.filter(|call| !call.starts_with("name,"));
+    let of_buckets = metrics
+        .split('"')
+        .filter(|text| text.starts_with("bucket_"));
+    let names = registered
+        .filter_map(|call| call.split('"').nth(1))
+        .chain(of_buckets);
     let metrics = names.map(|name| format!("annulet_{name}"));
     let config = read(&root().join("server/src/config.rs"));
     let (_, limits) = config.split_once("pub struct Limits {").expect("limits");
