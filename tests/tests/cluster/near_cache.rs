@@ -74,6 +74,8 @@ async fn hits_equal_reads_and_only_missing_keys_are_read() {
     for name in BUCKETS {
         let plain = writer.bucket(name);
         plain.multi_put(keys(60).zip(keys(60))).await;
+        // A shard logs a change after it replies, and before it takes its next write.
+        plain.multi_delete(keys(200).skip(100)).await;
         let expected = plain.multi_get(keys(100)).await;
         let client = connect(&cluster).await;
         let near = cached(&client, name);
@@ -236,7 +238,7 @@ async fn a_cancelled_write_invalidates() {
 
 #[tokio::test]
 async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
-    let (cluster, client) = start(3).await;
+    let (mut cluster, client) = start(3).await;
     for node in 0..3 {
         until("the comparison at startup", async || {
             wire::metric_of(&cluster, node, "annulet_repair_bytes_total").await > 0.0
@@ -245,7 +247,11 @@ async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
     }
     let one = client.bucket("default");
     let writer = cluster
-        .client_with(|config| config.level = Some(Level::One))
+        .client_with(|config| {
+            config.level = Some(Level::One);
+            config.timeout = 5 * SECOND;
+            config.check_one_in = 0;
+        })
         .await;
     let (near, plain) = (cached(&writer, "default"), writer.bucket("default"));
     for key in keys(5) {
@@ -253,8 +259,13 @@ async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
             .await
             .unwrap();
     }
-    let set = |passages: [Passage; 3]| (0..3).for_each(|n| cluster.relay(n).set(passages[n]));
-    set([Passage::Open, Passage::Refused, Passage::Refused]);
+    let set = |cluster: &Cluster, passages: [Passage; 3]| {
+        (0..3).for_each(|n| cluster.relay(n).set(passages[n]))
+    };
+    set(
+        &cluster,
+        [Passage::Open, Passage::Refused, Passage::Refused],
+    );
     let brief = WriteOptions {
         timeout: Some(SECOND),
         ttl: Ttl::After(HOUR),
@@ -271,7 +282,9 @@ async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
     let expected = plain.multi_get(keys(5)).await;
     // Retries continue in the background until the writes' deadlines.
     tokio::time::sleep(SECOND).await;
-    set([Passage::Refused, Passage::Open, Passage::Open]);
+    // Otherwise the node would deliver its hints.
+    cluster.kill(0);
+    set(&cluster, [Passage::Refused, Passage::Open, Passage::Open]);
     until("a stale read without the cache", async || {
         let entry = plain.get("key 2").await;
         entry.is_ok_and(|entry| entry.unwrap().value == "old")
@@ -279,7 +292,8 @@ async fn own_writes_are_seen_at_one_although_two_replicas_missed_them() {
     .await;
     let results = near.multi_get_with(keys(5), &within(500)).await;
     assert!(results.iter().all(Result::is_err), "{results:?}");
-    set([Passage::Open; 3]);
+    set(&cluster, [Passage::Open; 3]);
+    cluster.restart(0).await;
     until("the writes", async || {
         near.multi_get(keys(5)).await == expected
     })
@@ -316,10 +330,11 @@ async fn a_large_value_is_revalidated_by_its_header() {
         let near = client.bucket(name).cached(SECOND / 1_000, 1 << 20).unwrap();
         let entry = near.get("k").await;
         let (reads, bytes) = (counts(&client)[2], cluster.relay(0).counts().bytes_back);
-        while counts(&client)[2] < reads + 5 {
+        while counts(&client)[2] < reads + 20 {
             assert!(near.get("k").await == entry);
         }
-        assert!(cluster.relay(0).counts().bytes_back - bytes < BYTES as u64);
+        // The notice of the put can arrive late, and cause one full read.
+        assert!(cluster.relay(0).counts().bytes_back - bytes < 2 * BYTES as u64);
         let agrees = async || {
             while is_hit(&near, "k") {}
             near.get("k").await.unwrap() == plain.get("k").await.unwrap()
