@@ -626,6 +626,8 @@ public protocol BucketProtocol: AnyObject, Sendable {
     
     func beginUpdate(token: Token, key: Data, options: WriteOptions) async throws  -> Update
     
+    func cached(maxStaleMs: Double, maxBytes: Double) throws  -> Bucket
+    
     func clear(token: Token, options: WriteOptions) async throws  -> UInt64
     
     func delete(token: Token, key: Data, options: WriteOptions) async throws  -> Written
@@ -637,6 +639,11 @@ public protocol BucketProtocol: AnyObject, Sendable {
     func exists(token: Token, key: Data, options: ReadOptions) async throws  -> Bool
     
     func get(token: Token, key: Data, options: ReadOptions) async throws  -> Entry?
+    
+    /**
+     * The result of a get, if the near cache has it.
+     */
+    func hit(key: Data, options: ReadOptions)  -> Read?
     
     func increment(token: Token, key: Data, by: Int64, options: IncrementOptions) async throws  -> Count
     
@@ -661,6 +668,8 @@ public protocol BucketProtocol: AnyObject, Sendable {
     func scan(options: ScanOptions) throws  -> Scan
     
     func touch(token: Token, key: Data, options: WriteOptions) async throws  -> Written?
+    
+    func watch(key: Data) throws  -> Watch
     
 }
 /**
@@ -749,6 +758,17 @@ open func beginUpdate(token: Token, key: Data, options: WriteOptions)async throw
             liftFunc: FfiConverterTypeUpdate_lift,
             errorHandler: FfiConverterTypeFailure_lift
         )
+}
+    
+open func cached(maxStaleMs: Double, maxBytes: Double)throws  -> Bucket  {
+    return try  FfiConverterTypeBucket_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_bucket_cached(
+            self.uniffiCloneHandle(),
+        FfiConverterDouble.lower(maxStaleMs),
+        FfiConverterDouble.lower(maxBytes),uniffiCallStatus
+    )
+})
 }
     
 open func clear(token: Token, options: WriteOptions)async throws  -> UInt64  {
@@ -845,6 +865,20 @@ open func get(token: Token, key: Data, options: ReadOptions)async throws  -> Ent
             liftFunc: FfiConverterOptionTypeEntry.lift,
             errorHandler: FfiConverterTypeFailure_lift
         )
+}
+    
+    /**
+     * The result of a get, if the near cache has it.
+     */
+open func hit(key: Data, options: ReadOptions) -> Read?  {
+    return try!  FfiConverterOptionTypeRead.lift(try! rustCall() {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_bucket_hit(
+            self.uniffiCloneHandle(),
+        FfiConverterData.lower(key),
+        FfiConverterTypeReadOptions_lower(options),uniffiCallStatus
+    )
+})
 }
     
 open func increment(token: Token, key: Data, by: Int64, options: IncrementOptions)async throws  -> Count  {
@@ -1031,6 +1065,18 @@ open func touch(token: Token, key: Data, options: WriteOptions)async throws  -> 
             liftFunc: FfiConverterOptionTypeWritten.lift,
             errorHandler: FfiConverterTypeFailure_lift
         )
+}
+    
+open func watch(key: Data)throws  -> Watch  {
+    return try  FfiConverterTypeWatch_lift(try rustCallWithError(FfiConverterTypeFailure_lift) {
+        uniffiCallStatus in
+        FfiConverterByRefBytes.lower(key) { keyFb in
+    uniffi_annulet_swift_fn_method_bucket_watch(
+            self.uniffiCloneHandle(),
+        keyFb,uniffiCallStatus
+    )
+        }
+})
 }
     
 
@@ -2213,6 +2259,152 @@ public func FfiConverterTypeUpdate_lower(_ value: Update) -> UInt64 {
 
 
 
+
+
+/**
+ * A watch. It closes when Swift releases it.
+ */
+public protocol WatchProtocol: AnyObject, Sendable {
+    
+    func next(token: Token, seen: UInt64) async throws  -> NumberedEvent?
+    
+    /**
+     * UniFFI reserves the name `close`.
+     */
+    func stop() 
+    
+}
+/**
+ * A watch. It closes when Swift releases it.
+ */
+open class Watch: WatchProtocol, @unchecked Sendable {
+    fileprivate let handle: UInt64
+
+    /// Used to instantiate a [FFIObject] without an actual handle, for fakes in tests, mostly.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public struct NoHandle {
+        public init() {}
+    }
+
+    // TODO: We'd like this to be `private` but for Swifty reasons,
+    // we can't implement `FfiConverter` without making this `required` and we can't
+    // make it `required` without making it `public`.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    required public init(unsafeFromHandle handle: UInt64) {
+        self.handle = handle
+    }
+
+    // This constructor can be used to instantiate a fake object.
+    // - Parameter noHandle: Placeholder value so we can have a constructor separate from the default empty one that may be implemented for classes extending [FFIObject].
+    //
+    // - Warning:
+    //     Any object instantiated with this constructor cannot be passed to an actual Rust-backed object. Since there isn't a backing handle the FFI lower functions will crash.
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public init(noHandle: NoHandle) {
+        self.handle = 0
+    }
+
+#if swift(>=5.8)
+    @_documentation(visibility: private)
+#endif
+    public func uniffiCloneHandle() -> UInt64 {
+        return try! rustCall { uniffi_annulet_swift_fn_clone_watch(self.handle, $0) }
+    }
+    // No primary constructor declared for this class.
+
+    deinit {
+        if handle == 0 {
+            // Mock objects have handle=0 don't try to free them
+            return
+        }
+
+        try! rustCall { uniffi_annulet_swift_fn_free_watch(handle, $0) }
+    }
+
+    
+
+    
+open func next(token: Token, seen: UInt64)async throws  -> NumberedEvent?  {
+    return
+        try  await uniffiRustCallAsync(
+            rustFutureFunc: {
+                uniffi_annulet_swift_fn_method_watch_next(
+                        self.uniffiCloneHandle(),FfiConverterTypeToken_lower(token),FfiConverterUInt64.lower(seen)
+                )
+            },
+            pollFunc: ffi_annulet_swift_rust_future_poll_rust_buffer,
+            completeFunc: ffi_annulet_swift_rust_future_complete_rust_buffer,
+            freeFunc: ffi_annulet_swift_rust_future_free_rust_buffer,
+            liftFunc: FfiConverterOptionTypeNumberedEvent.lift,
+            errorHandler: FfiConverterTypeFailure_lift
+        )
+}
+    
+    /**
+     * UniFFI reserves the name `close`.
+     */
+open func stop()  {try! rustCall() {
+        uniffiCallStatus in
+    uniffi_annulet_swift_fn_method_watch_stop(
+            self.uniffiCloneHandle(),uniffiCallStatus
+    )
+}
+}
+    
+
+    
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeWatch: FfiConverter {
+    typealias FfiType = UInt64
+    typealias SwiftType = Watch
+
+    public static func lift(_ handle: UInt64) throws -> Watch {
+        return Watch(unsafeFromHandle: handle)
+    }
+
+    public static func lower(_ value: Watch) -> UInt64 {
+        return value.uniffiCloneHandle()
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> Watch {
+        let handle: UInt64 = try readInt(&buf)
+        return try lift(handle)
+    }
+
+    public static func write(_ value: Watch, into buf: inout [UInt8]) {
+        writeInt(&buf, lower(value))
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeWatch_lift(_ handle: UInt64) throws -> Watch {
+    return try FfiConverterTypeWatch.lift(handle)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeWatch_lower(_ value: Watch) -> UInt64 {
+    return FfiConverterTypeWatch.lower(value)
+}
+
+
+
+
 /**
  * See [`facade::BucketChanges`].
  */
@@ -2221,14 +2413,18 @@ public struct BucketChanges: Equatable, Hashable {
     public var writeLevel: String?
     public var ttlMs: Double?
     public var graceMs: Double?
+    public var maxBytes: Double?
+    public var evict: Bool?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?) {
+    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?) {
         self.readLevel = readLevel
         self.writeLevel = writeLevel
         self.ttlMs = ttlMs
         self.graceMs = graceMs
+        self.maxBytes = maxBytes
+        self.evict = evict
     }
 
     
@@ -2250,7 +2446,9 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
                 readLevel: FfiConverterOptionString.read(from: &buf), 
                 writeLevel: FfiConverterOptionString.read(from: &buf), 
                 ttlMs: FfiConverterOptionDouble.read(from: &buf), 
-                graceMs: FfiConverterOptionDouble.read(from: &buf)
+                graceMs: FfiConverterOptionDouble.read(from: &buf), 
+                maxBytes: FfiConverterOptionDouble.read(from: &buf), 
+                evict: FfiConverterOptionBool.read(from: &buf)
         )
     }
 
@@ -2259,6 +2457,8 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
         FfiConverterOptionString.write(value.writeLevel, into: &buf)
         FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
         FfiConverterOptionDouble.write(value.graceMs, into: &buf)
+        FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
+        FfiConverterOptionBool.write(value.evict, into: &buf)
     }
 }
 
@@ -2290,10 +2490,13 @@ public struct BucketOptions: Equatable, Hashable {
     public var ttlMs: Double?
     public var merge: String?
     public var graceMs: Double?
+    public var maxBytes: Double?
+    public var evict: Bool?
+    public var cache: Double?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?) {
+    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?) {
         self.mode = mode
         self.replicas = replicas
         self.durability = durability
@@ -2302,6 +2505,9 @@ public struct BucketOptions: Equatable, Hashable {
         self.ttlMs = ttlMs
         self.merge = merge
         self.graceMs = graceMs
+        self.maxBytes = maxBytes
+        self.evict = evict
+        self.cache = cache
     }
 
     
@@ -2327,7 +2533,10 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
                 writeLevel: FfiConverterOptionString.read(from: &buf), 
                 ttlMs: FfiConverterOptionDouble.read(from: &buf), 
                 merge: FfiConverterOptionString.read(from: &buf), 
-                graceMs: FfiConverterOptionDouble.read(from: &buf)
+                graceMs: FfiConverterOptionDouble.read(from: &buf), 
+                maxBytes: FfiConverterOptionDouble.read(from: &buf), 
+                evict: FfiConverterOptionBool.read(from: &buf), 
+                cache: FfiConverterOptionDouble.read(from: &buf)
         )
     }
 
@@ -2340,6 +2549,9 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.ttlMs, into: &buf)
         FfiConverterOptionString.write(value.merge, into: &buf)
         FfiConverterOptionDouble.write(value.graceMs, into: &buf)
+        FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
+        FfiConverterOptionBool.write(value.evict, into: &buf)
+        FfiConverterOptionDouble.write(value.cache, into: &buf)
     }
 }
 
@@ -2372,10 +2584,12 @@ public struct BucketPolicy: Equatable, Hashable {
     public var ttlMs: UInt64?
     public var merge: String?
     public var graceMs: UInt64
+    public var maxBytes: UInt64?
+    public var evict: Bool
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64) {
+    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64, maxBytes: UInt64?, evict: Bool) {
         self.name = name
         self.mode = mode
         self.replicas = replicas
@@ -2385,6 +2599,8 @@ public struct BucketPolicy: Equatable, Hashable {
         self.ttlMs = ttlMs
         self.merge = merge
         self.graceMs = graceMs
+        self.maxBytes = maxBytes
+        self.evict = evict
     }
 
     
@@ -2411,7 +2627,9 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
                 writeLevel: FfiConverterString.read(from: &buf), 
                 ttlMs: FfiConverterOptionUInt64.read(from: &buf), 
                 merge: FfiConverterOptionString.read(from: &buf), 
-                graceMs: FfiConverterUInt64.read(from: &buf)
+                graceMs: FfiConverterUInt64.read(from: &buf), 
+                maxBytes: FfiConverterOptionUInt64.read(from: &buf), 
+                evict: FfiConverterBool.read(from: &buf)
         )
     }
 
@@ -2425,6 +2643,8 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
         FfiConverterOptionUInt64.write(value.ttlMs, into: &buf)
         FfiConverterOptionString.write(value.merge, into: &buf)
         FfiConverterUInt64.write(value.graceMs, into: &buf)
+        FfiConverterOptionUInt64.write(value.maxBytes, into: &buf)
+        FfiConverterBool.write(value.evict, into: &buf)
     }
 }
 
@@ -2759,6 +2979,63 @@ public func FfiConverterTypeIncrementOptions_lift(_ buf: RustBuffer) throws -> I
 #endif
 public func FfiConverterTypeIncrementOptions_lower(_ value: IncrementOptions) -> RustBuffer {
     return FfiConverterTypeIncrementOptions.lower(value)
+}
+
+
+/**
+ * See [`facade::NumberedEvent`].
+ */
+public struct NumberedEvent: Equatable, Hashable {
+    public var number: UInt64
+    public var read: Read
+
+    // Default memberwise initializers are never public by default, so we
+    // declare one manually.
+    public init(number: UInt64, read: Read) {
+        self.number = number
+        self.read = read
+    }
+
+    
+
+    
+}
+
+#if compiler(>=6)
+extension NumberedEvent: Sendable {}
+#endif
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public struct FfiConverterTypeNumberedEvent: FfiConverterRustBuffer {
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> NumberedEvent {
+        return
+            try NumberedEvent(
+                number: FfiConverterUInt64.read(from: &buf), 
+                read: FfiConverterTypeRead.read(from: &buf)
+        )
+    }
+
+    public static func write(_ value: NumberedEvent, into buf: inout [UInt8]) {
+        FfiConverterUInt64.write(value.number, into: &buf)
+        FfiConverterTypeRead.write(value.read, into: &buf)
+    }
+}
+
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeNumberedEvent_lift(_ buf: RustBuffer) throws -> NumberedEvent {
+    return try FfiConverterTypeNumberedEvent.lift(buf)
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+public func FfiConverterTypeNumberedEvent_lower(_ value: NumberedEvent) -> RustBuffer {
+    return FfiConverterTypeNumberedEvent.lower(value)
 }
 
 
@@ -3749,6 +4026,30 @@ fileprivate struct FfiConverterOptionDouble: FfiConverterRustBuffer {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
+fileprivate struct FfiConverterOptionBool: FfiConverterRustBuffer {
+    typealias SwiftType = Bool?
+
+    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
+        guard let value = value else {
+            writeInt(&buf, Int8(0))
+            return
+        }
+        writeInt(&buf, Int8(1))
+        FfiConverterBool.write(value, into: &buf)
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
+        switch try readInt(&buf) as Int8 {
+        case 0: return nil
+        case 1: return try FfiConverterBool.read(from: &buf)
+        default: throw UniffiInternalError.unexpectedOptionalTag
+        }
+    }
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
 fileprivate struct FfiConverterOptionString: FfiConverterRustBuffer {
     typealias SwiftType = String?
 
@@ -3821,6 +4122,30 @@ fileprivate struct FfiConverterOptionTypeEntry: FfiConverterRustBuffer {
 #if swift(>=5.8)
 @_documentation(visibility: private)
 #endif
+fileprivate struct FfiConverterOptionTypeNumberedEvent: FfiConverterRustBuffer {
+    typealias SwiftType = NumberedEvent?
+
+    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
+        guard let value = value else {
+            writeInt(&buf, Int8(0))
+            return
+        }
+        writeInt(&buf, Int8(1))
+        FfiConverterTypeNumberedEvent.write(value, into: &buf)
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
+        switch try readInt(&buf) as Int8 {
+        case 0: return nil
+        case 1: return try FfiConverterTypeNumberedEvent.read(from: &buf)
+        default: throw UniffiInternalError.unexpectedOptionalTag
+        }
+    }
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
 fileprivate struct FfiConverterOptionTypeWritten: FfiConverterRustBuffer {
     typealias SwiftType = Written?
 
@@ -3837,6 +4162,30 @@ fileprivate struct FfiConverterOptionTypeWritten: FfiConverterRustBuffer {
         switch try readInt(&buf) as Int8 {
         case 0: return nil
         case 1: return try FfiConverterTypeWritten.read(from: &buf)
+        default: throw UniffiInternalError.unexpectedOptionalTag
+        }
+    }
+}
+
+#if swift(>=5.8)
+@_documentation(visibility: private)
+#endif
+fileprivate struct FfiConverterOptionTypeRead: FfiConverterRustBuffer {
+    typealias SwiftType = Read?
+
+    public static func write(_ value: SwiftType, into buf: inout [UInt8]) {
+        guard let value = value else {
+            writeInt(&buf, Int8(0))
+            return
+        }
+        writeInt(&buf, Int8(1))
+        FfiConverterTypeRead.write(value, into: &buf)
+    }
+
+    public static func read(from buf: inout (data: Data, offset: Data.Index)) throws -> SwiftType {
+        switch try readInt(&buf) as Int8 {
+        case 0: return nil
+        case 1: return try FfiConverterTypeRead.read(from: &buf)
         default: throw UniffiInternalError.unexpectedOptionalTag
         }
     }
@@ -4296,6 +4645,9 @@ private let initializationResult: InitializationResult = {
     if (uniffi_annulet_swift_checksum_method_bucket_begin_update() != 721) {
         return InitializationResult.apiChecksumMismatch
     }
+    if (uniffi_annulet_swift_checksum_method_bucket_cached() != 65164) {
+        return InitializationResult.apiChecksumMismatch
+    }
     if (uniffi_annulet_swift_checksum_method_bucket_clear() != 23550) {
         return InitializationResult.apiChecksumMismatch
     }
@@ -4312,6 +4664,9 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_get() != 30414) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_bucket_hit() != 32281) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_increment() != 10107) {
@@ -4348,6 +4703,9 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_bucket_touch() != 6312) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_bucket_watch() != 58879) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_client_bucket() != 6833) {
@@ -4414,6 +4772,12 @@ private let initializationResult: InitializationResult = {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_method_token_cancel() != 50948) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_watch_next() != 30633) {
+        return InitializationResult.apiChecksumMismatch
+    }
+    if (uniffi_annulet_swift_checksum_method_watch_stop() != 52256) {
         return InitializationResult.apiChecksumMismatch
     }
     if (uniffi_annulet_swift_checksum_constructor_token_new() != 40101) {

@@ -263,6 +263,11 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_begin_merge(uint64_t ptr, uint64_
 uint64_t uniffi_annulet_swift_fn_method_bucket_begin_update(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CACHED
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CACHED
+uint64_t uniffi_annulet_swift_fn_method_bucket_cached(uint64_t ptr, double max_stale_ms, double max_bytes, RustCallStatus *_Nonnull out_status
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CLEAR
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_CLEAR
 uint64_t uniffi_annulet_swift_fn_method_bucket_clear(uint64_t ptr, uint64_t token, RustBuffer options
@@ -291,6 +296,11 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_exists(uint64_t ptr, uint64_t tok
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_GET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_GET
 uint64_t uniffi_annulet_swift_fn_method_bucket_get(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_HIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_HIT
+RustBuffer uniffi_annulet_swift_fn_method_bucket_hit(uint64_t ptr, RustBuffer key, RustBuffer options, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_INCREMENT
@@ -351,6 +361,11 @@ uint64_t uniffi_annulet_swift_fn_method_bucket_scan(uint64_t ptr, RustBuffer opt
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_TOUCH
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_TOUCH
 uint64_t uniffi_annulet_swift_fn_method_bucket_touch(uint64_t ptr, uint64_t token, RustBuffer key, RustBuffer options
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_WATCH
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_BUCKET_WATCH
+uint64_t uniffi_annulet_swift_fn_method_bucket_watch(uint64_t ptr, ForeignBytes key, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_CLIENT
@@ -537,6 +552,26 @@ uint64_t uniffi_annulet_swift_fn_constructor_token_new(RustCallStatus *_Nonnull 
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_TOKEN_CANCEL
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_TOKEN_CANCEL
 void uniffi_annulet_swift_fn_method_token_cancel(uint64_t ptr, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_WATCH
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_CLONE_WATCH
+uint64_t uniffi_annulet_swift_fn_clone_watch(uint64_t handle, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FREE_WATCH
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FREE_WATCH
+void uniffi_annulet_swift_fn_free_watch(uint64_t handle, RustCallStatus *_Nonnull out_status
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_WATCH_NEXT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_WATCH_NEXT
+uint64_t uniffi_annulet_swift_fn_method_watch_next(uint64_t ptr, uint64_t token, uint64_t seen
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_WATCH_STOP
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_METHOD_WATCH_STOP
+void uniffi_annulet_swift_fn_method_watch_stop(uint64_t ptr, RustCallStatus *_Nonnull out_status
 );
 #endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_FN_FUNC_CONNECT
@@ -866,6 +901,12 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_begin_update(void
     
 );
 #endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CACHED
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CACHED
+uint16_t uniffi_annulet_swift_checksum_method_bucket_cached(void
+    
+);
+#endif
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CLEAR
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_CLEAR
 uint16_t uniffi_annulet_swift_checksum_method_bucket_clear(void
@@ -899,6 +940,12 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_exists(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_GET
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_GET
 uint16_t uniffi_annulet_swift_checksum_method_bucket_get(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_HIT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_HIT
+uint16_t uniffi_annulet_swift_checksum_method_bucket_hit(void
     
 );
 #endif
@@ -971,6 +1018,12 @@ uint16_t uniffi_annulet_swift_checksum_method_bucket_scan(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_TOUCH
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_TOUCH
 uint16_t uniffi_annulet_swift_checksum_method_bucket_touch(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_WATCH
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_BUCKET_WATCH
+uint16_t uniffi_annulet_swift_checksum_method_bucket_watch(void
     
 );
 #endif
@@ -1103,6 +1156,18 @@ uint16_t uniffi_annulet_swift_checksum_method_update_value(void
 #ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_TOKEN_CANCEL
 #define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_TOKEN_CANCEL
 uint16_t uniffi_annulet_swift_checksum_method_token_cancel(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_WATCH_NEXT
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_WATCH_NEXT
+uint16_t uniffi_annulet_swift_checksum_method_watch_next(void
+    
+);
+#endif
+#ifndef UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_WATCH_STOP
+#define UNIFFI_FFIDEF_UNIFFI_ANNULET_SWIFT_CHECKSUM_METHOD_WATCH_STOP
+uint16_t uniffi_annulet_swift_checksum_method_watch_stop(void
     
 );
 #endif
