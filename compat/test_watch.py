@@ -19,7 +19,10 @@ def test_a_watch_polls_released_nodes(released: Build, current: Build, tmp_path:
         for mode in ["lww", "siblings", "strong"]:
             cluster.cli("bucket", "create", mode, "--mode", mode)
             cluster.cli("put", "k", "first", "--bucket", mode)
-            command, log = current.command("--json", "watch", "k", "--bucket", mode), tmp_path / mode
+            command, log = (
+                current.command("--json", "watch", "k", "--bucket", mode),
+                tmp_path / mode,
+            )
             with running(command, log, current.env(cluster.profile)) as watch:
                 await_output(watch, log, b64encode(b"first").decode())
                 cluster.cli("delete", "k", "--bucket", mode)

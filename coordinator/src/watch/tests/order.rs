@@ -4,7 +4,7 @@ use super::*;
 use crate::read::ReadOperation;
 use crate::siblings::read::SiblingsDone;
 use crate::strong::{StrongOperation, Task};
-use crate::testing::{KEY, Rig, begin, core, joint_core};
+use crate::testing::{KEY, Rig, WALL_MS, begin, core, joint_core};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::Incarnation;
 use annulet_protocol::record::Expiry;
@@ -19,7 +19,7 @@ fn lww_history() -> Vec<State> {
             KEY,
             &head.version,
             at_ms,
-            Stamp::at(stamp_ms),
+            Stamp::at(WALL_MS + stamp_ms),
         ));
         State::of_lww(&ReadDone {
             head: Some(head),

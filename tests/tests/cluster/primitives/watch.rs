@@ -4,7 +4,7 @@ use annulet::{
     BucketOptions, Client, Entry, ErrorKind, Mode, Ttl, Watch, WatchEvent, WriteOptions,
 };
 use annulet_tests::cluster::calls::{MOVES, until, until_within};
-use annulet_tests::cluster::{Cluster, Options, wire};
+use annulet_tests::cluster::{Cluster, Options, annulet, wire};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, TryStreamExt};
 use std::sync::Arc;
@@ -98,6 +98,32 @@ async fn a_watch_yields_writes_renewals_deletion_and_expiry_in_every_mode() {
     let checks = ["default", "carts", "strong"]
         .map(|name| [1, 9_000].map(|bytes| check_life_cycle(&cluster, name, bytes)));
     join_all(checks.into_iter().flatten()).await;
+}
+
+#[tokio::test]
+async fn an_evicted_value_is_absent() {
+    let cluster = Cluster::bootstrap().await;
+    let admin = cluster.folder().join("admin.toml");
+    cluster.admin_profile().save(&admin).unwrap();
+    annulet(&[
+        "--profile",
+        admin.to_str().unwrap(),
+        "bucket",
+        "create",
+        "pages",
+        "--cache",
+        "1MiB",
+    ]);
+    let client = patient(&cluster).await;
+    let (pages, page) = (client.bucket("pages"), vec![0; 50_000]);
+    pages.put("k", page.clone()).await.unwrap();
+    let watch = pages.watch("k");
+    assert!(state(&watch).await.unwrap().is_some());
+    idle(&client).await;
+    for key in 0..200u8 {
+        pages.put([0, key], page.clone()).await.unwrap();
+    }
+    assert_eq!(state(&watch).await, Ok(None));
 }
 
 #[tokio::test]
