@@ -81,8 +81,8 @@
 //!   from `Entry::default()` and set its fields.
 //! - The option structs that implement `Default` may gain fields: [`Config`], [`ConnectOptions`],
 //!   [`ReadOptions`], [`WriteOptions`], [`ScanOptions`], [`IncrementOptions`], [`LockOptions`],
-//!   [`BucketChanges`] and [`admin::MemberChanges`]. Build them with `..Default::default()`, as
-//!   below, so that a new field breaks nothing.
+//!   [`BucketChanges`], [`admin::BucketSpec`] and [`admin::MemberChanges`]. Build them with
+//!   `..Default::default()`, as below, so that a new field breaks nothing.
 //! - All other exhaustive structs and enums, such as [`Written`], [`BucketOptions`] and
 //!   [`BucketPolicy`], are frozen. New types are added beside them.
 //!

@@ -198,17 +198,8 @@ impl Client {
         options: &BucketOptions,
         grace: Duration,
     ) -> Result<BucketPolicy> {
-        self.create(name.into(), options, Some(grace)).await
-    }
-
-    pub(crate) async fn create(
-        &self,
-        name: String,
-        options: &BucketOptions,
-        grace: Option<Duration>,
-    ) -> Result<BucketPolicy> {
         let spec = BucketSpec {
-            grace,
+            grace: Some(grace),
             ..options.into()
         };
         self.create_bucket_with(name, &spec).await
