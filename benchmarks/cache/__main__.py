@@ -23,4 +23,4 @@ CASES: dict[str, Case] = {
 }
 
 if __name__ == "__main__":
-    run_main(partial(run_cases, CASES, __doc__))
+    run_main(partial(run_cases, CASES, __doc__, optional={"evict-large"}))

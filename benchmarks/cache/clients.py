@@ -25,7 +25,8 @@ ROUNDS = 5
 ROUND_SECONDS = 0.4
 WRITES = 50
 WATCHES = 10_000
-IDLE_SECONDS = 20
+# A client rereads each watched key once in this time.
+IDLE_SECONDS = 30
 SETTLE_SECONDS = 3
 
 
@@ -114,7 +115,7 @@ async def idle_cpu(nodes: Nodes, count: int, seconds: float) -> tuple[float, flo
     async with await annulet.connect(profile=nodes.profile, timeout=PATIENCE / 2) as client:
         bucket = client.bucket("default")
         checked(await bucket.multi_put(dict.fromkeys(keys, VALUE)))
-        without = await busiest(seconds / 4)
+        without = await busiest(seconds / 6)
         watches = [bucket.watch(key) for key in keys]
         await asyncio.gather(*(seen(watch, VALUE) for watch in watches))
         # Every watch has a waiting consumer, and must still work afterwards.

@@ -12,7 +12,7 @@ from functools import partial
 import annulet.sync
 
 from cache.hit_ratio import checked
-from cache.servers import KEYS_MANY, bench
+from cache.servers import bench
 from compare.peers import flags
 from compare.processes import BenchError
 from figures import Figure, spread
@@ -20,7 +20,8 @@ from harness import ROOT, Build
 from nodes import MIB, Nodes, cluster
 
 VALUES = 256
-ROUNDS = 8
+PUT_KEYS = 100_000
+ROUNDS = 6
 ROUND_SECONDS = 1
 TEXT_BYTES = 16 << 10
 
@@ -28,7 +29,7 @@ TEXT_BYTES = 16 << 10
 def speed(build: Build, scale: float) -> Iterator[Figure]:
     load: dict[str, object] = {"value-size": MIB, "concurrency": 8, "warmup": 0.1}
     gets = load | {"workload": "get", "keys": max(round(VALUES * scale), 16)}
-    puts = load | {"workload": "put", "keys": KEYS_MANY}
+    puts = load | {"workload": "put", "keys": PUT_KEYS}
     # No value fits into this cache, and no pass of one cluster runs during the other's turn.
     start = partial(cluster, limits="reclaim_ms = 3600000\n", cache_bytes=MIB)
     with start(using(build, "none")) as plain, start(using(build, "lz4")) as lz4:

@@ -10,13 +10,17 @@ from dataclasses import dataclass
 import annulet
 import annulet.sync
 
-from cache.servers import KEYS_MANY, bench
+from cache.servers import bench
 from compare.processes import BenchError
 from figures import Figure
 from harness import Build
 from nodes import MIB, Nodes, cluster
 
-SECONDS = 75
+# Almost every put is an insert. With more keys, `annulet bench` takes seconds to start.
+KEYS = 20_000_000
+# Disk use rises and falls with the reclaim passes, which are up to 30 s apart. Each third of the
+# run must include one.
+SECONDS = 135
 PEAK_SECONDS = 2.5
 # Callers and keys per call.
 SHAPES = ((256, 1), (8, 64))
@@ -106,7 +110,7 @@ def find_peak(build: Build, value_bytes: int) -> tuple[float, dict[str, object]]
         nodes.await_feature_level(build)
         nodes.cli("bucket", "create", "pages", "--cache", 1 << 50)
         for callers, batch in SHAPES:
-            load: dict[str, object] = {"workload": "put", "bucket": "pages", "keys": KEYS_MANY}
+            load: dict[str, object] = {"workload": "put", "bucket": "pages", "keys": KEYS}
             load |= {"value-size": value_bytes, "concurrency": callers, "batch": batch}
             rate = bench(nodes, PEAK_SECONDS, load | {"warmup": 0.5})["ops_per_second"]
             print(f"  peak with {callers} callers and batches of {batch}: {rate:,.0f} a second")

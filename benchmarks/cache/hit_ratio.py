@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import random
 import statistics
@@ -38,6 +39,7 @@ def measure(build: Build, scale: float) -> Iterator[Figure]:
     text = f"values held of {len(keys):,}: Annulet {held:,.0f}, Valkey {their_held:,.0f}"
     yield Figure(text, "within 2%", abs(their_held / held - 1) <= 0.02)
     text = f"hit ratio: Annulet {ours:.1%}, Valkey {theirs:.1%}"
+    text += f", exact LRU {on_exact_lru(trace, round(held)):.1%}"
     yield Figure(text, "at most 3 points lower", ours >= theirs - 0.03)
 
 
@@ -68,6 +70,15 @@ def on_valkey(trace: Trace, values: int) -> tuple[float, float]:
             client.config_set("maxmemory", client.info("memory")["used_memory"] + spare)
 
         return replay(trace, client.mget, put, client.dbsize)
+
+
+def on_exact_lru(trace: Trace, values: int) -> float:
+    # Each entry is the number of the batch that stored it, in which all its requests are misses.
+    number, hits = 0, []
+    stored_in = functools.lru_cache(values)(lambda _key: number)
+    for number, keys in enumerate(trace):
+        hits.append(sum(stored_in(key) < number for key in keys) / len(keys))
+    return statistics.mean(hits[len(trace) // 3 :])
 
 
 def replay(

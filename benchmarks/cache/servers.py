@@ -22,9 +22,6 @@ from compare.processes import (
 )
 from nodes import Nodes
 
-# Among this many keys, almost every put is an insert.
-KEYS_MANY = 1_000_000_000
-
 
 def bench(
     nodes: Nodes,
