@@ -259,7 +259,7 @@ test('every store has the circuit breaker, unless it is turned off', async (t) =
 
 test('only Keyv has a near cache, which is off by default and sees its own writes', async () => {
   const nearCache = { maxStaleMs: 3_600_000, maxBytes: 1 << 20 }
-  const hits = () => client.statistics().nearCacheHits
+  const hits = () => client.statistics().near_cache_hits
   for (const options of [{ client }, { client, nearCache }]) {
     const cache = Object.assign(new KeyvStore(options), { namespace: `near${!options.nearCache}` })
     const before = hits()
