@@ -97,7 +97,7 @@ def measure(build: Build, scale: float, *, value_bytes: int) -> Iterator[Figure]
     text = f"{times:.1f} times the limit written at {reached:.0%} of the peak rate"
     text += f", p99 {report['p99_us'] / 1e3:,.0f} ms"
     yield Figure(text, "10 times at 50%", times >= 9.9 and reached >= 0.49)
-    text = f"{report['errors']:,} writes failed {report['errors_by_kind'] or ''}".strip()
+    text = f"{report['errors']:,} writes failed {report['first_errors'] or ''}".strip()
     yield Figure(text, "none", not report["errors"])
     text = f"{len(observer.sessions):,} sessions: {lost} lost, {observer.failed_sessions} failed"
     yield Figure(text, "none", not lost and not observer.failed_sessions)

@@ -47,7 +47,7 @@ impl Tables {
         hasher.finish()
     }
 
-    /// RocksDB loads the counts of only 20 files at a start or after a compaction, from level 0 down.
+    /// RocksDB loads the counts of only 20 files per start or compaction, from level 0 down.
     /// The others are estimated by size, and above the last level they may hold only tombstones.
     pub(super) fn counts(&self) -> Counts {
         let (mut counts, last) = (Counts::default(), self.last_level());
