@@ -72,6 +72,6 @@ mod faults {
 
     #[test]
     fn an_increment_that_is_applied_twice_is_noticed() {
-        noticed_with_repair(158, Fault::Client(ConditionFirst), &["increment"]);
+        noticed_with_repair(430, Fault::Client(ConditionFirst), &["increment"]);
     }
 }
