@@ -442,8 +442,8 @@ public final class Bucket: Sendable {
         return Scan(native, options) { ScanEntry($0) }
     }
 
-    /// A handle of this bucket with a new near cache, which its `get` and `multiGet` use. They always
-    /// reflect this client's own writes. Create the handle once and keep it.
+    /// A handle of this bucket with a new near cache, which its `get` and `multiGet` use. They
+    /// always reflect this client's own writes. Create the handle once and keep it.
     ///
     /// - Parameters:
     ///   - maxStale: How long the result of a read is reused after that read started: 1 ms to 24

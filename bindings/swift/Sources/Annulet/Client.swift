@@ -95,7 +95,7 @@ public final class Client: Sendable {
     ///     default is 7 days, or a shorter `ttl` but at least 1 hour.
     ///   - maxBytes: The limit on the keys and values in one copy of the bucket, at least 1,024.
     ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
-    ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and other defaults that suit a cache.
+    ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and the other defaults of a cache.
     /// - Returns: The bucket as it is.
     @discardableResult
     public func createBucket(

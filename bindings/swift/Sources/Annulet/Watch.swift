@@ -50,8 +50,8 @@ public final class Watch: AsyncSequence, Sendable {
 
         /// Waits for the next state. Returns `nil` once the watch is closed.
         ///
-        /// - Throws: ``AnnuletError`` if the watch cannot continue, for example after the client was
-        ///   shut down. A `CancellationError` leaves the watch open, and loses no event.
+        /// - Throws: ``AnnuletError`` if the watch cannot continue, for example after the client
+        ///   was shut down. A `CancellationError` leaves the watch open, and loses no event.
         public mutating func next() async throws -> WatchEvent? {
             do {
                 return try await watch.next()

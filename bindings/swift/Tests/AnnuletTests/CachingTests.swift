@@ -54,7 +54,8 @@ private func connected() async throws -> Client {
 }
 
 @Test func aCancelledTaskGetsNoHit() async throws {
-    let bucket = try await connected().bucket("plain").cached(maxStale: .seconds(600), maxBytes: 4096)
+    let bucket = try await connected().bucket("plain")
+        .cached(maxStale: .seconds(600), maxBytes: 4096)
     _ = try await bucket.get("near/cancelled")
     let cancelled = Task { () async throws -> Entry? in
         withUnsafeCurrentTask { $0?.cancel() }

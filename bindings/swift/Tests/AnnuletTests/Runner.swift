@@ -261,7 +261,7 @@ actor Runner {
     }
 
     private func actOnWatch(_ action: String, _ step: Json) async throws -> Shown {
-        guard let watch = watches[try text(step["watch"])] else { throw Unexpected("no such watch") }
+        guard let watch = watches[try text(step["watch"])] else { throw Unexpected("no watch") }
         if action == "close_watch" {
             watch.close()
             return .nothing
