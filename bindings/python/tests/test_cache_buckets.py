@@ -72,7 +72,7 @@ def test_cache_page_renders_a_page_once(url: str, near: Any) -> None:
     renders = count()
     site = django_site(url, uuid.uuid4().hex, OPTIONS={"near_cache": near})
     with site, override_settings(ALLOWED_HOSTS=["testserver"], USE_I18N=False):
-        view = cache_page(600)(lambda _: HttpResponse(str(next(renders))))
+        view: Any = cache_page(600)(lambda _: HttpResponse(str(next(renders))))
         pages = [view(RequestFactory().get(path)).content for path in ("/a", "/b", "/a")]
     assert pages == [b"0", b"1", b"0"]
 
