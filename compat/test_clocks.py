@@ -198,7 +198,7 @@ def test_a_missed_strong_renewal_survives_a_jump_on_a_filling_disk(cluster: Cloc
     # A new client cannot connect to the paused node, so the renewals never reach it.
     cluster.send_signal(signal.SIGSTOP, 3)
     with connect(cluster.profile) as client:
-        assert all(client.bucket("strong").touch(key, 12 * HOUR) for key in KEYS)
+        assert all(client.bucket("strong").touch(key, ttl=12 * HOUR) for key in KEYS)
     cluster.send_signal(signal.SIGCONT, 3)
     cluster.step_all(DAY)
     hold(20)
