@@ -278,10 +278,13 @@ impl World {
         }
     }
 
-    /// The decided record is durable here.
+    /// The node has stored the decided record, or refused it because it is recovering. A refusal
+    /// ends the attempt, as it does on a real node.
     pub(crate) fn attempt_taken(&mut self, server: usize, attempt: u64, answer: &ChainAnswer) {
-        if let (Some(under_way), ChainAnswer::Holds(_)) = (self.attempt_of(server, attempt), answer)
-        {
+        if !matches!(answer, ChainAnswer::Holds(_)) {
+            return self.attempt_over(server, attempt, Outcome::Unsettled(Bytes::new()));
+        }
+        if let Some(under_way) = self.attempt_of(server, attempt) {
             let effects = under_way.proposer.handle_taken();
             self.may_die(server);
             self.carry_out_attempt(server, attempt, effects);

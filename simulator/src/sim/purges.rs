@@ -48,9 +48,12 @@ impl Server {
                 (!head.is_live(at_ms)).then_some(head.version.stamp.max(renewed))
             }
             Mode::Siblings => {
-                let record = held_siblings(&self.store, key)?.record;
+                let stored = held_siblings(&self.store, key)?;
+                let record = stored.record;
                 let is_dead = record.iter().all(|one| is_over(one.write.expires_at_ms));
-                is_dead.then(|| record.newest())
+                // Restoring a corrupt record stamps it with this node's clock, which may be ahead.
+                let restored = stored.marks.tenure.unwrap_or_default();
+                is_dead.then(|| record.newest().max(restored))
             }
             Mode::Strong => {
                 let acceptor = stored(&self.store, key).ok()??;
