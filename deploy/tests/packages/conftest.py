@@ -10,7 +10,17 @@ from pathlib import Path
 import pytest
 
 from harness import PATIENCE, Build, await_output, running
-from installs import Project, documented
+from installs import BUILDS, VERSION, Project, documented
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_outdated_builds():
+    """Cargo assumes that a packaged crate never changes while its version stays the same."""
+    cargo = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo")
+    # `cargo package` verifies against a temporary registry, which has no host name.
+    unpacked = cargo.glob(f"registry/src/-*/annulet*-{VERSION}")
+    for outdated in (*BUILDS.glob("*/.fingerprint/annulet-*"), *unpacked):
+        shutil.rmtree(outdated)
 
 
 @pytest.fixture(scope="session")
