@@ -29,7 +29,7 @@ demo: rocksdb ## Start a small cluster on this machine and show what it does
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in this file is that of `make fuzz`.
-COMPARE := PYTHONPATH=compat:benchmarks exec python3 -m compare
+COMPARE := PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
 BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
 # Make must not expand the `$` of a regular expression.
 override ROWS := $(value ROWS)
@@ -75,7 +75,7 @@ bench-cache: setup rocksdb ## Eviction, near cache, watches and compression; CAS
 	scripts/python.sh install release
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
-	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=compat:benchmarks:target/python/bench \
+	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-django
@@ -84,7 +84,7 @@ bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARG
 	scripts/python.sh install release
 	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
 	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
-	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=compat:benchmarks:target/python/bench \
+	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
 .PHONY: bench-memory
@@ -93,16 +93,16 @@ bench-memory: release-bindings ## What processes of other languages hold over tw
 
 # These use the `quick` profile: it keeps the assertions, and the released version that
 # `bench-storage` compares with is built with it.
-MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=compat scripts/python.sh run python -u
+MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
 .PHONY: bench-storage bench-backup soak quick-python
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
-	$(MEASURE) benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
+	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
 bench-backup: quick-python ## Time and memory of backup and restore; SIZES="100 1000" in MB
-	$(MEASURE) benchmarks/backup.py $(SIZES)
+	$(MEASURE) tests/benchmarks/backup.py $(SIZES)
 soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
-	    --requirement benchmarks/requirements.txt
-	$(MEASURE) benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
+	    --requirement tests/benchmarks/requirements.txt
+	$(MEASURE) tests/benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
 quick-python: setup rocksdb
 	cargo build --profile $(PROFILE) -p annulet-cli
 	scripts/python.sh install $(PROFILE)
@@ -202,12 +202,12 @@ test-adapters-node: node-module ## The Keyv and Express stores, with frameworks 
 .PHONY: test-compat
 test-compat: python-module node-module ## Compatibility with released data, names and programs
 	$(call by_tier,,$(STAGE) released scripts/released.sh)
-	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest compat \
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/compat \
 	    $(call by_tier,-m 'not long',)
 
 .PHONY: test-bench
 test-bench: setup ## The calculations and reports of the benchmark runner
-	$(STAGE) $@ scripts/python.sh run pytest benchmarks
+	$(STAGE) $@ scripts/python.sh run pytest tests/benchmarks
 
 .PHONY: test-semver
 test-semver: setup-rust ## The Rust API against those of the releases
@@ -217,10 +217,10 @@ test-semver: setup-rust ## The Rust API against those of the releases
 test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
 
-PACKAGE_TESTS := deploy/tests/packages
+PACKAGE_TESTS := tests/deploy/packages
 .PHONY: test-deploy
 test-deploy: python-module ## Setup, containers, the dashboard, monitoring and S3, with real tools
-	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest deploy \
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/python.sh run pytest tests/deploy \
 	    --ignore $(PACKAGE_TESTS)
 
 # The same packages as `make packages`, around the binaries of the tests.
@@ -278,13 +278,13 @@ lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := benchmarks bindings/python compat deploy examples scripts/packages
+PYTHON := bindings/python examples scripts/packages tests
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
-	$(STAGE) $@-types scripts/python.sh run mypy --config-file compat/pyproject.toml
-	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file benchmarks/pyproject.toml
-	MYPYPATH=compat $(STAGE) $@-packages scripts/python.sh run mypy --strict \
+	$(STAGE) $@-types scripts/python.sh run mypy --config-file tests/compat/pyproject.toml
+	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file tests/benchmarks/pyproject.toml
+	MYPYPATH=tests/support $(STAGE) $@-packages scripts/python.sh run mypy --strict \
 	    scripts/packages $(PACKAGE_TESTS)/installs.py
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources

@@ -107,7 +107,7 @@ headline "3. Store real files as values, read them back, compare every byte"
 files=()
 while IFS= read -r file; do
     files+=("$file")
-done < <(cd "$root" && find README.md CONTRIBUTING.md LICENSE docs protocol/src ring/src \
+done < <(cd "$root" && find README.md CONTRIBUTING.md LICENSE docs crates/protocol/src crates/ring/src \
     examples/data -type f -size -2000k 2>/dev/null | sort | head -60)
 head -c 8000000 "$annulet" >"$work/8-megabytes"
 total=0

@@ -9,7 +9,7 @@
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-corpus=tests/corpus
+corpus=tests/system/corpus
 work=target/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
 program=$work/build/$host/checked/examples/annulet-fuzz

@@ -28,7 +28,7 @@ prepare() {
 }
 
 package=$("$root/scripts/python.sh" run python -c 'import annulet; print(*annulet.__path__)')
-export PYTHONPATH=$tests:$root/compat:$root/bindings/python/tests PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
+export PYTHONPATH=$tests:$root/tests/support:$root/bindings/python/tests PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
 status=0
 for versions in ${FRAMEWORKS:-oldest newest}; do
     case $versions in

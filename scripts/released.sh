@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds releases once per machine, and prints the directory of each.
 #
-#   scripts/released.sh [VERSION]           that release, or all those in compat/releases.txt
+#   scripts/released.sh [VERSION]           that release, or all those in tests/compat/releases.txt
 #   scripts/released.sh --source [VERSION]  only unpack the source, and print its directory
 #
 # The directory holds the CLI (annulet), the Python package (python/) and the source (source/).
@@ -79,7 +79,7 @@ if [[ ${1:-} == --source ]]; then
     shift
 fi
 releases=$(awk -v only="${1:-}" '/^[0-9]/ && (only == "" || only == $1) { print $1 ":" $2 }' \
-    "$root/compat/releases.txt")
+    "$root/tests/compat/releases.txt")
 if [[ -z $releases || $# -gt 1 ]]; then
     sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
     exit 2

@@ -2,7 +2,7 @@
 # Checks that crate `annulet` is a compatible successor of every release.
 #
 # cargo-semver-checks cannot see items that a crate re-exports from another crate. So this script
-# documents the client's workspace dependencies too, and compat/rustdoc.py merges them into one.
+# documents the client's workspace dependencies too, and tests/compat/rustdoc.py merges them into one.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -41,7 +41,7 @@ document "$root" "$work/current"
 while read -r -u 3 released; do
     echo "semver.sh: comparing with $released" >&2
     document "$released" "$work/released"
-    python3 "$root/compat/rustdoc.py" "$work/released" "$work/current"
+    python3 "$root/tests/compat/rustdoc.py" "$work/released" "$work/current"
     "$tool/bin/cargo-semver-checks" semver-checks --release-type minor \
         --baseline-rustdoc "$work/released.json" --current-rustdoc "$work/current.json"
 done 3<<<"$sources"

@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 record=$cache/swift-passed
-inputs=(bindings/swift examples/swift client-core/src/facade conformance 'scripts/swift*')
+inputs=(bindings/swift examples/swift client-core/src/facade tests/conformance 'scripts/swift*')
 
 hash=$(git ls-files --cached --others --exclude-standard -- "${inputs[@]}" | sort |
     git hash-object --stdin-paths | git hash-object --stdin) || hash=""

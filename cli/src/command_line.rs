@@ -1,7 +1,6 @@
 //! The top-level parser and the list of commands.
 
 use crate::args::Common;
-use crate::commands::backup::BackupArgs;
 use crate::commands::bench::BenchArgs;
 use crate::commands::bucket::BucketCommand;
 use crate::commands::cert::CertCommand;
@@ -12,19 +11,20 @@ use crate::commands::data::{
     CasArgs, DeleteArgs, ExistsArgs, GetArgs, IncrementArgs, PutArgs, TouchArgs,
 };
 use crate::commands::dev::DevArgs;
-use crate::commands::export::ExportArgs;
-use crate::commands::gateway::GatewayArgs;
 use crate::commands::generate::GenerateCommand;
-use crate::commands::import::ImportArgs;
 use crate::commands::init::InitArgs;
 use crate::commands::many::{MgetArgs, MputArgs};
 use crate::commands::node::NodeCommand;
-use crate::commands::restore::RestoreArgs;
 use crate::commands::scan::ScanArgs;
 use crate::commands::serve::ServeArgs;
 use crate::commands::top::TopArgs;
-use crate::commands::ui::UiArgs;
 use crate::commands::watch::WatchArgs;
+use crate::transfer::backup::BackupArgs;
+use crate::transfer::export::ExportArgs;
+use crate::transfer::import::ImportArgs;
+use crate::transfer::restore::RestoreArgs;
+use crate::web::gateway::GatewayArgs;
+use crate::web::ui::UiArgs;
 use clap::{Parser, Subcommand};
 
 /// A distributed key-value store: thin servers, smart clients

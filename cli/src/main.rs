@@ -106,8 +106,10 @@ fn run_server(
 }
 
 async fn dispatch(command: Command, common: Common) -> Result<Exit, Failure> {
-    use commands::{backup, bench, bucket, cert, check, clear, cluster, data, dev};
-    use commands::{export, gateway, import, many, node, restore, scan, top, ui, watch};
+    use commands::{bench, bucket, cert, check, clear, cluster, data, dev};
+    use commands::{many, node, scan, top, watch};
+    use transfer::{backup, export, import, restore};
+    use web::{gateway, ui};
     match command {
         Command::Dev(args) => dev::run(args, &common).await,
         Command::Serve(_) | Command::Init(_) | Command::Generate(_) => {

@@ -1,6 +1,10 @@
-//! What import and export share: the formats, how a record stands in a file, and how far they are.
+//! The `import`, `export`, `backup` and `restore` commands, and the file formats that they share.
 
+pub(crate) mod backup;
+pub(crate) mod export;
+pub(crate) mod import;
 pub(crate) mod record;
+pub(crate) mod restore;
 pub(crate) mod state;
 
 use clap::ValueEnum;

@@ -1,8 +1,10 @@
-//! The HTTP server code that `gateway` and `ui` share.
+//! The `gateway` and `ui` commands, and the HTTP server code that they share.
 
 pub(crate) mod connections;
+pub(crate) mod gateway;
 pub(crate) mod query;
 pub(crate) mod reply;
+pub(crate) mod ui;
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, HOST};

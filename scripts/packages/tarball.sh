@@ -14,6 +14,6 @@ documents=(
 
 copy_cli "$work/$name/annulet"
 copy_licenses annulet-cli "$work/$name"
-tar -C "$root" -cf - --exclude deploy/tests --exclude deploy/pyproject.toml --exclude '.*_cache' \
+tar -C "$root" -cf - --exclude '.*_cache' \
     "${documents[@]}" | tar -C "$work/$name" -xf -
 pack_tarball "$name"

@@ -14,7 +14,7 @@ import pytest
 from conformance import Runner
 
 CASES: list[dict[str, Any]] = json.loads(
-    (Path(__file__).parents[3] / "conformance" / "cases.json").read_text()
+    (Path(__file__).parents[3] / "tests/conformance/cases.json").read_text()
 )["cases"]
 NUMBERED = pytest.mark.parametrize("number", range(len(CASES)), ids=[c["name"] for c in CASES])
 

@@ -1,4 +1,4 @@
-//! `annulet backup`, `backup verify` and `restore` with directories. `deploy/tests/test_backup.py`
+//! `annulet backup`, `backup verify` and `restore` with directories. `tests/deploy/test_backup.py`
 //! covers S3, interruptions and other cluster sizes.
 
 mod size_limits;

@@ -1,0 +1,95 @@
+//! Whether the cluster can be reached, so that it makes sense to go on.
+//!
+//! A key whose own servers are away says little of the others: a long value is a chunk of its own,
+//! and the next one may lie elsewhere. Where several keys in a row fail, so will the rest.
+
+use super::rows::Row;
+use super::store::Outcome;
+use crate::patience::PAUSES;
+use bytes::Bytes;
+use std::collections::HashSet;
+use std::time::Duration;
+
+/// What the rows that were tried last say of the next ones.
+#[derive(Debug, Default)]
+pub(super) struct Reach {
+    /// Keys that failed since a value was stored last, for reasons that are not their own.
+    in_vain: HashSet<Bytes>,
+}
+
+impl Reach {
+    /// Takes what became of rows that were stored together.
+    pub(super) fn note(&mut self, rows: &[Row], outcomes: &[Outcome]) {
+        if outcomes.contains(&Outcome::Stored) {
+            self.in_vain.clear();
+            return;
+        }
+        let tried = rows.iter().zip(outcomes);
+        let failed = tried.filter(|(_, outcome)| outcome.is_for_all());
+        self.in_vain.extend(failed.map(|(row, _)| row.key.clone()));
+    }
+
+    /// Whether it is of no use to go on.
+    pub(super) fn is_lost(&self) -> bool {
+        self.in_vain.len() >= KEYS_IN_VAIN_MAX
+    }
+
+    /// How long to wait between the tries of the next rows. Where all of that was not enough, each
+    /// is tried once, until one is stored.
+    pub(super) fn pauses(&self) -> &'static [Duration] {
+        match self.in_vain.is_empty() {
+            true => &PAUSES,
+            false => &[],
+        }
+    }
+}
+
+/// So many hardly fail one after the other where three quarters of all keys can be stored.
+const KEYS_IN_VAIN_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transfer::import::rows::{Lifetime, Place};
+    use annulet::{Error, ErrorKind};
+
+    fn note(reach: &mut Reach, key: &str, outcome: Outcome) {
+        let row = Row {
+            place: Place::Line(1),
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            value: "v".into(),
+            lifetime: Lifetime::Unsaid,
+        };
+        reach.note(&[row], &[outcome]);
+    }
+
+    fn failed(kind: ErrorKind) -> Outcome {
+        Outcome::Failed(Error::new(kind, ""))
+    }
+
+    #[test]
+    fn a_key_whose_servers_are_away_does_not_end_an_import() {
+        let mut reach = Reach::default();
+        for _ in 0..2 * KEYS_IN_VAIN_MAX {
+            note(&mut reach, "k", failed(ErrorKind::Unavailable));
+            assert!(!reach.is_lost());
+            assert!(reach.pauses().is_empty(), "it was waited for already");
+        }
+        note(&mut reach, "other", Outcome::Stored);
+        assert_eq!(reach.pauses(), PAUSES);
+    }
+
+    #[test]
+    fn where_all_keys_fail_it_ends_soon() {
+        let mut reach = Reach::default();
+        for number in 1..=KEYS_IN_VAIN_MAX {
+            assert!(!reach.is_lost());
+            let key = format!("k{number}");
+            note(&mut reach, &key, failed(ErrorKind::Timeout));
+            // What is wrong with a row itself says nothing of the servers.
+            note(&mut reach, "long", failed(ErrorKind::InvalidInput));
+            note(&mut reach, "old", Outcome::Expired);
+        }
+        assert!(reach.is_lost());
+    }
+}

@@ -1,0 +1,163 @@
+//! Rows of delimited text: CSV and its dialects.
+
+mod columns;
+mod dialect;
+mod records;
+
+use self::columns::{Columns, Roles};
+use self::records::{Padding, Record, Records};
+use super::source::{self, Source, Text};
+use super::{Broken, Fields, Lifetime, Place, Row, Shape, prefixed};
+use crate::output;
+use crate::transfer::record;
+use bytes::Bytes;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+pub(in crate::transfer::import) struct CsvRows {
+    records: Records<Text>,
+    columns: Columns,
+    prefix: String,
+    record: Record,
+    pub(super) bytes_read: Arc<AtomicU64>,
+    /// Tells the user which lines above the header were skipped.
+    pub(super) note: Option<String>,
+}
+
+impl CsvRows {
+    pub(super) fn new(source: Source, shape: Shape) -> Result<Self, String> {
+        let Source { sample, .. } = &source;
+        let not_text = source::why_not_text(sample);
+        let explain = |why: String| not_text.map_or(why, str::to_owned);
+        let dialect = dialect::detect(sample, &shape.fields, shape.layout).map_err(explain)?;
+        let trim = !shape.layout.keep_spaces && !names_padding(&shape.fields);
+        let padding = if trim {
+            dialect.padding
+        } else {
+            Padding::default()
+        };
+        let mut records = Records::new(source.text, dialect.delimiter, padding);
+        let mut header = Record::default();
+        let found = records.skip_to(dialect.header_line);
+        let found = found.and_then(|()| records.read(&mut header));
+        let unreadable = |broken: Broken| format!("cannot read the header row: {}", broken.why);
+        if !found.map_err(unreadable).map_err(explain)? {
+            return Err(match shape.layout.header_line {
+                Some(line) => format!("the file ends before line {line}, its --header-line"),
+                None => "the file is empty; its first line must name the columns".to_owned(),
+            });
+        }
+        let mut columns = Columns::find(&header, &shape.fields, trim).map_err(explain)?;
+        columns.has_longer_rows = dialect.has_longer_rows;
+        let skipped = header.line.saturating_sub(dialect.first_line);
+        let note = (skipped > 0 && shape.layout.header_line.is_none()).then(|| {
+            let lines = if skipped == 1 { "line" } else { "lines" };
+            format!(
+                "skipped {skipped} {lines} above the header on line {}",
+                header.line
+            )
+        });
+        Ok(Self {
+            records,
+            columns,
+            prefix: shape.prefix,
+            record: header,
+            bytes_read: source.bytes_read,
+            note,
+        })
+    }
+
+    pub(super) fn next(&mut self) -> Option<Result<Row, Broken>> {
+        loop {
+            match self.records.read(&mut self.record) {
+                Ok(true) if self.is_blank() => {}
+                Ok(true) => {
+                    return Some(self.row().map_err(|why| Broken::row(self.record.line, why)));
+                }
+                Ok(false) => return None,
+                Err(broken) => return Some(Err(broken)),
+            }
+        }
+    }
+
+    /// Skips the rows up to the one that starts on `last_line`. State files of release 0.1.0 have
+    /// no line, and their count of `rows` includes blank rows.
+    pub(super) fn skip(&mut self, rows: u64, last_line: Option<u64>) {
+        let mut skipped = 0;
+        while last_line.map_or(skipped < rows, |last| self.record.line < last)
+            && self.records.read(&mut self.record).unwrap_or(false)
+        {
+            skipped += 1;
+        }
+    }
+
+    fn is_blank(&self) -> bool {
+        let row = &self.record;
+        if (0..row.len()).any(|at| row.is_filled(at)) {
+            return false;
+        }
+        // An export does not quote a key that consists of spaces.
+        match self.columns.roles {
+            Roles::Exported([Some(key), ..]) => {
+                row.field(key).is_empty() || self.columns.check(row).is_err()
+            }
+            Roles::Exported(_) | Roles::Named { .. } => true,
+        }
+    }
+
+    fn row(&self) -> Result<Row, String> {
+        self.columns.check(&self.record)?;
+        let (line, field) = (self.record.line, |at: usize| self.record.field(at));
+        let (key, value) = match self.columns.roles {
+            Roles::Exported(places) => {
+                let fields = places.map(|place| place.map(field).unwrap_or_default());
+                return Ok(record::read_csv(fields)?.into_row(line, &self.prefix));
+            }
+            Roles::Named { key, value } => (key, value),
+        };
+        if field(key).is_empty() {
+            return Err(format!("column {} is empty", self.name(key)));
+        }
+        let value = match value {
+            Some(at) => Bytes::copy_from_slice(field(at)),
+            None => self.whole_row()?,
+        };
+        Ok(Row {
+            place: Place::Line(line),
+            key: prefixed(&self.prefix, field(key)),
+            value,
+            lifetime: Lifetime::Unsaid,
+        })
+    }
+
+    fn whole_row(&self) -> Result<Bytes, String> {
+        let mut object = Map::new();
+        for (at, name) in self.columns.names.iter().enumerate() {
+            if name.is_empty() && !self.record.is_filled(at) {
+                continue;
+            }
+            let text = std::str::from_utf8(self.record.field(at)).map_err(|_| {
+                let name = self.name(at);
+                format!("column {name} is not UTF-8, which JSON requires; save the file as UTF-8")
+            })?;
+            object.insert(name.clone(), text.into());
+        }
+        Ok(Value::Object(object).to_string().into())
+    }
+
+    fn name(&self, at: usize) -> String {
+        output::brief(self.columns.names[at].as_bytes())
+    }
+}
+
+/// Whether the user names a column with its padding, and so takes spaces for content.
+fn names_padding(fields: &Fields) -> bool {
+    match fields {
+        Fields::Exported => false,
+        Fields::Named { key, value } => value.iter().chain([key]).any(|name| name != name.trim()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,226 @@
+use crate::transfer::import::rows::tests::{exported, read, shape};
+use crate::transfer::import::rows::{Layout, Rows, Shape};
+use std::io::Cursor;
+
+fn open(file: impl AsRef<[u8]>, shape: Shape) -> Result<Rows, String> {
+    Rows::csv(Cursor::new(file.as_ref().to_vec()), shape)
+}
+
+/// The rows without their line numbers, keyed by column `sku`.
+#[track_caller]
+fn stored(file: impl AsRef<[u8]>, shape: Shape) -> Vec<String> {
+    let rows = read(open(file, shape).unwrap());
+    let without_line = |row: &String| row.trim_start_matches(char::is_numeric).trim_start().into();
+    rows.iter().map(without_line).collect()
+}
+
+fn whole() -> Shape {
+    shape("sku", None)
+}
+
+fn with(layout: Layout) -> Shape {
+    Shape { layout, ..whole() }
+}
+
+#[track_caller]
+fn refused(file: impl AsRef<[u8]>, shape: Shape, expected: &str) {
+    let why = open(file, shape).err().expect("the file is refused");
+    assert!(why.contains(expected), "{why}");
+}
+
+const CLEAN: &str = "sku,item,price\na1,\"nut, 5; M|8\",0.10\na2,bolt 🔩,\n";
+
+#[test]
+fn a_table_is_the_same_however_it_was_saved() {
+    let expected = [
+        r#"p:a1={"sku":"a1","item":"nut, 5; M|8","price":"0.10"}"#,
+        r#"p:a2={"sku":"a2","item":"bolt 🔩","price":""}"#,
+    ];
+    let rows = [
+        ["sku", "item", "price"],
+        ["a1", "\"nut, 5; M|8\"", "0.10"],
+        ["a2", "bolt 🔩", ""],
+    ];
+    for delimiter in [",", ";", "\t", "|", ", ", "; ", " | ", ",\t", " ,"] {
+        let bare = if delimiter == "\t" {
+            "\t"
+        } else {
+            delimiter.trim()
+        };
+        let blank = format!("\n  \n{bare}{bare}\n");
+        let titles = [
+            String::new(),
+            format!("sep={bare}\n"),
+            format!("Parts{bare}{bare}\n{bare}{bare}\n"),
+            format!("\"sep={bare}\"\nSKU\n"),
+            "# from a, b; c\n# by \"x\n".to_owned(),
+            format!("Shop{bare}a{bare}b\n\n"),
+        ];
+        for title in titles {
+            for (header_end, row_end) in [("", ""), (bare, bare), (bare, ""), ("", bare)] {
+                let [header, a1, a2] = rows.map(|row| row.join(delimiter));
+                let file =
+                    format!("{title}{header}{header_end}\n{a1}{row_end}{blank}{a2}{row_end}");
+                for line_end in ["\n", "\r\n", "\r"] {
+                    let file = file.replace('\n', line_end);
+                    assert_eq!(stored(&file, whole()), expected, "{file:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn byte_order_marks_select_the_encoding() {
+    // Long enough for a surrogate pair to cross every buffer's boundary.
+    let long = format!("{CLEAN}a3,{},1\n", "x🔩".repeat(60_000));
+    let (marked, expected) = (format!("\u{feff}{long}"), stored(&long, whole()));
+    assert_eq!(stored(&marked, whole()), expected);
+    for bytes_of in [u16::to_le_bytes, u16::to_be_bytes] {
+        let file: Vec<u8> = marked.encode_utf16().flat_map(bytes_of).collect();
+        assert_eq!(stored(&file, whole()), expected);
+    }
+    let cut = "\u{feff}sku\na1\n🔩"
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes);
+    let mut rows = open(cut.take(18).collect::<Vec<u8>>(), whole()).unwrap();
+    assert!(rows.next().unwrap().is_ok());
+    let broken = rows.next().unwrap().unwrap_err();
+    assert!(
+        broken.is_last && broken.why.contains("UTF-16"),
+        "{broken:?}"
+    );
+}
+
+#[test]
+fn column_names_match_whatever_their_case_and_padding() {
+    let check = |file: &str, expected: &str| assert_eq!(stored(file, whole()), [expected]);
+    check("SKU,Item\na,b", r#"p:a={"SKU":"a","Item":"b"}"#);
+    check("sku ,item\u{a0}\na,b ", r#"p:a={"sku":"a","item":"b "}"#);
+    check("SKU,sku\na,b", r#"p:b={"SKU":"a","sku":"b"}"#);
+    check("sku,x,x \na,b,c", r#"p:a={"sku":"a","x":"b","x ":"c"}"#);
+    refused("SKU,Sku\na,b", whole(), "two columns are named SKU and Sku");
+    assert_eq!(stored("Key; Value;\nk; v;", exported("")), ["k=v never"]);
+}
+
+#[test]
+fn content_that_resembles_layout_is_kept() {
+    let check = |file: &str, shape, expected: &[&str]| assert_eq!(stored(file, shape), expected);
+    let item = || shape("sku", Some("item"));
+    check("sku,item\n a, b \n", item(), &["p: a= b "]);
+    check("sku,item\na, \"b\"\n", item(), &["p:a= \"b\""]);
+    check("sku, item\na, \" b \"\n", item(), &["p:a= b "]);
+    check(
+        "sku, item\na, b\n",
+        shape("sku", Some(" item")),
+        &["p:a= b"],
+    );
+    check(
+        "SKU,item\n#1,a\nsku,item\n",
+        item(),
+        &["p:#1=a", "p:sku=item"],
+    );
+    check(
+        "sku\na;sku\n\" \"",
+        shape("sku", Some("sku")),
+        &["p:a;sku=a;sku", "p: = "],
+    );
+    check("sku;item\na;1,5\n", item(), &["p:a=1,5"]);
+    check(",sku\n0,a\n", whole(), &[r#"p:a={"":"0","sku":"a"}"#]);
+    check("key,value\n  ,\n,\n \n", exported(""), &["= never"]);
+    let keep_spaces = with(Layout {
+        keep_spaces: true,
+        ..Layout::default()
+    });
+    check(
+        "sku, b\na, c\n",
+        keep_spaces,
+        &[r#"p:a={"sku":"a"," b":" c"}"#],
+    );
+}
+
+#[test]
+fn a_field_without_a_column_is_never_dropped() {
+    let last = |file: &str, shape| stored(file, shape).pop().unwrap();
+    assert_eq!(
+        last("sku,a,b\n1,x,y\n2,x, y,\n", whole()),
+        "! expected 3 fields, found 4"
+    );
+    assert_eq!(
+        last("sku,,\n1,x,y\n", whole()),
+        "! column 3 has a value but no name"
+    );
+    assert_eq!(
+        last("key,value,\nk,v,x\n", exported("")),
+        "! column 3 has a value but no name"
+    );
+}
+
+#[test]
+fn an_ambiguous_table_is_refused_until_a_flag_decides() {
+    let layout = Layout::default();
+    let late = "a,b\nsku,c\n1,2\n";
+    refused(late, whole(), "use --header-line 2");
+    let header_line = |line| {
+        with(Layout {
+            header_line: Some(line),
+            ..layout
+        })
+    };
+    assert_eq!(stored(late, header_line(2)), [r#"p:1={"sku":"1","c":"2"}"#]);
+    refused(late, header_line(9), "ends before line 9");
+    let mixed = "sku;a|sku\n1;2|3\n";
+    refused(mixed, whole(), "could be ';' or '|'");
+    let delimiter = with(Layout {
+        delimiter: Some(b'|'),
+        ..layout
+    });
+    assert_eq!(
+        stored(mixed, delimiter),
+        [r#"p:3={"sku;a":"1;2","sku":"3"}"#]
+    );
+}
+
+#[test]
+fn a_refusal_names_the_cause() {
+    refused(
+        "Parts;;\nid;item;price\n1;a;2,5\n",
+        whole(),
+        "are: id, item, price",
+    );
+    refused("a,\x1b[0m\n", whole(), r"are: a, \u{1b}[0m");
+    refused(b"sku,Gr\xf6\xdfe\n1,2\n", whole(), "save the file as UTF-8");
+    refused(b"PK\x03\x04\xff", whole(), "workbook");
+    refused(b"\x1f\x8b\x08", whole(), "compressed");
+    refused(
+        b"s\0k\0u\0\n\0",
+        whole(),
+        "UTF-16 without a byte order mark",
+    );
+}
+
+#[test]
+fn line_numbers_are_those_of_an_editor() {
+    for line_end in ["\n", "\r\n", "\r"] {
+        let file = "sep=,\nParts\n\nsku,item\n1,a\n\n2,\"b\nc\"\n3\n".replace('\n', line_end);
+        let rows = open(file, whole()).unwrap();
+        assert_eq!(
+            rows.note(),
+            Some("skipped 2 lines above the header on line 4")
+        );
+        let lines: Vec<String> = read(rows).iter().map(|row| row[..2].into()).collect();
+        assert_eq!(lines, ["5 ", "7 ", "9!"], "{line_end:?}");
+    }
+    assert_eq!(open("sep=;\nsku;a\n", whole()).unwrap().note(), None);
+}
+
+#[test]
+fn a_resumed_import_loses_no_row_after_blank_ones() {
+    let rest = |rows, last_line| {
+        let mut table = open("sku,a\n1,a\n,\n2,b\n3,c\n", shape("sku", Some("a"))).unwrap();
+        table.skip(rows, None, last_line);
+        read(table)
+    };
+    assert_eq!(rest(2, Some(4)), ["5 p:3=c"]);
+    assert_eq!(rest(3, None), ["5 p:3=c"], "the release counted blank rows");
+}

@@ -1,0 +1,217 @@
+//! Storing a chunk of rows. What may succeed later is tried again a few times.
+
+use super::rows::{Lifetime, Row};
+use super::silent::Silent;
+use crate::clock;
+use crate::connect::Session;
+use crate::patience;
+use annulet::{Entry, Error, ErrorKind, Level, ReadOptions, Ttl};
+use annulet_protocol::bucket::Mode;
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+/// What became of a row.
+#[derive(Debug, PartialEq)]
+pub(super) enum Outcome {
+    Stored,
+    /// It is over, so there is nothing to store.
+    Expired,
+    Failed(Error),
+}
+
+impl Outcome {
+    /// Whether another try may end otherwise.
+    fn may_succeed_later(&self) -> bool {
+        match self {
+            Self::Failed(error) => error.is_retryable(),
+            Self::Stored | Self::Expired => false,
+        }
+    }
+
+    /// Whether it failed for a reason that says something about other rows too.
+    pub(super) fn is_for_all(&self) -> bool {
+        match self {
+            Self::Failed(error) => error.kind() != ErrorKind::InvalidInput,
+            Self::Stored | Self::Expired => false,
+        }
+    }
+}
+
+/// Where rows are stored, and how.
+#[derive(Clone, Copy)]
+pub(super) struct Destination<'a> {
+    pub(super) session: &'a Session,
+    /// Goes before what the rows say of their time to live.
+    pub(super) ttl: Option<Ttl>,
+    pub(super) silent: &'a Silent,
+}
+
+/// Stores rows, and says what became of each; `say` is told why it takes longer. `again`: an
+/// earlier run may have stored some of them. `pauses` are between the tries.
+pub(super) async fn store(
+    rows: &[Row],
+    to: Destination<'_>,
+    again: bool,
+    pauses: &[Duration],
+    say: impl Fn(&str),
+) -> Vec<Outcome> {
+    let all: Vec<usize> = (0..rows.len()).collect();
+    let mut outcomes = put((rows, &all), to, again).await;
+    for &pause in pauses {
+        let repeat = to_repeat(rows, &outcomes);
+        let failed = repeat.iter().find_map(|at| match &outcomes[*at] {
+            Outcome::Failed(error) => Some(error),
+            Outcome::Stored | Outcome::Expired => None,
+        });
+        let Some(why) = failed else {
+            break;
+        };
+        let what = format!("{} rows", repeat.len());
+        say(&patience::again(&what, why, pause));
+        tokio::time::sleep(pause).await;
+        let repeated = put((rows, &repeat), to, true).await;
+        for (at, outcome) in repeat.into_iter().zip(repeated) {
+            outcomes[at] = outcome;
+        }
+    }
+    outcomes
+}
+
+/// Stores some of the rows at a time; those with one key one after the other, so that the later
+/// stays: writes that are under way together have no order in a strong bucket.
+async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool) -> Vec<Outcome> {
+    let mut of_keys: HashMap<&Bytes, Vec<usize>> = HashMap::new();
+    for (place, at) in which.iter().enumerate() {
+        of_keys.entry(&rows[*at].key).or_default().push(place);
+    }
+    let each = of_keys.into_values().map(|places| async move {
+        let mut done: Vec<(usize, Outcome)> = Vec::with_capacity(places.len());
+        for place in places {
+            let outcome = match done.last() {
+                // The next one would fare no better, and take as long.
+                Some((_, Outcome::Failed(error))) if error.is_retryable() => {
+                    Outcome::Failed(error.clone())
+                }
+                _ => put_one(&rows[which[place]], to, again).await,
+            };
+            done.push((place, outcome));
+        }
+        done
+    });
+    let all = stream::iter(each).buffer_unordered(which.len().max(1));
+    let mut done = all.concat().await;
+    done.sort_unstable_by_key(|(place, _)| *place);
+    done.into_iter().map(|(_, outcome)| outcome).collect()
+}
+
+/// Whether an earlier try has stored a row, where another would put a second value beside it.
+async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Error> {
+    let view = to.session.client.view();
+    let bucket = view.bucket_named(&to.session.bucket_name);
+    let Some(bucket) = bucket.filter(|bucket| bucket.mode == Mode::Siblings) else {
+        return Ok(false);
+    };
+    let hash = view.hash(bucket.number, &row.key);
+    let found = find(row, hash.partition(view.table.partitions), to).await?;
+    Ok(found.is_some_and(|entry| {
+        // What is to live longer, or shorter, is another value.
+        let ends_then = |expires_at_ms: Option<u64>| match ttl {
+            Ttl::Never => expires_at_ms.is_none(),
+            Ttl::Until(at_ms) => expires_at_ms == Some(at_ms),
+            Ttl::Bucket | Ttl::After(_) => true,
+        };
+        let mut siblings = entry.siblings_with_expiry();
+        siblings.any(|(value, expires_at_ms)| *value == row.value && ends_then(expires_at_ms))
+    }))
+}
+
+/// What is there under the key of a row, with as many of its owners as answer.
+async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<Entry>, Error> {
+    let reading = to.session.reading();
+    if !to.silent.has(partition, clock::now()) {
+        // A run that was killed may have left a value with one owner alone.
+        let all = ReadOptions {
+            level: Some(Level::All),
+            ..reading
+        };
+        match to.session.bucket.get_with(&row.key, &all).await {
+            Err(error) if error.is_retryable() => to.silent.note(partition, clock::now()),
+            found => return found,
+        }
+    }
+    to.session.bucket.get_with(&row.key, &reading).await
+}
+
+async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
+    let ttl = match (to.ttl, row.lifetime) {
+        (Some(ttl), _) => ttl,
+        (None, Lifetime::Unsaid) => Ttl::Bucket,
+        (None, Lifetime::Never) => Ttl::Never,
+        (None, Lifetime::Until(at_ms)) => {
+            if Duration::from_millis(at_ms) <= clock::since_epoch() {
+                return Outcome::Expired;
+            }
+            Ttl::Until(at_ms)
+        }
+    };
+    if again {
+        match is_there(row, ttl, to).await {
+            Ok(false) => {}
+            Ok(true) => return Outcome::Stored,
+            Err(error) => return Outcome::Failed(error),
+        }
+    }
+    let options = to.session.writing(Some(ttl));
+    let (key, value) = (&row.key, row.value.clone());
+    match to.session.bucket.put_with(key, value, &options).await {
+        Ok(_) => Outcome::Stored,
+        Err(error) => Outcome::Failed(error),
+    }
+}
+
+/// The rows to try again: those that may succeed later, and those after them that were stored under
+/// the same key, which they would overwrite.
+fn to_repeat(rows: &[Row], outcomes: &[Outcome]) -> Vec<usize> {
+    let mut keys = HashSet::new();
+    let mut again = Vec::new();
+    for (at, (row, outcome)) in rows.iter().zip(outcomes).enumerate() {
+        if outcome.may_succeed_later() {
+            keys.insert(&row.key);
+            again.push(at);
+        } else if *outcome == Outcome::Stored && keys.contains(&row.key) {
+            again.push(at);
+        }
+    }
+    again
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transfer::import::rows::Place;
+
+    #[test]
+    fn a_row_that_is_tried_again_does_not_overwrite_a_later_one() {
+        let row = |line: u64, key: &'static str| Row {
+            place: Place::Line(line),
+            key: key.into(),
+            value: "v".into(),
+            lifetime: Lifetime::Unsaid,
+        };
+        let keys = ["a", "b", "a", "c", "a", "b", "c"];
+        let rows: Vec<Row> = keys.into_iter().zip(1..).map(|(k, n)| row(n, k)).collect();
+        let failed = |kind| Outcome::Failed(Error::new(kind, ""));
+        let outcomes = [
+            Outcome::Stored,
+            failed(ErrorKind::Timeout),
+            failed(ErrorKind::Unavailable),
+            failed(ErrorKind::InvalidInput),
+            Outcome::Stored,
+            Outcome::Expired,
+            Outcome::Stored,
+        ];
+        assert_eq!(to_repeat(&rows, &outcomes), [1, 2, 4]);
+    }
+}

@@ -1,0 +1,182 @@
+//! The progress of a restore, kept in a temporary bucket of the target cluster.
+//!
+//! Unlike a local file, the bucket cannot outlive the data that it describes, and any machine can
+//! resume from it. It has three kinds of keys:
+//! - `BUCKET_NUMBER`: a random claim, written before the first key is restored into that bucket;
+//! - `quota/BUCKET_NUMBER`: the bucket's quota in bytes, written before it is suspended;
+//! - `CLAIM/CHUNK`: the tally of a chunk, written after all of its keys.
+
+use super::RestoreArgs;
+use super::target::{Target, refused};
+use super::writer::retry;
+use crate::failure::Failure;
+use crate::pages::Pages;
+use crate::seeds;
+use crate::transfer::backup::RequestArgs;
+use crate::transfer::backup::chunk::Chunk;
+use crate::transfer::backup::manifest::{Manifest, SavedBucket, Sha256, hexadecimal};
+use annulet::{BucketOptions, Client, Level, Mode, ScanOptions, WriteOptions};
+use annulet_protocol::limits::BUCKETS_MAX;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::HashMap;
+use std::ops::AddAssign;
+
+pub(super) struct Journal<'a> {
+    client: &'a Client,
+    requests: RequestArgs,
+    name: String,
+    exists: bool,
+    /// The entries of earlier runs.
+    entries: HashMap<String, String>,
+}
+
+/// The outcome of restoring some keys.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Tally {
+    /// The keys that were written, and their size with their values.
+    pub(super) keys: u64,
+    pub(super) bytes: u64,
+    pub(super) expired: u64,
+    /// The keys that exceed the cluster's limits.
+    pub(super) skipped: u64,
+}
+
+impl<'a> Journal<'a> {
+    /// Reads the journal of an interrupted restore of the same buckets, if there is one.
+    pub(super) async fn load(
+        client: &'a Client,
+        manifest: &Manifest,
+        buckets: &[&SavedBucket],
+        args: &RestoreArgs,
+    ) -> Result<Self, Failure> {
+        let names: Vec<_> = buckets.iter().map(|bucket| &bucket.policy.name).collect();
+        let identity = json!([manifest.sha256, names, args.rename]).to_string();
+        let name = format!("annulet-restore-{:.16}", Sha256::of(identity.as_bytes()));
+        let mut journal = Self {
+            client,
+            requests: args.requests,
+            exists: client.newest_view().await?.bucket_named(&name).is_some(),
+            name,
+            entries: HashMap::new(),
+        };
+        if journal.exists {
+            let options = ScanOptions {
+                level: args.requests.level(Mode::Lww, Level::Quorum),
+                timeout: Some(args.requests.timeout),
+                ..ScanOptions::default()
+            };
+            let mut pages = Pages::of(client.bucket(&journal.name), options, None)?;
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            while let Some(page) = pages.next(|_| ()).await? {
+                for entry in page.entries {
+                    let value = text(&entry.value.unwrap_or_default());
+                    journal.entries.insert(text(&entry.key), value);
+                }
+            }
+        }
+        Ok(journal)
+    }
+
+    pub(super) async fn create(
+        &mut self,
+        targets: &[Target<'_>],
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        if self.exists {
+            return Ok(());
+        }
+        let new = targets.iter().filter(|target| target.existing.is_none());
+        if self.client.view().buckets.len() + new.count() >= BUCKETS_MAX {
+            warnings.push("the cluster has no room for a bucket that records progress".into());
+            return Ok(());
+        }
+        let options = BucketOptions::new(Mode::Lww);
+        let created = self.client.create_bucket(&self.name, &options).await;
+        created.map_err(refused)?;
+        self.exists = true;
+        Ok(())
+    }
+
+    /// The claim of an earlier run on a bucket.
+    pub(super) fn earlier_claim(&self, bucket_number: u32) -> Option<String> {
+        self.entries.get(&bucket_number.to_string()).cloned()
+    }
+
+    /// Starts on a bucket. The new claim invalidates any chunks that earlier runs recorded for it.
+    pub(super) async fn claim(&self, bucket_number: u32) -> Result<String, Failure> {
+        let claim = hexadecimal(&seeds::draw::<8>()?);
+        self.put(&bucket_number.to_string(), &claim).await?;
+        Ok(claim)
+    }
+
+    /// The quota that an earlier run has suspended.
+    pub(super) fn earlier_quota(&self, bucket_number: u32) -> Option<u64> {
+        self.entries.get(&quota_key(bucket_number))?.parse().ok()
+    }
+
+    pub(super) async fn record_quota(&self, bucket_number: u32, bytes: u64) -> Result<(), Failure> {
+        self.put(&quota_key(bucket_number), &bytes.to_string())
+            .await
+    }
+
+    /// The tally of a chunk that an earlier run has restored.
+    pub(super) fn find(&self, target: &Target<'_>, chunk: &Chunk) -> Option<Tally> {
+        serde_json::from_str(self.entries.get(&key(target, chunk))?).ok()
+    }
+
+    pub(super) async fn record(
+        &self,
+        target: &Target<'_>,
+        chunk: &Chunk,
+        tally: Tally,
+    ) -> Result<(), Failure> {
+        let value = json!(tally).to_string();
+        self.put(&key(target, chunk), &value).await
+    }
+
+    /// Deletes the journal of a complete restore. Returns a warning if that fails.
+    pub(super) async fn remove(self) -> Option<String> {
+        let name = &self.name;
+        if !self.exists {
+            return None;
+        }
+        let error = self.client.delete_bucket(name).await.err()?;
+        Some(format!(
+            "the restore is complete, but its temporary bucket remains ({error}); run `annulet \
+             bucket delete {name}`"
+        ))
+    }
+
+    async fn put(&self, key: &str, value: &str) -> Result<(), Failure> {
+        if !self.exists {
+            return Ok(());
+        }
+        let options = WriteOptions {
+            level: self.requests.level(Mode::Lww, Level::Quorum),
+            timeout: Some(self.requests.timeout),
+            ..WriteOptions::default()
+        };
+        let bucket = self.client.bucket(&self.name);
+        let put = |_| bucket.put_with(key, value.to_owned(), &options);
+        retry(put, |_| ()).await.map(drop)
+    }
+}
+
+impl AddAssign for Tally {
+    fn add_assign(&mut self, other: Self) {
+        self.keys += other.keys;
+        self.bytes += other.bytes;
+        self.expired += other.expired;
+        self.skipped += other.skipped;
+    }
+}
+
+fn key(target: &Target<'_>, chunk: &Chunk) -> String {
+    let claim = target.claim.as_deref().unwrap_or_default();
+    format!("{claim}/{}", chunk.sha256)
+}
+
+fn quota_key(bucket_number: u32) -> String {
+    format!("quota/{bucket_number}")
+}

@@ -1,0 +1,229 @@
+//! The buckets that a restore writes to: whether it may, and with which policy.
+
+use super::RestoreArgs;
+use super::journal::Journal;
+use crate::failure::Failure;
+use crate::pages::Pages;
+use crate::transfer::backup::RESUME;
+use crate::transfer::backup::manifest::{Policy, SavedBucket};
+use annulet::admin::{BucketSpec, View};
+use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
+use annulet_protocol::features::{PURGE, SIZE_LIMIT, SUPPORTED};
+use annulet_protocol::limits::BUCKETS_MAX;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+pub(super) struct Target<'a> {
+    pub(super) saved: &'a SavedBucket,
+    /// The saved policy, with `--as` and `--replicas` applied.
+    pub(super) policy: Policy,
+    pub(super) existing: Option<BucketPolicy>,
+    pub(super) holds_data: bool,
+    /// Identifies this restore's work on the bucket in the journal.
+    pub(super) claim: Option<String>,
+    /// The quota to reinstate when the restore is complete, in bytes.
+    pub(super) suspended_quota: Option<u64>,
+}
+
+/// Checks that the buckets can be restored, without changing anything.
+pub(super) async fn plan<'a>(
+    client: &Client,
+    buckets: &[&'a SavedBucket],
+    journal: &Journal<'_>,
+    args: &RestoreArgs,
+) -> Result<Vec<Target<'a>>, Failure> {
+    let view = client.newest_view().await?;
+    let mut targets = Vec::new();
+    for &saved in buckets {
+        let policy = Policy {
+            name: args.rename.as_ref().unwrap_or(&saved.policy.name).clone(),
+            replicas: args.replicas.unwrap_or(saved.policy.replicas),
+            ..saved.policy.clone()
+        };
+        policy.validate().map_err(Failure::usage)?;
+        let mut target = Target {
+            saved,
+            existing: view.bucket_named(&policy.name).cloned(),
+            policy,
+            holds_data: false,
+            claim: None,
+            suspended_quota: None,
+        };
+        if let Some(existing) = &target.existing {
+            target.holds_data = holds_data(client, existing, args).await?;
+            // A bucket that was cleared since an earlier run needs all of its chunks again.
+            let claim = journal.earlier_claim(existing.number);
+            target.claim = claim.filter(|_| target.holds_data);
+            // An empty bucket gets the saved limit, and a limit that was set since then stays.
+            if target.holds_data && view.size_limit(existing.number).is_none() {
+                target.suspended_quota = journal.earlier_quota(existing.number);
+            }
+        }
+        target.check(view.table.list_length, args.overwrite)?;
+        targets.push(target);
+    }
+    let new = targets.iter().filter(|target| target.existing.is_none());
+    if view.buckets.len() + new.count() > BUCKETS_MAX {
+        let why = format!("the cluster would have more than {BUCKETS_MAX} buckets");
+        return Err(Failure::usage(why).advise("delete buckets, or select some with --bucket"));
+    }
+    Ok(targets)
+}
+
+impl Target<'_> {
+    fn check(&self, replicas_max: u8, overwrite: bool) -> Result<(), Failure> {
+        let (policy, name) = (&self.policy, self.policy.shown_name());
+        let Some(existing) = &self.existing else {
+            let replicas = policy.replicas;
+            if replicas_max == 0 || replicas <= replicas_max {
+                return Ok(());
+            }
+            return Err(Failure::usage(format!(
+                "bucket {name} needs {replicas} replicas, but the cluster's maximum replication \
+                 factor is {replicas_max}"
+            ))
+            .advise(format!(
+                "pass --replicas {replicas_max}, or raise the maximum with `annulet cluster set \
+                 --list-length {replicas}`"
+            )));
+        };
+        let alternatives = "delete it with `annulet bucket delete`, or restore it under another \
+                            name with --bucket and --as";
+        if (existing.mode, existing.merge) != (policy.mode, policy.merge) {
+            let kind = |mode: Mode, merge| match merge {
+                Some(merge) => format!("{mode} with merge {merge}"),
+                None => mode.to_string(),
+            };
+            return Err(Failure::usage(format!(
+                "bucket {name} has mode {}, but the backup has mode {}",
+                kind(existing.mode, existing.merge),
+                kind(policy.mode, policy.merge)
+            ))
+            .advise(alternatives));
+        }
+        let has_keys = !self.saved.chunks.is_empty();
+        if self.holds_data && has_keys && self.claim.is_none() && !overwrite {
+            return Err(Failure::usage(format!("bucket {name} already holds data"))
+                .advise(format!("pass --overwrite, {alternatives}")));
+        }
+        Ok(())
+    }
+
+    /// Creates the bucket, or gives an empty one the saved settings. Returns its number.
+    pub(super) async fn prepare(
+        &self,
+        client: &Client,
+        warnings: &mut Vec<String>,
+    ) -> Result<u32, Failure> {
+        let mut applied = self.apply(client, SUPPORTED).await;
+        let is_invalid = |error: &annulet::Error| error.kind() == ErrorKind::InvalidInput;
+        let feature_level = client.view().feature_level();
+        if applied.as_ref().is_err_and(is_invalid) && feature_level < SUPPORTED {
+            applied = self.apply(client, feature_level).await;
+        }
+        let bucket = applied.map_err(refused)?;
+        warnings.extend(self.warnings(&bucket, &client.view()));
+        Ok(bucket.number)
+    }
+
+    /// Applies the saved settings that a cluster at this feature level supports.
+    async fn apply(&self, client: &Client, feature_level: u32) -> annulet::Result<BucketPolicy> {
+        let policy = &self.policy;
+        let ttl = policy.ttl_ms.map(Duration::from_millis);
+        let grace = (feature_level >= PURGE).then(|| Duration::from_millis(policy.grace_ms));
+        let max_bytes = policy.max_bytes.filter(|_| feature_level >= SIZE_LIMIT);
+        let evict = max_bytes.map(|_| policy.evict);
+        if let Some(existing) = &self.existing {
+            let current = Policy::of(existing, &client.view());
+            if self.holds_data || current == *policy {
+                return Ok(existing.clone());
+            }
+            let level = |level| (policy.mode != Mode::Strong).then_some(level);
+            let changes = BucketChanges {
+                ttl: ttl.map_or(Ttl::Never, Ttl::After),
+                read_level: level(policy.read_level),
+                write_level: level(policy.write_level),
+                grace,
+                max_bytes: (max_bytes != current.max_bytes).then_some(max_bytes),
+                evict,
+            };
+            return client.set_bucket(&policy.name, &changes).await;
+        }
+        let spec = BucketSpec {
+            mode: Some(policy.mode),
+            cache: None,
+            max_bytes,
+            evict,
+            replicas: Some(policy.replicas),
+            durability: Some(policy.durability),
+            read_level: Some(policy.read_level),
+            write_level: Some(policy.write_level),
+            ttl,
+            merge: policy.merge,
+            grace,
+        };
+        client.create_bucket_with(&policy.name, &spec).await
+    }
+
+    /// The settings of the bucket that differ from the backup, or that the cluster cannot meet.
+    fn warnings(&self, bucket: &BucketPolicy, view: &View) -> Vec<String> {
+        let name = self.policy.shown_name();
+        let mut actual = Policy::of(bucket, view);
+        actual.max_bytes = actual.max_bytes.or(self.suspended_quota);
+        let (actual, wanted) = (json!(actual), json!(self.policy));
+        let fields = wanted.as_object().into_iter().flatten();
+        let differing = fields.filter(|(field, wanted)| actual[*field] != **wanted);
+        let warning = |(field, wanted): (&String, &Value)| {
+            let actual = &actual[field];
+            format!("bucket {name} keeps {field} {actual} instead of {wanted}")
+        };
+        let mut warnings: Vec<_> = differing.map(warning).collect();
+        let mut regions = std::collections::HashMap::<_, usize>::new();
+        for member in &view.members {
+            *regions.entry(&member.region).or_default() += 1;
+        }
+        let copies = regions.values();
+        let copies: usize = copies.map(|&nodes| nodes.min(bucket.replicas.into())).sum();
+        let needed = match (bucket.read_level, bucket.write_level) {
+            (Level::Explicit { read, .. }, Level::Explicit { write, .. }) => read.max(write),
+            (Level::Explicit { read, .. }, _) => read,
+            (_, Level::Explicit { write, .. }) => write,
+            _ => 0,
+        };
+        if usize::from(needed) > copies {
+            warnings.push(format!(
+                "the default levels of bucket {name} need {needed} replicas, but it has {copies}; \
+                 change them with `annulet bucket set`"
+            ));
+        }
+        warnings
+    }
+}
+
+/// The failure of a change to a bucket.
+pub(super) fn refused(error: annulet::Error) -> Failure {
+    match error.kind() {
+        ErrorKind::Unauthorized => {
+            Failure::from(error).advise("use a profile with an admin certificate")
+        }
+        _ if error.is_retryable() => Failure::from(error).advise(format!(
+            "check the nodes with `annulet cluster status`, then {RESUME}"
+        )),
+        _ => error.into(),
+    }
+}
+
+async fn holds_data(
+    client: &Client,
+    bucket: &BucketPolicy,
+    args: &RestoreArgs,
+) -> Result<bool, Failure> {
+    let options = ScanOptions {
+        keys_only: true,
+        level: args.requests.level(bucket.mode, Level::Quorum),
+        timeout: Some(args.requests.timeout),
+        ..ScanOptions::default()
+    };
+    let mut pages = Pages::of(client.bucket(&bucket.name), options, Some(1))?;
+    Ok(pages.next(|_| ()).await?.is_some())
+}

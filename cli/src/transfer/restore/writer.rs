@@ -1,0 +1,176 @@
+//! Writing records, so that writing them again after a failure gives the same result.
+
+use super::journal::Tally;
+use super::target::Target;
+use crate::failure::Failure;
+use crate::patience::{self, PAUSES};
+use crate::progress::Progress;
+use crate::transfer::backup::chunk::Record;
+use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
+use annulet::{Bucket, Client, Context, Level, Mode, ReadOptions, Ttl, WriteOptions};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::time::Duration;
+
+pub(super) struct Writer<'a> {
+    client: &'a Client,
+    requests: RequestArgs,
+    progress: &'a Progress,
+    /// Set after a read from all replicas has failed, so that later reads do not wait again.
+    is_replica_down: Cell<bool>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(client: &'a Client, requests: RequestArgs, progress: &'a Progress) -> Self {
+        Self {
+            client,
+            requests,
+            progress,
+            is_replica_down: Cell::new(false),
+        }
+    }
+
+    /// Writes the records of a chunk, a batch at a time.
+    pub(super) async fn write(
+        &self,
+        target: &Target<'_>,
+        records: Vec<Record>,
+    ) -> Result<Tally, Failure> {
+        let limit = self.client.view().value_bytes_max as usize;
+        let mut tally = Tally::default();
+        let mut records = records.into_iter().peekable();
+        while records.peek().is_some() {
+            let (mut batch, mut bytes, now_ms) = (Vec::new(), 0, now_ms());
+            while batch.len() < BATCH_KEYS
+                && bytes < BATCH_BYTES
+                && let Some(record) = records.next()
+            {
+                match record.live(now_ms) {
+                    None => tally.expired += 1,
+                    // The verification has refused these, unless `--skip-oversized` was given.
+                    Some(record) if !record.fits(limit) => tally.skipped += 1,
+                    Some(record) => {
+                        bytes += record.bytes();
+                        batch.push(record);
+                    }
+                }
+            }
+            let attempt = |is_retry| self.write_batch(target, &batch, is_retry);
+            retry(attempt, |text| self.progress.say(text)).await?;
+            tally.keys += batch.len() as u64;
+            tally.bytes += bytes as u64;
+        }
+        Ok(tally)
+    }
+
+    /// Waits for every write even if one fails, so that none is in flight during the retry.
+    async fn write_batch(
+        &self,
+        target: &Target<'_>,
+        batch: &[Record],
+        is_retry: bool,
+    ) -> annulet::Result<()> {
+        let (bucket, mode) = (&self.client.bucket(&target.policy.name), target.policy.mode);
+        if mode == Mode::Siblings {
+            let replace = is_retry || target.holds_data;
+            let writes = batch.iter();
+            let writes = writes.map(|record| self.write_siblings(bucket, record, replace));
+            return join_all(writes).await.into_iter().collect();
+        }
+        // The keys of one call share an expiry time.
+        let mut groups: HashMap<Option<u64>, Vec<(Bytes, Bytes)>> = HashMap::new();
+        for Record { key, values } in batch {
+            for value in values {
+                let group = groups.entry(value.expires_at_ms).or_default();
+                group.push((key.clone(), value.bytes.clone()));
+            }
+        }
+        let writes = groups.into_iter().map(|(expiry, entries)| async move {
+            let options = self.options(mode, expiry);
+            bucket.multi_put_with(entries, &options).await
+        });
+        let mut results = join_all(writes).await.into_iter().flatten();
+        results.try_for_each(|written| written.map(drop))
+    }
+
+    /// Writes all values under one context: they replace the current values, but not each other.
+    async fn write_siblings(
+        &self,
+        bucket: &Bucket,
+        record: &Record,
+        replace: bool,
+    ) -> annulet::Result<()> {
+        let mut context = None;
+        if replace {
+            context = self.context(bucket, &record.key).await?;
+        }
+        for value in &record.values {
+            let options = WriteOptions {
+                context: context.clone(),
+                ..self.options(Mode::Siblings, value.expires_at_ms)
+            };
+            let bytes = value.bytes.clone();
+            bucket.put_with(&record.key, bytes, &options).await?;
+        }
+        Ok(())
+    }
+
+    async fn context(&self, bucket: &Bucket, key: &[u8]) -> annulet::Result<Option<Context>> {
+        let read = |level, timeout| async move {
+            let options = ReadOptions {
+                level,
+                timeout: Some(timeout),
+                ..ReadOptions::default()
+            };
+            let entry = bucket.get_with(key, &options).await?;
+            annulet::Result::Ok(entry.map(|entry| entry.context))
+        };
+        // An interrupted write may have reached only one replica.
+        if !self.is_replica_down.get() {
+            match read(Some(Level::All), self.requests.timeout.min(ALL_TIMEOUT)).await {
+                Err(error) if error.is_retryable() => self.is_replica_down.set(true),
+                context => return context,
+            }
+        }
+        let level = self.requests.level(Mode::Siblings, Level::Quorum);
+        read(level, self.requests.timeout).await
+    }
+
+    fn options(&self, mode: Mode, expires_at_ms: Option<u64>) -> WriteOptions {
+        WriteOptions {
+            level: self.requests.level(mode, Level::Quorum),
+            timeout: Some(self.requests.timeout),
+            ttl: expires_at_ms.map_or(Ttl::Never, Ttl::Until),
+            context: None,
+        }
+    }
+}
+
+/// Repeats an idempotent write after retryable errors. `attempt` is told whether it is a retry.
+pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
+    attempt: impl Fn(bool) -> F,
+    say: impl Fn(&str),
+) -> Result<T, Failure> {
+    let mut result = attempt(false).await;
+    for pause in PAUSES {
+        match &result {
+            Err(error) if error.is_retryable() => say(&patience::again("a batch", error, pause)),
+            Ok(_) | Err(_) => break,
+        }
+        tokio::time::sleep(pause).await;
+        result = attempt(true).await;
+    }
+    result.map_err(|error| {
+        Failure::from(error).advise(format!(
+            "the restore is incomplete; check `annulet cluster status`, then {RESUME}"
+        ))
+    })
+}
+
+/// A batch ends at either size.
+const BATCH_KEYS: usize = 256;
+const BATCH_BYTES: usize = 2 << 20;
+/// The longest wait for a replica that may be down.
+const ALL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,0 +1,242 @@
+//! `PUT` and `DELETE`, with or without conditions.
+
+use super::{Api, CONTEXT, set_version};
+use crate::units;
+use crate::web::gateway::capacity::Read;
+use crate::web::gateway::conditions::{Conditions, Expected};
+use crate::web::query::Query;
+use crate::web::reply::{self, Refusal, Response};
+use annulet::{Bucket, Error, ErrorKind, Mode, Outcome, ReadOptions, WriteOptions, Written};
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName};
+use http::request::Parts;
+use http_body_util::BodyExt;
+use hyper::body::{Body, Incoming};
+
+impl Api {
+    /// Everything that can refuse the request is checked before its body is read.
+    pub(super) async fn put(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        request: &Parts,
+        body: Incoming,
+    ) -> Result<Response, Refusal> {
+        let write = self.write(bucket, key, request, &["level", "ttl"]).await?;
+        refuse_transformed(request)?;
+        let limit = self.client.view().value_bytes_max as usize;
+        let declared = body.size_hint().exact();
+        let length = declared.map_or(limit, |length| length.try_into().unwrap_or(usize::MAX));
+        if length > limit {
+            return Err(too_large(limit));
+        }
+        let _reserved = self.capacity.reserve(length).await?;
+        let value = tokio::time::timeout(self.request_timeout, receive(body, limit)).await;
+        let value = value.map_err(|_| {
+            let why = "the body did not arrive within the gateway's --request-timeout";
+            Refusal::new(StatusCode::REQUEST_TIMEOUT, "Timeout", why)
+        })??;
+        let written = write.run(Some(value)).await?;
+        let mut response = acknowledge(&written);
+        if !written.superseded {
+            set_version(&mut response, &written.version);
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn delete(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        request: &Parts,
+    ) -> Result<Response, Refusal> {
+        let write = self.write(bucket, key, request, &["level"]).await?;
+        Ok(acknowledge(&write.run(None).await?))
+    }
+
+    async fn write<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        key: &'a [u8],
+        request: &Parts,
+        parameters: &[&'static str],
+    ) -> Result<Write<'a>, Refusal> {
+        let query = Query::parse(request.uri.query(), parameters)?;
+        let context = request.headers.get(CONTEXT);
+        let context = context.map(|text| String::from_utf8_lossy(text.as_bytes()).parse());
+        let options = WriteOptions {
+            level: query.parsed("level", str::parse)?,
+            ttl: query.parsed("ttl", units::ttl)?.unwrap_or_default(),
+            timeout: self.timeout,
+            context: context.transpose()?,
+        };
+        let conditions = Conditions::parse(&request.headers)?;
+        if !conditions.is_empty() {
+            self.require_strong(bucket.name()).await?;
+        }
+        Ok(Write {
+            api: self,
+            bucket,
+            key,
+            conditions,
+            options,
+        })
+    }
+
+    /// In other modes, another write could come between the check and the write.
+    async fn require_strong(&self, name: &str) -> Result<(), Refusal> {
+        let is_strong = || {
+            let view = self.client.view();
+            view.bucket_named(name)
+                .is_some_and(|bucket| bucket.mode == Mode::Strong)
+        };
+        // The bucket may have been created again in another mode.
+        if !is_strong() {
+            self.client.newest_view().await?;
+        }
+        if is_strong() {
+            return Ok(());
+        }
+        Err(Refusal::invalid(format!(
+            "a write with If-Match or If-None-Match requires a strong bucket, but `{name}` is not \
+             one: create one with `annulet bucket create NAME --mode strong`"
+        )))
+    }
+}
+
+struct Write<'a> {
+    api: &'a Api,
+    bucket: &'a Bucket,
+    key: &'a [u8],
+    conditions: Conditions,
+    options: WriteOptions,
+}
+
+impl Write<'_> {
+    /// Stores a value, or deletes the key.
+    async fn run(&self, value: Option<Bytes>) -> Result<Written, Refusal> {
+        let (bucket, key, options) = (self.bucket, self.key, &self.options);
+        if self.conditions.is_empty() {
+            return Ok(match value {
+                Some(value) => bucket.put_with(key, value, options).await?,
+                None => bucket.delete_with(key, options).await?,
+            });
+        }
+        // The cluster has no conditional delete of an absent key.
+        let direct = self.conditions.expected();
+        let direct = direct.filter(|expected| value.is_some() || *expected != Expected::Absent);
+        if let Some(expected) = direct {
+            let written = self.run_if(value, expected).await?;
+            return written.ok_or_else(Refusal::precondition_failed);
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let expected = self.read_and_check().await?;
+            if let Some(written) = self.run_if(value.clone(), expected).await? {
+                return Ok(written);
+            }
+        }
+        let why = "other writers keep changing the key: retry later";
+        Err(Error::new(ErrorKind::Overloaded, why).into())
+    }
+
+    /// The key's current state, if the conditions hold for it.
+    async fn read_and_check(&self) -> Result<Expected, Refusal> {
+        let options = ReadOptions {
+            level: self.options.level,
+            timeout: self.options.timeout,
+            ..ReadOptions::default()
+        };
+        let _admitted = self.api.capacity.admit(Read::Condition).await?;
+        let entry = self.bucket.get_with(self.key, &options).await?;
+        let version = entry.map(|entry| entry.version);
+        let current = version.as_deref();
+        if !self.conditions.match_holds(current) || !self.conditions.none_match_holds(current) {
+            return Err(Refusal::precondition_failed());
+        }
+        Ok(version.map_or(Expected::Absent, Expected::Version))
+    }
+
+    /// `None` if the key is not in the expected state.
+    async fn run_if(
+        &self,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<Option<Written>, Error> {
+        let (bucket, key, options) = (self.bucket, self.key, &self.options);
+        let written = match (value, &expected) {
+            (Some(value), Expected::Absent) => bucket.put_if_absent_with(key, value, options).await,
+            (Some(value), Expected::Version(version)) => {
+                bucket
+                    .put_if_version_with(key, value, version, options)
+                    .await
+            }
+            (None, Expected::Version(version)) => {
+                bucket.delete_if_version_with(key, version, options).await
+            }
+            (None, Expected::Absent) => Ok(Written::default()),
+        };
+        match written {
+            Err(error)
+                if error.kind() == ErrorKind::Conflict
+                    && error.outcome() != Some(Outcome::Unknown) =>
+            {
+                Ok(None)
+            }
+            written => written.map(Some),
+        }
+    }
+}
+
+/// Refuses a body that is not the whole value as it is to be stored.
+fn refuse_transformed(request: &Parts) -> Result<(), Refusal> {
+    if request.headers.contains_key(CONTENT_RANGE) {
+        return Err(Refusal::invalid(
+            "Content-Range is not supported: send the whole value",
+        ));
+    }
+    let mut encodings = request.headers.get_all(CONTENT_ENCODING).iter();
+    if encodings.any(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+        let why = "values are stored as they are sent: omit Content-Encoding";
+        return Err(Refusal::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "InvalidInput",
+            why,
+        ));
+    }
+    Ok(())
+}
+
+/// Copies each frame, so that many small frames do not keep their read buffers alive.
+async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Refusal> {
+    let mut value = Vec::with_capacity(body.size_hint().lower().try_into().unwrap_or(0));
+    while let Some(frame) = body.frame().await {
+        let broken = |error| Refusal::invalid(format!("the body is incomplete: {error}"));
+        let data = frame.map_err(broken)?.into_data().unwrap_or_default();
+        if value.len() + data.len() > limit {
+            return Err(too_large(limit));
+        }
+        value.extend_from_slice(&data);
+    }
+    Ok(value.into())
+}
+
+fn too_large(limit: usize) -> Refusal {
+    let why = format!("the value is longer than {limit} bytes, the cluster's maximum value size");
+    Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "InvalidInput", why)
+}
+
+fn acknowledge(written: &Written) -> Response {
+    let mut response = reply::empty(StatusCode::NO_CONTENT);
+    if written.superseded {
+        reply::set(&mut response, SUPERSEDED, true);
+    }
+    if let Some(context) = &written.context {
+        reply::set(&mut response, CONTEXT, context);
+    }
+    response
+}
+
+const SUPERSEDED: HeaderName = HeaderName::from_static("annulet-superseded");
+/// Reads and writes of a conditional request before it gives way to other writers.
+const ATTEMPTS_MAX: usize = 8;

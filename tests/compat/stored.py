@@ -1,0 +1,97 @@
+"""The archive and the manifest of a stored cluster, shared by the generator and the tests."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import io
+import tarfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from annulet import sync
+
+from harness import COMPAT, PATIENCE, RELEASES, Cluster, substitute
+
+ARCHIVE = "cluster.tar.xz"
+MANIFEST = "manifest.json"
+# Configuration, data directories and client files. Certificates and logs are left out.
+PACKED = ["*.toml", "node-*/server.toml", "node-*/data/**/*", "client/**/*"]
+POLICY = ["mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge"]
+
+
+def checked_in(version: str) -> Path:
+    return COMPAT / "data" / RELEASES[version].commit
+
+
+def pack(root: Path, fixture: Path) -> None:
+    paths = sorted(path for pattern in PACKED for path in root.glob(pattern) if path.is_file())
+    with tarfile.open(fixture / ARCHIVE, "w:xz") as archive:
+        for path in paths:
+            if not path.name.startswith("LOG"):
+                content = path.read_bytes()
+                member = tarfile.TarInfo(path.relative_to(root).as_posix())
+                member.size = len(content)
+                archive.addfile(member, io.BytesIO(content))
+
+
+def unpack(fixture: Path, root: Path) -> None:
+    with tarfile.open(fixture / ARCHIVE) as archive:
+        for member in archive:
+            content = archive.extractfile(member)
+            assert content is not None, member.name
+            (root / member.name).parent.mkdir(parents=True, exist_ok=True)
+            (root / member.name).write_bytes(content.read())
+    # The documented step for restoring all nodes from copies made while they were stopped.
+    for identity in root.glob("node-*/data/identity.toml"):
+        substitute(identity, r"(?m)^born_ms = .*\n", "")
+
+
+def connect(profile: Path) -> sync.Client:
+    return sync.connect(profile=profile, timeout=PATIENCE)
+
+
+def show(value: bytes) -> str:
+    """Short values as text with one character per byte, long ones as a length and a digest."""
+    if len(value) <= 48:
+        return value.decode("latin-1")
+    return f"{len(value)} bytes, sha256 {hashlib.sha256(value).hexdigest()}"
+
+
+def key_of(entry: dict[str, Any]) -> str:
+    """The key of an entry in the CLI's JSON output, in the manifest's notation."""
+    key: bytes = entry["key"].encode() if entry["key"] else base64.b64decode(entry["key_base64"])
+    return key.decode("latin-1")
+
+
+def describe(entry: sync.Entry | sync.ScanEntry) -> dict[str, Any]:
+    assert entry.value is not None
+    return {
+        "value": show(entry.value),
+        "siblings": sorted(map(show, entry.siblings or [entry.value])),
+        "version": entry.version,
+        "expires_at": entry.expires_at,
+    }
+
+
+def read(bucket: sync.Bucket, keys: Iterable[str], level: str | None = None) -> dict[str, Any]:
+    """Reads keys in the manifest's notation. An absent key maps to None."""
+    entries = {key: bucket.get(key.encode("latin-1"), level=level) for key in keys}
+    return {key: describe(entry) if entry else None for key, entry in entries.items()}
+
+
+def policies(client: sync.Client) -> dict[str, Any]:
+    return {b.name: {field: getattr(b, field) for field in POLICY} for b in client.buckets()}
+
+
+def settings(cluster: Cluster) -> dict[str, Any]:
+    """The settings that feature level 2 added to the metadata log."""
+    auto_remove = cluster.cli("cluster", "status")["auto_remove"] or {}
+    revoked = cluster.cli("cert", "revoked")
+    return {
+        "grace_ms": {b["name"]: b["grace_ms"] for b in cluster.cli("bucket", "list")["buckets"]},
+        "auto_remove_after_ms": auto_remove.get("after_ms"),
+        "maintenance": auto_remove.get("maintenance"),
+        "revoked": revoked and revoked["serial"],
+    }

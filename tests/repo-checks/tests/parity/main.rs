@@ -1,0 +1,489 @@
+//! The façade has all that applications call of the Rust client, every language's package has all
+//! of the façade, its README tells of all that, and the cases that all languages run use all of it:
+//! a method, an option of it or a kind of error that is missing anywhere is found here, before
+//! anybody misses it. Each package's own tests see to it that what its types say is there.
+
+mod cases;
+mod tables;
+mod words;
+
+use annulet_coordinator::ErrorKind;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// A package.
+struct Language {
+    name: &'static str,
+    /// The files that say what it has.
+    types: &'static [&'static str],
+    /// How a class is declared there.
+    class: fn(&str) -> String,
+    /// How a function is, by its name in the façade.
+    function: fn(&str) -> String,
+    /// What stands before the name of a method where it is declared: no text about it has that.
+    before_method: &'static str,
+    /// How a call is written up to what it is given, by its name in the façade.
+    call: fn(&str) -> String,
+    /// What comes after the parameters of a call.
+    after_parameters: &'static str,
+    /// How an option or a part of a result is spelled, by its name in the façade.
+    spelled: fn(&str) -> String,
+    /// What stands behind an option where it is declared.
+    behind_option: &'static str,
+    /// What stands before and behind a field of an entry where it is declared.
+    around_field: [&'static str; 2],
+    /// How a kind of error is written.
+    kind: fn(&str) -> String,
+}
+
+const LANGUAGES: [Language; 3] = [
+    Language {
+        name: "Python",
+        types: &[
+            "bindings/python/python/annulet/__init__.pyi",
+            "bindings/python/python/annulet/_annulet.pyi",
+        ],
+        class: |name| format!("\nclass {name}:"),
+        function: |name| match name {
+            "connect" => "\ndef connect(".into(),
+            // Of the native module, which the package hands on.
+            _ => format!("\nfrom ._annulet import {name} as {name}\n"),
+        },
+        before_method: "\n    def ",
+        call: |name| format!("{name}("),
+        after_parameters: "...",
+        spelled: |name| name.strip_suffix("_ms").unwrap_or(name).into(),
+        behind_option: ": ",
+        around_field: ["def ", "("],
+        kind: |name| format!("\nfrom ._errors import {name} as {name}\n"),
+    },
+    Language {
+        name: "Node",
+        types: &["bindings/node/index.d.ts"],
+        class: |name| format!("\nexport declare class {name} "),
+        function: |name| format!("\nexport declare function {}(", camel(name)),
+        before_method: "\n  ",
+        call: |name| format!("{}(", camel(name)),
+        after_parameters: "): ",
+        spelled: camel,
+        behind_option: "?: ",
+        around_field: ["readonly ", ": "],
+        kind: |name| format!("\n  | '{name}'\n"),
+    },
+    Language {
+        name: "Swift",
+        types: &[
+            "bindings/swift/Sources/Annulet/AnnuletError.swift",
+            "bindings/swift/Sources/Annulet/Bucket.swift",
+            "bindings/swift/Sources/Annulet/Client.swift",
+            "bindings/swift/Sources/Annulet/Entry.swift",
+            "bindings/swift/Sources/Annulet/Merges.swift",
+        ],
+        class: |name| match name {
+            "Entry" | "ScanEntry" => format!("\npublic struct {name}: "),
+            _ => format!("\npublic final class {name}: "),
+        },
+        function: |name| format!("\npublic func {}(", camel(name)),
+        before_method: "\n    public func ",
+        call: |name| match name {
+            // `close` is what UniFFI calls the end of a handle.
+            "close" => "shutdown(".into(),
+            "session" => "session()".into(),
+            "session_from" => "session(from".into(),
+            _ => format!("{}(", camel(name)),
+        },
+        after_parameters: ") ",
+        spelled: |name| camel(name.strip_suffix("_ms").unwrap_or(name)),
+        behind_option: ": ",
+        around_field: ["public let ", ": "],
+        kind: |name| format!("= \"{name}\"\n"),
+    },
+];
+
+/// What reads and scans give, and where the Rust client declares it.
+const ENTRIES: [(&str, &str); 2] = [
+    ("Entry", "client-core/src/options.rs"),
+    ("ScanEntry", "client-core/src/scan.rs"),
+];
+/// Operations in steps, and what makes one call of them in a package.
+const STEPS: [(&str, &str); 2] = [("begin_update", "update"), ("begin_merge", "get_merged")];
+/// An option, and the method that stands for it.
+const METHODS_FOR_OPTIONS: [(&str, &str); 1] = [("keys_only", "scan_entries")];
+/// Options that mean nothing for a method: strong buckets take no level, other modes no `stale`,
+/// a delete no expiry, and only puts and deletes of concurrent values a context.
+const MEANINGLESS: [(&str, &[&str]); 12] = [
+    ("clear", &["ttl_ms", "expires_at_ms", "context"]),
+    ("delete_prefix", &["ttl_ms", "expires_at_ms", "context"]),
+    ("remove", &["ttl_ms", "expires_at_ms", "context"]),
+    ("begin_merge", &["stale"]),
+    ("begin_update", &["level", "context"]),
+    ("delete", &["ttl_ms", "expires_at_ms"]),
+    (
+        "delete_if_version",
+        &["level", "ttl_ms", "expires_at_ms", "context"],
+    ),
+    ("multi_delete", &["ttl_ms", "expires_at_ms", "context"]),
+    ("multi_put", &["context"]),
+    ("put_if_absent", &["level", "context"]),
+    ("put_if_version", &["level", "context"]),
+    ("touch", &["context"]),
+];
+
+/// What stands for an option that is not given; Swift's last one is where the caller runs.
+const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
+
+/// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
+/// why.
+const RUST_ONLY: [(&str, &[&str]); 4] = [
+    ("Bucket", &["name", "put_json"]),
+    ("Entry", &["siblings_with_expiry", "text", "json"]),
+    ("ScanEntry", &["siblings_with_expiry", "text", "json"]),
+    (
+        "Client",
+        &[
+            "accept_loss",
+            "compact",
+            "top_keys",
+            "trust_clocks",
+            // In the packages it is an option of `create_bucket`.
+            "create_bucket_with_grace",
+            "feature_status",
+            "find_bucket",
+            "hints",
+            "members",
+            "newest_view",
+            "node_metrics",
+            "plan",
+            "plan_loss",
+            "plan_recovery",
+            "progress",
+            "recover",
+            "remove_member",
+            "repair_status",
+            "revoke",
+            "safe_to_stop",
+            "set_auto_remove",
+            "set_list_length",
+            "set_maintenance",
+            "set_member",
+            "start_repair",
+            "summary",
+            "view",
+            // In the packages it is an option of `connect`.
+            "with_circuit_breaker",
+        ],
+    ),
+];
+
+fn camel(name: &str) -> String {
+    let mut words = name.split('_');
+    let first = words.next().unwrap_or_default().to_owned();
+    words.fold(first, |name, word| {
+        let (initial, rest) = word.split_at(1);
+        name + &initial.to_uppercase() + rest
+    })
+}
+
+fn root() -> &'static Path {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    tests.ancestors().nth(2).expect("a folder in the project")
+}
+
+fn read(path: &str) -> String {
+    let text = std::fs::read_to_string(root().join(path));
+    text.unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// A method of one of the façade's handles.
+struct Method {
+    class: String,
+    name: String,
+    /// The struct of its options, if it takes any.
+    options: Option<String>,
+}
+
+impl Method {
+    /// The call of a package that it is, or is a step of.
+    fn call(&self) -> &str {
+        let one_call = STEPS.iter().find(|(begin, _)| *begin == self.name);
+        one_call.map_or(self.name.as_str(), |(_, name)| name)
+    }
+
+    /// The options that mean something for it.
+    fn meant_options(&self) -> Vec<String> {
+        let meaningless = MEANINGLESS.iter().find(|(method, _)| *method == self.name);
+        let meaningless = meaningless.map_or(&[][..], |(_, options)| options);
+        let options = self.options.iter().flat_map(|options| fields(options));
+        let meant = options.filter(|option| !meaningless.contains(&option.as_str()));
+        meant.collect()
+    }
+}
+
+fn methods() -> Vec<Method> {
+    let mut methods = Vec::new();
+    for file in ["client.rs", "bucket.rs"] {
+        let text = read(&format!("client-core/src/facade/{file}"));
+        for block in text.split("\nimpl ").skip(1) {
+            let class = block.split([' ', '<']).next().unwrap_or_default();
+            for declared in block.split("    pub ").skip(1) {
+                let declared = declared.strip_prefix("async ").unwrap_or(declared);
+                let Some(rest) = declared.strip_prefix("fn ") else {
+                    continue;
+                };
+                let signature = rest.split(" {\n").next().unwrap_or_default();
+                let words = signature.split([' ', ',', '(', ')', '<', '>', ':', '\n']);
+                let is_options =
+                    |word: &&str| word.ends_with("Options") || *word == "BucketChanges";
+                methods.push(Method {
+                    class: class.to_owned(),
+                    name: rest.split(['(', '<']).next().unwrap_or_default().to_owned(),
+                    options: words.clone().find(is_options).map(str::to_owned),
+                });
+            }
+        }
+    }
+    methods
+}
+
+/// What is no method, but a function of plain types.
+fn functions() -> Vec<String> {
+    let text = read("client-core/src/facade/merges.rs");
+    let declared = text.split("\npub fn ").skip(1);
+    let name = |rest: &str| rest.split('(').next().unwrap_or_default().to_owned();
+    declared.map(name).collect()
+}
+
+/// The fields of one of the façade's structs.
+fn fields(name: &str) -> Vec<String> {
+    fields_in("client-core/src/facade/options.rs", name)
+}
+
+/// The fields of a struct of this file.
+fn fields_in(file: &str, name: &str) -> Vec<String> {
+    let text = read(file);
+    let start = [
+        format!("pub struct {name} {{"),
+        format!("pub struct {name}<'a> {{"),
+    ];
+    let body = start
+        .iter()
+        .find_map(|start| text.split_once(start.as_str()));
+    let (body, _) = body
+        .and_then(|(_, rest)| rest.split_once("\n}"))
+        .expect("a struct");
+    let field = |line: &str| {
+        Some(
+            line.trim()
+                .strip_prefix("pub ")?
+                .split_once(':')?
+                .0
+                .to_owned(),
+        )
+    };
+    body.lines().filter_map(field).collect()
+}
+
+impl Language {
+    /// What the types say of a class: up to the next line that is not indented.
+    fn class_of<'a>(&self, types: &'a str, name: &str) -> &'a str {
+        let (_, rest) = types
+            .split_once((self.class)(name).as_str())
+            .unwrap_or_default();
+        let mut ends = rest.match_indices('\n').map(|(at, _)| at);
+        let end = ends.find(|at| !rest[at + 1..].starts_with([' ', '\n']));
+        end.map_or(rest, |end| &rest[..end])
+    }
+
+    /// How a method of a class is declared, by its name in the façade.
+    fn method(&self, call: &str) -> String {
+        format!("{}{}", self.before_method, (self.call)(call))
+    }
+
+    /// How a package declares the call of a method, and the part of the types where it does.
+    fn declared<'a>(&self, types: &'a str, method: &Method) -> (String, &'a str) {
+        match method.call() {
+            "connect" => ((self.function)("connect"), types),
+            call => (self.method(call), self.class_of(types, &method.class)),
+        }
+    }
+
+    /// The parameters of a call that is declared so, with the types of options that it names.
+    fn parameters(&self, types: &str, scope: &str, declared: &str) -> String {
+        let (_, rest) = scope.split_once(declared).unwrap_or_default();
+        let given = rest.split(self.after_parameters).next().unwrap_or_default();
+        let mut all = given.to_owned();
+        let mut named: Vec<_> = words(given);
+        while let Some(name) = named.pop() {
+            let declared = types.split_once(&format!("export interface {name} "));
+            let Some((_, body)) = declared.filter(|_| name.ends_with("Options")) else {
+                continue;
+            };
+            let body = body.split('}').next().unwrap_or_default();
+            named.extend(words(body.lines().next().unwrap_or_default()));
+            all += body;
+        }
+        all
+    }
+}
+
+fn words(text: &str) -> Vec<&str> {
+    text.split(|letter: char| !letter.is_alphanumeric())
+        .collect()
+}
+
+/// The public methods of the Rust client's types: class and name, as the façade names them.
+fn methods_of_rust() -> BTreeSet<(String, String)> {
+    let mut methods = BTreeSet::new();
+    let mut folders = vec![String::from("client-core/src")];
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(root().join(&folder)).expect("a folder") {
+            let entry = entry.expect("a folder can be listed");
+            let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+            // The facade is what they are compared with.
+            if path.ends_with(".rs") {
+                methods.extend(methods_in(&read(&path)));
+            } else if !path.ends_with("/facade") {
+                folders.push(path);
+            }
+        }
+    }
+    methods
+}
+
+fn methods_in(text: &str) -> Vec<(String, String)> {
+    let mut methods = Vec::new();
+    for class in ["Bucket", "Client", "Session", "Entry", "ScanEntry"] {
+        for block in text.split(&format!("\nimpl {class} {{\n")).skip(1) {
+            let block = block.split("\n}").next().unwrap_or_default();
+            let declared = block.lines().filter_map(|line| {
+                let public = line.strip_prefix("    pub ")?;
+                let name = public.strip_prefix("async ").unwrap_or(public);
+                name.strip_prefix("fn ")?.split(['(', '<']).next()
+            });
+            // With options it is the same method.
+            let declared = declared.map(|name| name.strip_suffix("_with").unwrap_or(name));
+            let in_steps = |name: &str| {
+                let steps = STEPS.iter().find(|(_, call)| *call == name);
+                steps.map_or(name, |(begin, _)| begin).to_owned()
+            };
+            methods.extend(declared.map(|name| (class.to_owned(), in_steps(name))));
+        }
+    }
+    methods
+}
+
+#[test]
+fn the_facade_has_every_method_of_the_rust_client_that_applications_call() {
+    let ours = methods_of_rust();
+    assert!(ours.len() > 30, "{ours:?}");
+    let facade = methods()
+        .into_iter()
+        .map(|method| (method.class, method.name));
+    let facade: BTreeSet<_> = facade.collect();
+    let excepted = RUST_ONLY.iter().flat_map(|(class, names)| {
+        let named = |name: &&str| ((*class).to_owned(), (*name).to_owned());
+        names.iter().map(named)
+    });
+    let lacking: BTreeSet<_> = ours.difference(&facade).cloned().collect();
+    assert_eq!(
+        lacking,
+        excepted.collect(),
+        "left: what the façade lacks; right: what it is to lack. Add a method to the façade and \
+         the packages, or say in `RUST_ONLY` and docs/internals/bindings.md why it is not for \
+         applications"
+    );
+}
+
+#[test]
+fn every_language_has_every_method_option_and_kind_of_error() {
+    let methods = methods();
+    assert!(methods.len() > 25);
+    let mut lacking = Vec::new();
+    let mut checked = 0;
+    for language in &LANGUAGES {
+        let types: String = language.types.iter().copied().map(read).collect();
+        let mut expect = |what: String, written: &str, found: &str| {
+            checked += 1;
+            if !found.contains(written) {
+                lacking.push(format!("{}: {what} (`{written}`)", language.name));
+            }
+        };
+        for method in &methods {
+            let (class, call) = (&method.class, method.call());
+            let (declared, scope) = language.declared(&types, method);
+            expect(format!("{class}.{call}"), &declared, scope);
+            for field in method.meant_options() {
+                let instead = METHODS_FOR_OPTIONS
+                    .iter()
+                    .find(|(option, _)| *option == field);
+                if let Some((_, method)) = instead {
+                    expect(field, &language.method(method), scope);
+                    continue;
+                }
+                let taken = language.parameters(&types, scope, &declared);
+                let option = (language.spelled)(&field);
+                let option = format!(" {option}{}", language.behind_option);
+                expect(format!("{field} of {call}"), &option, &taken);
+            }
+        }
+        for name in functions() {
+            let declared = (language.function)(&name);
+            expect(name, &declared, &types);
+        }
+        for kind in ErrorKind::ALL {
+            expect(
+                "a kind of error".into(),
+                &(language.kind)(kind.as_str()),
+                &types,
+            );
+        }
+    }
+    assert!(lacking.is_empty(), "{}", lacking.join("\n"));
+    assert!(checked > 237, "{checked}");
+}
+
+#[test]
+fn no_language_has_a_default_of_its_own() {
+    let mut own = Vec::new();
+    let mut checked = 0;
+    // Node's types have no values: `surface.test.mjs` looks at what it makes of no options.
+    for language in LANGUAGES.iter().filter(|language| language.name != "Node") {
+        let types: String = language.types.iter().copied().map(read).collect();
+        for method in methods() {
+            let (declared, scope) = language.declared(&types, &method);
+            let parameters = language.parameters(&types, scope, &declared);
+            for value in parameters.split(" = ").skip(1) {
+                let value = value.split([',', ')', '\n']).next().unwrap_or_default();
+                checked += 1;
+                if !NOT_GIVEN.contains(&value) {
+                    own.push(format!("{}: {} = {value}", language.name, method.call()));
+                }
+            }
+        }
+    }
+    assert!(
+        own.is_empty(),
+        "what is not given is left to the core:\n{}",
+        own.join("\n")
+    );
+    assert!(checked > 100, "{checked}");
+}
+
+#[test]
+fn every_language_tells_all_of_an_entry() {
+    let mut lacking = Vec::new();
+    for language in &LANGUAGES {
+        let types: String = language.types.iter().copied().map(read).collect();
+        for (name, file) in ENTRIES {
+            let declared = language.class_of(&types, name);
+            for field in fields_in(file, name) {
+                let [before, behind] = language.around_field;
+                let written = format!("{before}{}{behind}", (language.spelled)(&field));
+                if !declared.contains(&written) {
+                    lacking.push(format!("{}: {name}.{field} (`{written}`)", language.name));
+                }
+            }
+        }
+    }
+    assert!(lacking.is_empty(), "{}", lacking.join("\n"));
+}

@@ -1,0 +1,89 @@
+//! Levels, modes and other choices have the core's words in the constants and types of every
+//! package: one that is spelled otherwise would be refused, or never match.
+
+use super::cases::variants;
+use super::{camel, read};
+use annulet_protocol::bucket::{Durability, Mode};
+use annulet_protocol::level::Level;
+use annulet_protocol::siblings::merges::Merge;
+use std::collections::BTreeSet;
+
+const SWIFT: &str = "bindings/swift/Sources/Annulet/Policy.swift";
+const NODE: &str = "bindings/node/index.d.ts";
+const PYTHON: &str = "bindings/python/python/annulet/__init__.pyi";
+const PYTHON_ERRORS: &str = "bindings/python/python/annulet/_errors.py";
+
+fn words<T: ToString>(all: &[T]) -> BTreeSet<String> {
+    all.iter().map(T::to_string).collect()
+}
+
+/// The levels that are named, not counted.
+fn levels() -> BTreeSet<String> {
+    let mut named = variants("crates/protocol/src/level.rs", "Level");
+    named.retain(|name| name != "explicit");
+    let level = |name: &String| name.parse::<Level>().expect("it goes by its name");
+    words(&named.iter().map(level).collect::<Vec<_>>())
+}
+
+/// What may have become of a write that failed.
+fn outcomes() -> BTreeSet<String> {
+    words(&variants("crates/coordinator/src/error.rs", "Outcome"))
+}
+
+/// What `resolve` says of one.
+fn resolved() -> BTreeSet<String> {
+    let file = "crates/coordinator/src/strong/outcome.rs";
+    words(&variants(file, "Resolved<V = String>"))
+}
+
+/// The words in quotes that are listed behind this text.
+fn listed(types: &str, before: &str) -> BTreeSet<String> {
+    let (_, rest) = types.split_once(before).unwrap_or_default();
+    let parts: Vec<_> = rest.split(['"', '\'']).collect();
+    // Each word stands behind what sets it apart from the one before.
+    let is_between = |text: &str| text.chars().all(|letter| " \n|,".contains(letter));
+    let pairs = parts.chunks_exact(2).take_while(|pair| is_between(pair[0]));
+    pairs.map(|pair| pair[1].to_owned()).collect()
+}
+
+#[test]
+fn the_constants_of_swift_stand_for_the_words_that_they_are_named_after() {
+    let types = read(SWIFT);
+    let constant = |line: &str| Some(line.trim().strip_prefix("public static let ")?.to_owned());
+    let declared: BTreeSet<_> = types.lines().filter_map(constant).collect();
+    let mut expected = BTreeSet::new();
+    for (kind, words) in [
+        ("Level", levels()),
+        ("Mode", words(Mode::ALL)),
+        ("Durability", words(Durability::ALL)),
+        ("Merge", words(Merge::ALL)),
+    ] {
+        let constant = |word: &String| format!("{} = {kind}(rawValue: \"{word}\")", camel(word));
+        expected.extend(words.iter().map(constant));
+    }
+    assert_eq!(declared, expected, "left: what {SWIFT} has");
+    let explicit = Level::Explicit { read: 1, write: 3 }.to_string();
+    let explicit = explicit.replace('1', r"\(read)").replace('3', r"\(write)");
+    let explicit = format!("Level(rawValue: \"{explicit}\")");
+    assert!(types.contains(&explicit), "{explicit}");
+}
+
+#[test]
+fn the_types_of_python_and_node_list_the_words_of_the_core() {
+    for (file, before, words) in [
+        (PYTHON, " mode: Literal[", words(Mode::ALL)),
+        (PYTHON, " durability: Literal[", words(Durability::ALL)),
+        (PYTHON, " merge: Literal[", words(Merge::ALL)),
+        (PYTHON, "tuple[Literal[", resolved()),
+        (PYTHON_ERRORS, " outcome: Literal[", outcomes()),
+        (NODE, "export type Level =", levels()),
+        (NODE, "export type Mode =", words(Mode::ALL)),
+        (NODE, "export type Durability =", words(Durability::ALL)),
+        (NODE, "export type Merge =", words(Merge::ALL)),
+        (NODE, " readonly outcome:", outcomes()),
+        (NODE, "Promise<{ outcome:", resolved()),
+    ] {
+        let found = listed(&read(file), before);
+        assert_eq!(found, words, "left: what {file} has behind `{before}`");
+    }
+}

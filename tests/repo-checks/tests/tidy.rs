@@ -1,0 +1,801 @@
+//! Rules about the tree itself that no compiler checks: what the pure crates may depend on, how
+//! long a file may be, what must not be left behind in it.
+//!
+//! Every test names all the places that break its rule, not only the first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+#[test]
+fn pure_crates_depend_on_nothing_outside_the_allow_list() {
+    let mut strangers = Vec::new();
+    for pure in &PURE_CRATES {
+        for (name, _features) in dependencies(pure) {
+            let is_json = *pure == "annulet-history" && JSON_DEPENDENCIES.contains(&name.as_str());
+            // Its seed differs between processes; no decision depends on the order of these maps.
+            let is_hasher = *pure == "annulet-coordinator" && name == "foldhash";
+            if !is_json && !is_hasher && !PURE_DEPENDENCIES.contains(&name.as_str()) {
+                strangers.push(format!("{pure} depends on {name}"));
+            }
+        }
+    }
+    assert_clean(
+        strangers,
+        "a pure crate has no runtime, socket, clock or source of randomness",
+    );
+}
+
+#[test]
+fn pure_crates_turn_on_no_randomness_of_the_system() {
+    let mut ambient = Vec::new();
+    for pure in PURE_CRATES {
+        for (name, features) in dependencies(pure) {
+            for feature in ["getrandom", "os_rng", "sys_rng", "thread_rng"] {
+                if features.contains(feature) {
+                    ambient.push(format!("{pure} turns on feature {feature} of {name}"));
+                }
+            }
+        }
+    }
+    assert_clean(
+        ambient,
+        "randomness is an argument, so that a seed repeats every decision",
+    );
+}
+
+#[test]
+fn no_source_file_is_longer_than_the_limit() {
+    let long = source_files()
+        .into_iter()
+        .map(|file| (file.text.lines().count(), file.path))
+        .filter(|(lines, _)| *lines > FILE_LINES_MAX)
+        .map(|(lines, path)| format!("{path}: {lines} lines"))
+        .collect();
+    assert_clean(long, "a file has at most 800 lines and aims at 400");
+}
+
+#[test]
+fn no_line_of_rust_is_wider_than_the_limit() {
+    let wide = rust_files()
+        .iter()
+        .flat_map(|file| numbered_lines(file))
+        .filter(|(_, line)| line.chars().count() > LINE_COLUMNS_MAX)
+        .map(|(place, _)| place)
+        .collect();
+    assert_clean(
+        wide,
+        "a line has at most 100 columns, comments and strings too",
+    );
+}
+
+#[test]
+fn nothing_unfinished_is_left_behind() {
+    let left = source_files()
+        .iter()
+        .flat_map(|file| numbered_lines(file))
+        .filter(|(_, line)| LEFTOVERS.iter().any(|leftover| line.contains(leftover)))
+        .map(|(place, line)| format!("{place}: {}", line.trim()))
+        .collect();
+    assert_clean(left, "finish it, or say in words what is not done and why");
+}
+
+#[test]
+fn packages_of_other_languages_have_the_version_of_the_crates() {
+    let version = format!("\"version\": \"{}\",", env!("CARGO_PKG_VERSION"));
+    let python = read(&root().join("bindings/python/pyproject.toml"));
+    let mut others = Vec::new();
+    for name in [
+        "package.json",
+        "package-lock.json",
+        "bench/package-lock.json",
+    ] {
+        let path = format!("bindings/node/{name}");
+        let text = read(&root().join(&path));
+        // A lock says it of each folder that has the package.
+        let said: Vec<&str> = text.split("\"name\": \"annulet\",\n").skip(1).collect();
+        let is_ours = |rest: &&str| rest.trim_start().starts_with(&version);
+        if said.is_empty() || !said.iter().all(is_ours) {
+            others.push(path);
+        }
+    }
+    // Its tool takes the crate's.
+    if !python.contains("dynamic = [\"version\"]") {
+        others.push(String::from("bindings/python/pyproject.toml"));
+    }
+    if read(&root().join("bindings/python/LICENSE")) != read(&root().join("LICENSE")) {
+        others.push(String::from("bindings/python/LICENSE"));
+    }
+    assert_clean(
+        others,
+        "version and licence are those of the root, copied where a tool wants them",
+    );
+}
+
+#[test]
+fn crates_ask_for_each_other_in_the_version_that_they_have() {
+    let manifest = read(&root().join("Cargo.toml"));
+    let version = format!("version = \"{}\"", env!("CARGO_PKG_VERSION"));
+    // Cargo would take an older one as well.
+    let older = section(&manifest, "[workspace.dependencies]")
+        .into_iter()
+        .filter(|line| line.contains("path = ") && !line.contains(&version))
+        .map(|line| format!("Cargo.toml: {line}"))
+        .collect();
+    assert_clean(older, "all crates are released together");
+}
+
+#[test]
+fn every_public_method_of_the_rust_client_has_an_example() {
+    let mut files = rust_files();
+    // The facade is unstable; the error types are defined by the coordinator crate.
+    let exported = [
+        "crates/coordinator/src/error.rs",
+        "crates/coordinator/src/op_id.rs",
+    ];
+    files.retain(|TextFile { path, .. }| {
+        let is_facade = path.starts_with("client-core/src/facade/");
+        path.starts_with("client-core/src/") && !is_facade || exported.contains(&path.as_str())
+    });
+    let mut without = Vec::new();
+    let (mut methods, mut has_example) = (0, false);
+    for (place, line) in files.iter().flat_map(|file| numbered_lines(file)) {
+        let code = line.trim_start();
+        let declared = line
+            .strip_prefix("    pub ")
+            .and_then(|rest| rest.split('(').next());
+        if declared.is_some_and(|declared| declared.contains("fn ")) {
+            methods += 1;
+            if !has_example {
+                without.push(format!("{place}: {code}"));
+            }
+        }
+        let is_above_a_method = code.starts_with("///") || code.starts_with('#');
+        let suffices = code.starts_with("/// ```") || code == "#[doc(hidden)]";
+        has_example = is_above_a_method && (has_example || suffices);
+    }
+    assert!(methods > 60, "{methods}");
+    assert_clean(without, "show a call of it: `make test-doc` runs that");
+}
+
+#[test]
+fn everything_public_in_the_swift_package_is_documented() {
+    let mut files = source_files();
+    files.retain(|file| file.path.starts_with("bindings/swift/Sources/Annulet/"));
+    let mut wrong = Vec::new();
+    let mut names: BTreeSet<String> = BTreeSet::new();
+    for file in &files {
+        let lines = numbered_lines(file);
+        for (index, (place, line)) in lines.iter().enumerate() {
+            let above = || lines[..index].iter().rev().map(|(_, line)| *line);
+            if !is_public_in_swift(line, above()) {
+                continue;
+            }
+            names.extend(name_in_swift(line));
+            let documentation = above().find(|line| !line.trim_start().starts_with('@'));
+            if !documentation.is_some_and(|line| line.trim_start().starts_with("///")) {
+                wrong.push(format!("{place}: {}", line.trim()));
+            }
+        }
+    }
+    assert!(names.len() > 90, "{names:?}");
+    // What stands between two backticks is a link: `Bucket/resolve(_:operationID:)`.
+    for (place, line) in files.iter().flat_map(|file| numbered_lines(file)) {
+        if !line.trim_start().starts_with("///") || line.contains("```") {
+            continue;
+        }
+        for link in line.split("``").skip(1).step_by(2) {
+            let path = link.split('(').next().unwrap_or_default();
+            if !path.split('/').all(|name| names.contains(name)) {
+                wrong.push(format!("{place}: there is no {link}"));
+            }
+        }
+    }
+    assert_clean(
+        wrong,
+        "users read this in their editors: say what it is above it, and link to what there is",
+    );
+}
+
+#[test]
+fn bindings_use_the_facade_and_what_it_gives() {
+    let mut files = source_files();
+    files.retain(|file| file.path.starts_with("bindings/"));
+    let mut others = Vec::new();
+    let mut used = BTreeSet::new();
+    for TextFile { path, text } in &files {
+        if path.ends_with(".rs") {
+            let names = names_of_the_client(text);
+            let strange = names
+                .iter()
+                .filter(|name| !NAMES_FOR_BINDINGS.contains(name));
+            others.extend(strange.map(|name| format!("{path}: annulet::{name}")));
+            used.extend(names);
+        } else if path.ends_with("/Cargo.toml") {
+            let crates = text.lines().filter(|line| line.starts_with("annulet-"));
+            others.extend(crates.map(|line| format!("{path}: {line}")));
+        }
+    }
+    assert_clean(
+        others,
+        "a binding translates: what routes, retries, merges or knows defaults is behind the façade",
+    );
+    assert!(used.len() > 5, "{used:?}");
+}
+
+#[test]
+fn every_rust_file_belongs_to_a_crate() {
+    let files = rust_files();
+    let dead = files
+        .iter()
+        .filter(|file| !is_crate_root(&file.path))
+        .filter(|file| !files.iter().any(|parent| declares(parent, &file.path)))
+        .map(|file| file.path.clone())
+        .collect();
+    assert_clean(dead, "no `mod` names this file, so nothing compiles it");
+}
+
+#[test]
+fn every_workspace_dependency_says_why_it_is_here() {
+    let manifest = read(&root().join("Cargo.toml"));
+    let mut reasonless = Vec::new();
+    let mut reason_above = false;
+    for line in section(&manifest, "[workspace.dependencies]") {
+        if line.trim().is_empty() {
+            reason_above = false;
+        } else if line.trim_start().starts_with('#') {
+            reason_above = true;
+        } else if line.contains(" = ") && !line.contains("path = ") {
+            let inline = line.contains(" # ");
+            if !reason_above && !inline {
+                reasonless.push(format!("Cargo.toml: {line}"));
+            }
+        }
+    }
+    assert_clean(
+        reasonless,
+        "put the reason in a comment above the group or beside the line",
+    );
+}
+
+#[test]
+fn members_take_every_dependency_from_the_workspace() {
+    let mut own = Vec::new();
+    for file in tracked_files() {
+        if !file.path.ends_with("/Cargo.toml") {
+            continue;
+        }
+        let mut in_dependencies = false;
+        for line in file.text.lines() {
+            if line.starts_with('[') {
+                in_dependencies = line.ends_with("dependencies]");
+            } else if in_dependencies && starts_dependency(line) && has_own_version(line) {
+                own.push(format!("{}: {line}", file.path));
+            }
+        }
+    }
+    assert_clean(own, "versions stand once, in the root manifest");
+}
+
+#[test]
+fn the_operators_guide_names_every_metric_and_every_limit() {
+    let pages = tracked_files().into_iter();
+    let pages = pages.filter(|file| file.path.starts_with("docs/operations/"));
+    let guide: String = pages.map(|file| file.text).collect();
+    let reference = read(&root().join("docs/operations/reference.md"));
+    let sources = rust_files().into_iter();
+    let sources = sources.filter(|file| file.path.starts_with("server/src/metrics"));
+    let metrics: String = sources.map(|file| file.text).collect();
+    // A name is the first word in quotes after a registration. Those of buckets are in tables.
+    let registered = metrics.split(".register(").skip(1);
+    let registered = registered.filter(|call| !call.starts_with("name,"));
+    let of_buckets = metrics
+        .split('"')
+        .filter(|text| text.starts_with("bucket_"));
+    let names = registered
+        .filter_map(|call| call.split('"').nth(1))
+        .chain(of_buckets);
+    let metrics = names.map(|name| format!("annulet_{name}"));
+    let config = read(&root().join("server/src/config.rs"));
+    let (_, limits) = config.split_once("pub struct Limits {").expect("limits");
+    let (limits, _) = limits.split_once("\n}").expect("its end");
+    let fields = limits.lines().filter_map(|line| {
+        let (name, _) = line.trim().strip_prefix("pub ")?.split_once(':')?;
+        Some(format!("`limits.{name}`"))
+    });
+    let all: Vec<_> = metrics.chain(fields).collect();
+    assert!(all.len() > 50, "{all:?}");
+    let words = guide.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
+    // The names of two package files, and a field of a backup's manifest.
+    let others = ["annulet_", "annulet_cli", "annulet_version"];
+    let named = words.filter(|word| word.starts_with("annulet_") && !others.contains(word));
+    let is_unknown = |word: &&str| {
+        let name = word.strip_suffix("_total").unwrap_or(word);
+        !all.iter().any(|known| known == name)
+    };
+    let unknown = named.filter(is_unknown).map(str::to_owned);
+    let missing = all
+        .iter()
+        .filter(|name| !reference.contains(*name))
+        .cloned();
+    assert_clean(
+        missing.chain(unknown).collect(),
+        "docs/operations/reference.md lists every metric and limit, and no page names another",
+    );
+}
+
+#[test]
+fn every_reference_to_a_document_or_a_heading_leads_there() {
+    let files = tracked_files();
+    let headings: BTreeMap<&str, BTreeSet<String>> = files
+        .iter()
+        .filter(|file| file.path.ends_with(".md"))
+        .map(|file| (file.path.as_str(), anchors(&file.text)))
+        .collect();
+    let root = root();
+    let mut broken = Vec::new();
+    let mut with_heading = 0;
+    for file in &files {
+        let is_markdown = headings.contains_key(file.path.as_str());
+        for (place, line) in numbered_lines(file) {
+            let mut references = documents(line);
+            if is_markdown {
+                references.extend(links(&file.path, line));
+            }
+            for reference in references {
+                let (path, heading) = reference.split_once('#').unwrap_or((&reference[..], ""));
+                let known = headings.get(path);
+                let is_there = match heading {
+                    "" => root.join(path).exists(),
+                    _ => known.is_some_and(|known| known.contains(heading)),
+                };
+                with_heading += usize::from(!heading.is_empty());
+                if !is_there {
+                    broken.push(format!("{place}: there is no {reference}"));
+                }
+            }
+        }
+    }
+    assert!(with_heading > 20, "only {with_heading} name a heading");
+    assert_clean(
+        broken,
+        "a reference must name a page and a heading that exist",
+    );
+}
+
+#[test]
+fn nothing_in_the_tree_names_a_place_outside_it() {
+    let outside = tracked_files()
+        .iter()
+        .flat_map(|file| numbered_lines(file))
+        .filter(|(_, line)| OUTSIDE_PLACES.iter().any(|place| line.contains(place)))
+        .map(|(place, line)| format!("{place}: {}", line.trim()))
+        .collect();
+    assert_clean(outside, "the project must work wherever it is checked out");
+}
+
+#[test]
+fn the_list_of_files_is_not_empty() {
+    let paths: BTreeSet<String> = tracked_files().into_iter().map(|file| file.path).collect();
+    for known in [
+        "Cargo.toml",
+        "crates/protocol/src/lib.rs",
+        "tests/repo-checks/tests/tidy.rs",
+    ] {
+        assert!(
+            paths.contains(known),
+            "{known} is missing: the other tests would check nothing"
+        );
+    }
+}
+
+/// A text file of the project, with its path from the root.
+struct TextFile {
+    path: String,
+    text: String,
+}
+
+#[track_caller]
+fn assert_clean(violations: Vec<String>, rule: &str) {
+    let count = violations.len();
+    assert!(
+        count == 0,
+        "{rule}; {count} found:\n  {}",
+        violations.join("\n  ")
+    );
+}
+
+fn root() -> PathBuf {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    tests
+        .ancestors()
+        .nth(2)
+        .expect("the crate is a folder of the workspace")
+        .to_path_buf()
+}
+
+fn read(path: &Path) -> String {
+    let bytes = std::fs::read(path).expect("a listed file can be read");
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Name and features of everything that the crate is built with on this system.
+fn dependencies(package: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let output = Command::new(env!("CARGO"))
+        .current_dir(root())
+        .args(["tree", "--offline", "--edges", "normal", "--prefix", "none"])
+        .args(["--package", package, "--format", "{p}|{f}"])
+        .output()
+        .expect("cargo can be started");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success(),
+        "cargo tree of {package} failed: {errors}"
+    );
+
+    let mut found = BTreeMap::new();
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let (name_and_version, features) = line.split_once('|').expect("the format has a bar");
+        let name = name_and_version
+            .split(' ')
+            .next()
+            .expect("split yields at least one part");
+        // A package that stands in the tree a second time is marked with a star.
+        let features = features.trim_end_matches("(*)").trim().split(',');
+        found
+            .entry(name.to_owned())
+            .or_insert_with(BTreeSet::new)
+            .extend(features.map(str::to_owned));
+    }
+    assert!(
+        found.contains_key(package),
+        "cargo tree of {package} does not name {package}"
+    );
+    found
+}
+
+/// The text files of the project: what git tracks or would track, and without git everything
+/// outside the folders that tools fill.
+fn tracked_files() -> Vec<TextFile> {
+    let root = root();
+    let listed = Command::new("git")
+        .current_dir(&root)
+        .args([
+            "ls-files",
+            "-z",
+            "--cached",
+            "--others",
+            "--exclude-standard",
+        ])
+        .output()
+        .ok()
+        .filter(|output| output.status.success());
+    let mut paths = match listed {
+        Some(output) => String::from_utf8_lossy(&output.stdout)
+            .split_terminator('\0')
+            .map(str::to_owned)
+            .collect(),
+        None => walk(&root, ""),
+    };
+    paths.sort();
+    paths.dedup();
+    paths
+        .into_iter()
+        .filter(|path| root.join(path).is_file())
+        .map(|path| TextFile {
+            text: read(&root.join(&path)),
+            path,
+        })
+        .filter(|file| !file.text.contains('\0'))
+        .collect()
+}
+
+fn walk(root: &Path, folder: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for entry in std::fs::read_dir(root.join(folder)).expect("a folder can be listed") {
+        let name = entry.expect("a folder can be listed").file_name();
+        let name = name.to_string_lossy();
+        if FOLDERS_OF_TOOLS.contains(&name.as_ref()) {
+            continue;
+        }
+        let path = if folder.is_empty() {
+            name.into_owned()
+        } else {
+            format!("{folder}/{name}")
+        };
+        if root.join(&path).is_dir() {
+            paths.extend(walk(root, &path));
+        } else {
+            paths.push(path);
+        }
+    }
+    paths
+}
+
+fn source_files() -> Vec<TextFile> {
+    let is_source = |path: &str| {
+        let extension = Path::new(path)
+            .extension()
+            .and_then(|extension| extension.to_str());
+        extension.is_some_and(|extension| SOURCE_EXTENSIONS.contains(&extension))
+            || path.ends_with("Makefile")
+            || path.starts_with(".ci/")
+    };
+    tracked_files()
+        .into_iter()
+        .filter(|file| is_source(&file.path) && !file.path.starts_with(GENERATED_SWIFT))
+        .collect()
+}
+
+fn rust_files() -> Vec<TextFile> {
+    source_files()
+        .into_iter()
+        .filter(|file| file.path.ends_with(".rs"))
+        .collect()
+}
+
+fn numbered_lines(file: &TextFile) -> Vec<(String, &str)> {
+    let number = |(index, line)| (format!("{}:{}", file.path, index + 1), line);
+    file.text.lines().enumerate().map(number).collect()
+}
+
+/// The names by which links lead to the headings of a Markdown file, as GitHub makes them.
+fn anchors(text: &str) -> BTreeSet<String> {
+    // What stands between fences is code, whose comments look like headings.
+    let parts = text.split("\n```").step_by(2);
+    let headings = parts
+        .flat_map(str::lines)
+        .filter(|line| line.starts_with('#'));
+    let anchor = |heading: &str| -> String {
+        let title = heading.trim_start_matches('#').trim().to_lowercase();
+        let letters = title
+            .chars()
+            .map(|letter| if letter == ' ' { '-' } else { letter });
+        let stays = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '_');
+        letters.filter(stays).collect()
+    };
+    headings.map(anchor).collect()
+}
+
+/// What a line of a Markdown file links to in the tree, by its path from the root.
+fn links(path: &str, line: &str) -> Vec<String> {
+    let targets = line
+        .split("](")
+        .skip(1)
+        .filter_map(|rest| rest.split(')').next());
+    let inside = targets.filter(|target| !target.contains(':'));
+    let absolute = |target: &str| {
+        if target.starts_with('#') {
+            return format!("{path}{target}");
+        }
+        let mut parts: Vec<&str> = path.split('/').collect();
+        parts.pop();
+        for part in target.split('/') {
+            match part {
+                ".." => _ = parts.pop(),
+                _ => parts.push(part),
+            }
+        }
+        parts.join("/")
+    };
+    inside.map(absolute).collect()
+}
+
+/// The documents that a line of any file names, with a heading or without.
+fn documents(line: &str) -> Vec<String> {
+    let is_of_path = |letter: char| letter.is_alphanumeric() || "/.#-_".contains(letter);
+    let words = line.split(|letter: char| !is_of_path(letter));
+    let named = words.filter(|word| word.starts_with("docs/") && word.contains(".md"));
+    named
+        .map(|word| word.trim_end_matches('.').to_owned())
+        .collect()
+}
+
+/// Whether cargo itself finds the file: the root of a library, program, test, example or
+/// benchmark, or a build script.
+fn is_crate_root(path: &str) -> bool {
+    let parts: Vec<&str> = path.split('/').collect();
+    match parts.as_slice() {
+        [.., "src", "lib.rs" | "main.rs"] | [.., "build.rs"] => true,
+        [.., "bin" | "tests" | "examples" | "benches", _] => !parts[..parts.len() - 2].is_empty(),
+        [.., "bin" | "tests" | "examples" | "benches", _, "main.rs"] => true,
+        ["examples", ..] => true,
+        _ => false,
+    }
+}
+
+/// Whether `parent` holds the `mod` line of the module at `path`.
+fn declares(parent: &TextFile, path: &str) -> bool {
+    let stem = path.trim_end_matches(".rs").trim_end_matches("/mod");
+    let Some((folder, module)) = stem.rsplit_once('/') else {
+        return false;
+    };
+    let parent_stem = parent.path.trim_end_matches(".rs");
+    let beside = parent_stem
+        .rsplit_once('/')
+        .map(|(parent_folder, _)| parent_folder);
+    let is_parent = parent_stem == folder || beside == Some(folder);
+    let declares_module = |line: &str| {
+        let before = line
+            .trim()
+            .strip_suffix(';')
+            .and_then(|line| line.strip_suffix(module));
+        before.is_some_and(|before| before.ends_with("mod "))
+    };
+    is_parent && parent.text.lines().any(declares_module)
+}
+
+/// The names that a text has from the top of the client's crate, alone or in braces.
+fn names_of_the_client(text: &str) -> Vec<&str> {
+    let is_end = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    let mut names = Vec::new();
+    for rest in text.split("annulet::").skip(1) {
+        match rest.strip_prefix('{') {
+            Some(list) => {
+                let list = list.split('}').next().unwrap_or_default();
+                let listed = list.split(',').map(str::trim);
+                names.extend(listed.filter(|name| !name.is_empty()));
+            }
+            None => names.extend(rest.split(is_end).next()),
+        }
+    }
+    names
+}
+
+/// Whether a line of Swift, with what stands above it from there upwards, declares something for
+/// users.
+fn is_public_in_swift<'a>(line: &str, mut above: impl Iterator<Item = &'a str>) -> bool {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let code = line.trim_start();
+    if code.starts_with("public ") {
+        return true;
+    }
+    // What these hold is as public as they are, and does not say so.
+    let holds = |outer: &str| {
+        let outer = outer.trim_start();
+        outer.starts_with("public enum ") || outer.starts_with("public protocol ")
+    };
+    (code.starts_with("case ") || code.starts_with("var "))
+        && above
+            .find(|outer| !outer.trim().is_empty() && indent(outer) < indent(line))
+            .is_some_and(holds)
+}
+
+/// The name that a line of Swift declares; initializers have none.
+fn name_in_swift(line: &str) -> Option<String> {
+    let words = line.split(|letter: char| !letter.is_alphanumeric());
+    let mut words = words.filter(|word| !word.is_empty());
+    words.find(|word| SWIFT_DECLARATIONS.contains(word))?;
+    words.next().map(str::to_owned)
+}
+
+/// The lines of a manifest between a section's heading and the next heading.
+fn section<'a>(manifest: &'a str, heading: &str) -> Vec<&'a str> {
+    let lines = manifest.lines().skip_while(|line| *line != heading).skip(1);
+    let lines: Vec<&str> = lines.take_while(|line| !line.starts_with('[')).collect();
+    assert!(!lines.is_empty(), "Cargo.toml has no section {heading}");
+    lines
+}
+
+/// A dependency by path alone has no version to repeat.
+fn has_own_version(line: &str) -> bool {
+    !line.contains("workspace") && (!line.contains("path = ") || line.contains("version"))
+}
+
+fn starts_dependency(line: &str) -> bool {
+    let first = line.chars().next();
+    first.is_some_and(|first| first.is_ascii_alphabetic()) && line.contains('=')
+}
+
+const FILE_LINES_MAX: usize = 800;
+const LINE_COLUMNS_MAX: usize = 100;
+const GENERATED_SWIFT: &str = "bindings/swift/Sources/AnnuletCore/";
+
+const PURE_CRATES: [&str; 5] = [
+    "annulet-coordinator",
+    "annulet-protocol",
+    "annulet-ring",
+    "annulet-replica",
+    "annulet-history",
+];
+
+/// All that the pure crates may be built with. Whoever adds a line looks first what the crate
+/// does when it runs: no threads, no files, no sockets, no clock, no randomness of its own.
+const PURE_DEPENDENCIES: &[&str] = &[
+    // Ourselves.
+    "annulet-coordinator",
+    "annulet-history",
+    "annulet-protocol",
+    "annulet-replica",
+    "annulet-ring",
+    // Data and its encoding.
+    "bytes",
+    "litemap",
+    "num-traits",
+    "rmp",
+    "rmp-serde",
+    "serde",
+    "serde_bytes",
+    "serde_core",
+    "smallvec",
+    // Hashes.
+    "xxhash-rust",
+    // Generators that are given their seed.
+    "ppv-lite86",
+    "rand",
+    "rand_chacha",
+    "rand_core",
+    "zerocopy",
+    // Errors, and derives that run in the compiler only.
+    "proc-macro2",
+    "quote",
+    "serde_derive",
+    "syn",
+    "thiserror",
+    "thiserror-impl",
+    "unicode-ident",
+    "zerocopy-derive",
+];
+
+/// What histories are written with, and nothing else that is pure. `foldhash` draws a seed for maps
+/// that keep their order whatever it is.
+const JSON_DEPENDENCIES: &[&str] = &[
+    "base64",
+    "equivalent",
+    "foldhash",
+    "hashbrown",
+    "indexmap",
+    "itoa",
+    "memchr",
+    "serde_json",
+    "zmij",
+];
+
+/// All that bindings may use of the client: the façade, and what its operations give.
+const NAMES_FOR_BINDINGS: [&str; 9] = [
+    "Entry",
+    "Error",
+    "ErrorKind",
+    "Resolved",
+    "Result",
+    "ScanEntry",
+    "Statistics",
+    "Written",
+    "facade",
+];
+
+const SOURCE_EXTENSIONS: &[&str] = &[
+    "rs", "py", "pyi", "js", "cjs", "mjs", "ts", "mts", "swift", "sh", "toml", "yml", "yaml",
+];
+
+const SWIFT_DECLARATIONS: [&str; 8] = [
+    "case", "class", "enum", "func", "let", "protocol", "struct", "var",
+];
+
+const FOLDERS_OF_TOOLS: &[&str] = &[
+    ".annulet",
+    ".build",
+    ".git",
+    ".venv",
+    "AnnuletCore",
+    "__pycache__",
+    "annuletFFI",
+    "dist",
+    "node_modules",
+    "target",
+];
+
+/// Each is written in two parts, so that this file is clean by its own rule.
+const LEFTOVERS: &[&str] = &[
+    concat!("dbg", "!("),
+    concat!("todo", "!("),
+    concat!("unimplemented", "!("),
+    concat!("TO", "DO"),
+    concat!("FIX", "ME"),
+];
+
+const OUTSIDE_PLACES: &[&str] = &[
+    concat!("/wo", "rk/"),
+    concat!("../sh", "ared"),
+    concat!("/ro", "ot/"),
+];

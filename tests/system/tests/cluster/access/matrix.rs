@@ -1,0 +1,154 @@
+//! Every route and every operation, against every role and scope.
+
+use super::{call, issue, revoke, send, start};
+use annulet_protocol::changes::{ChangePoll, KEYS_MAX};
+use annulet_protocol::codec;
+use annulet_protocol::message::{Answer, Operation, RefusalKind};
+use annulet_tests::cluster::calls::until;
+use annulet_tests::cluster::{CLUSTER, Cluster};
+use annulet_tests::decoders::seeds;
+use std::collections::BTreeSet;
+
+/// The operations of the fuzzer's seeds are in the bucket `default`.
+const CERTIFICATES: [(&str, &str); 8] = [
+    ("peer", "peer --host localhost"),
+    ("admin", "admin"),
+    ("client", "client"),
+    ("writer", "client --write default"),
+    ("reader", "client --read default --write async"),
+    ("reader-of-all", "client --read *"),
+    ("stranger", "client --read async --write strong"),
+    ("revoked", "admin"),
+];
+const ANY: &str = "peer admin client writer reader reader-of-all stranger";
+const UNSCOPED: &str = "peer admin client";
+const READERS: &str = "peer admin client writer reader reader-of-all";
+const WRITERS: &str = "peer admin client writer";
+
+async fn start_with_certificates() -> Cluster {
+    let cluster = start().await;
+    for (name, arguments) in CERTIFICATES {
+        issue(&cluster, name, arguments);
+    }
+    revoke(&cluster, "revoked");
+    until("the certificate is refused", async || {
+        let view = call((&cluster, 0), Some("revoked"), ("GET", "/v1/view"), b"");
+        view.await.0 == 403
+    })
+    .await;
+    cluster
+}
+
+#[tokio::test]
+async fn every_route_admits_exactly_its_roles() {
+    let cluster = start_with_certificates().await;
+    let everyone = format!("{ANY} revoked anonymous");
+    let routes = [
+        ("POST", "/v1/ops", ANY),
+        ("POST", "/v1/changes", ANY),
+        ("GET", "/v1/view", ANY),
+        ("GET", "/v1/chain", ANY),
+        ("GET", "/v1/hints", UNSCOPED),
+        ("GET", "/v1/status", UNSCOPED),
+        ("GET", "/v1/summary", UNSCOPED),
+        ("GET", "/v1/safe-to-stop", UNSCOPED),
+        ("GET", "/v1/repair", UNSCOPED),
+        ("GET", "/metrics", ANY),
+        ("POST", "/v1/repair/start", "admin"),
+        ("POST", "/v1/hints/quarantine", "admin"),
+        ("POST", "/v1/buckets", "admin"),
+        ("POST", "/v1/recover", "admin"),
+        ("POST", "/v1/compact", "admin"),
+        ("POST", "/v1/trust-clocks", "admin"),
+        ("GET", "/v1/top", "admin"),
+        ("POST", "/v1/members", "peer admin"),
+        ("POST", "/v1/peer/hello", "peer"),
+        ("POST", "/v1/peer/chain", "peer"),
+        ("POST", "/v1/peer/survey", "peer"),
+        ("GET", "/healthz", &everyone),
+        ("GET", "/readyz", &everyone),
+    ];
+    let source = include_str!("../../../../../server/src/http.rs").lines();
+    let served =
+        source.filter_map(|line| line.trim().strip_prefix('"')?.split_once("\" => Self::"));
+    let served: BTreeSet<_> = served.map(|(path, _)| path).collect();
+    assert_eq!(served, routes.iter().map(|route| route.1).collect());
+    for (method, path, expected) in routes {
+        let mut admitted = Vec::new();
+        for name in everyone.split(' ') {
+            let certificate = Some(name).filter(|name| *name != "anonymous");
+            let (status, _) = call((&cluster, 0), certificate, (method, path), b"").await;
+            assert!(![404, 405].contains(&status), "{method} {path}");
+            admitted.extend((![401, 403].contains(&status)).then_some(name));
+        }
+        assert_eq!(admitted.join(" "), expected, "{method} {path}");
+    }
+}
+
+/// The certificates that may send an operation. A new operation must be added here to compile.
+fn senders(operation: &Operation) -> &'static str {
+    use Operation::*;
+    match operation {
+        Read(_) | ReadMany(_) | ReadRegister(_) | Scan(_) | Pull(_) | Settle(_) => READERS,
+        Write(_) | WriteMany(_) | Hint(_) | Touch(_) => WRITERS,
+        Mint(_) | Merge(_) | Compare(_) | Spread(_) => WRITERS,
+        Prepare(_) | Accept(_) | Learn(_) | Queue(_) => WRITERS,
+        CopyArc(_) | Repair(_) => "peer",
+        Unknown => ANY,
+    }
+}
+
+fn is_forbidden(answer: &Answer) -> bool {
+    matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Forbidden)
+}
+
+#[tokio::test]
+async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes() {
+    let cluster = start_with_certificates().await;
+    let requests = seeds::all().into_iter().filter(|s| s.decoder == "request");
+    let requests = requests.filter_map(|seed| codec::decode_request(&seed.bytes, 1 << 20).ok());
+    let mut operations: Vec<_> = requests.flat_map(|request| request.operations).collect();
+    let mut kinds = std::collections::HashSet::new();
+    operations.retain(|operation| kinds.insert(std::mem::discriminant(operation)));
+    assert_eq!(operations.len(), 21, "every kind has a seed");
+    for operation in operations {
+        let mut permitted = Vec::new();
+        for (name, _) in CERTIFICATES {
+            match send((&cluster, 0), name, vec![operation.clone()]).await {
+                Ok(reply) if !is_forbidden(&reply.results[0]) => permitted.push(name),
+                Ok(_) | Err(403) => {}
+                Err(status) => panic!("{status} for {operation:?}"),
+            }
+        }
+        assert_eq!(permitted.join(" "), senders(&operation), "{operation:?}");
+    }
+}
+
+#[tokio::test]
+async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes() {
+    let cluster = start_with_certificates().await;
+    let status = async |name, change: fn(&mut ChangePoll)| {
+        let mut poll = ChangePoll {
+            cluster: CLUSTER.parse().unwrap(),
+            bucket: 1,
+            ..ChangePoll::default()
+        };
+        change(&mut poll);
+        let route = ("POST", "/v1/changes");
+        call((&cluster, 0), Some(name), route, &codec::encode(&poll))
+            .await
+            .0
+    };
+    for (name, _) in CERTIFICATES {
+        let is_reader = READERS.split(' ').any(|reader| reader == name);
+        assert_eq!(
+            status(name, |_| {}).await,
+            if is_reader { 200 } else { 403 },
+            "{name}"
+        );
+    }
+    assert_eq!(status("client", |poll| poll.bucket = 99).await, 404);
+    assert_eq!(status("client", |poll| poll.cluster.0[0] ^= 1).await, 421);
+    let crowd = |poll: &mut ChangePoll| poll.keys.resize(KEYS_MAX + 1, Default::default());
+    assert_eq!(status("client", crowd).await, 413);
+}
