@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-pub(super) use report::usage_json;
+pub(crate) use report::usage_json;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {

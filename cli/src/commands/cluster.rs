@@ -8,7 +8,7 @@ mod plan;
 mod recover;
 mod repair;
 mod set;
-pub(super) mod status;
+pub(crate) mod status;
 mod trust_clocks;
 mod wait;
 

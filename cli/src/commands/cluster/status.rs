@@ -4,7 +4,7 @@ pub(super) mod auto_remove;
 mod features;
 mod health;
 mod held_up;
-pub(in crate::commands) mod problems;
+pub(crate) mod problems;
 mod repair;
 mod summary;
 mod unavailable;
@@ -173,7 +173,7 @@ impl Lacking<'_> {
 }
 
 /// So many of these.
-pub(in crate::commands) fn counted(count: u64, what: &str) -> String {
+pub(crate) fn counted(count: u64, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
         _ => format!("{count} {what}s"),
@@ -407,7 +407,7 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
 }
 
 /// Each server that moves wait for, and what to do.
-pub(in crate::commands) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
+pub(crate) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
     let waits_for = progress.waits_for.iter().map(|(id, moves)| {
         let member = view.member(*id);
         let address = member.map_or("", |member| member.address.as_str());

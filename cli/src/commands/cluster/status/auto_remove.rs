@@ -24,7 +24,7 @@ pub(super) async fn holds(client: &Client) -> Vec<NodeGroup<Hold>> {
 }
 
 /// The settings, and a warning if the zones keep them from taking effect.
-pub(in crate::commands) fn settings(view: &View) -> Vec<String> {
+pub(crate) fn settings(view: &View) -> Vec<String> {
     let settings = view.auto_remove();
     let Some(after_ms) = settings.after_ms else {
         return vec!["auto-remove: off".into()];
@@ -71,7 +71,7 @@ pub(super) fn lines(view: &View, holds: &[NodeGroup<Hold>]) -> Vec<String> {
     lines
 }
 
-pub(in crate::commands) fn to_json(view: &View, holds: &[NodeGroup<Hold>]) -> Value {
+pub(crate) fn to_json(view: &View, holds: &[NodeGroup<Hold>]) -> Value {
     let state = view.auto_remove();
     let holds = holds.iter().map(|group| {
         json!({

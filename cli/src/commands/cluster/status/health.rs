@@ -49,7 +49,7 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
     lines
 }
 
-pub(in crate::commands) fn quarantined_hints(count: u64) -> Option<String> {
+pub(crate) fn quarantined_hints(count: u64) -> Option<String> {
     (count > 0).then(|| {
         format!(
             "quarantined hints: {count}; they may be writes that no replica has, and they block \

@@ -7,10 +7,10 @@ use crate::failure::Failure;
 use annulet::Client;
 use annulet::admin::{MemberStatus, Progress, RepairStatus, View};
 
-pub(in crate::commands) use health::quarantined_hints;
+pub(crate) use health::quarantined_hints;
 
 /// The operations that fail, and the decommissions that are blocked, while nodes are down.
-pub(in crate::commands) async fn outages(
+pub(crate) async fn outages(
     client: &Client,
     view: &View,
     members: &[MemberStatus],
@@ -24,7 +24,7 @@ pub(in crate::commands) async fn outages(
 }
 
 /// The problems of the cluster that do not make operations fail.
-pub(in crate::commands) fn warnings(
+pub(crate) fn warnings(
     view: &View,
     members: &[MemberStatus],
     repairs: &RepairStatus,
@@ -40,7 +40,7 @@ pub(in crate::commands) fn warnings(
 }
 
 /// The problems of one node.
-pub(in crate::commands) fn of_node(member: &MemberStatus) -> Vec<String> {
+pub(crate) fn of_node(member: &MemberStatus) -> Vec<String> {
     let reported = member.health.iter().flat_map(health::problems);
     member.error.iter().cloned().chain(reported).collect()
 }
