@@ -139,3 +139,6 @@ def space_figures(samples: list[Sample], limit: int) -> Iterator[Figure]:
     )
     # Steady growth would add 50%.
     yield Figure(text, "at most 15% more", late <= 1.15 * early)
+    before, last = (max(one.headers for one in part) for part in (samples[:cut], samples[cut:]))
+    text = f"headers peaked at {before:,.0f} in the first two thirds, and {last:,.0f} in the last"
+    yield Figure(text, "at most 15% more", last <= 1.15 * before)

@@ -114,6 +114,18 @@ impl Maintenance {
         }
     }
 
+    /// Whether the next step yields to client requests. Scans do, except in an evicting range with
+    /// more headers than values: busy writers would add headers faster than they are purged.
+    pub fn is_throttled(&self, view: &View, fingerprints: &Fingerprints) -> bool {
+        let Self::Scan { partitions, ranges } = self else {
+            return false;
+        };
+        let evicts = |range: &&RangeId| view.size_limit(range.bucket).is_some_and(|one| one.evict);
+        let evicting = ranges.front().filter(evicts);
+        let totals = evicting.and_then(|range| fingerprints.totals(*partitions, *range));
+        totals.is_none_or(|totals| totals.entries <= 2 * totals.keys)
+    }
+
     /// Reads the first records that the next step needs, so that it does not keep writes waiting
     /// for the disk.
     pub fn prefetch(&self, store: &impl Store, fingerprints: &Fingerprints) {

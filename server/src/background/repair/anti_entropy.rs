@@ -327,11 +327,13 @@ pub(in crate::background) async fn ask_peer(
     Some(answers)
 }
 
-/// Does one step of maintenance. Scans are throttled. `None`: the store failed.
+/// Does one step of maintenance. `None`: the store failed.
 pub(in crate::background) async fn maintain(state: &State, work: Maintenance) -> Option<Progress> {
-    let cost = usize::from(matches!(work, Maintenance::Scan { .. })) * STEP_BYTES;
-    let passed = state.upkeep.gate.pass(cost, clock::now() + SLOW_ANSWER);
-    let passed = passed.await;
+    let mut passed = None;
+    if work.is_throttled(&state.view(), &state.pipeline.ranges().fingerprints) {
+        let deadline = clock::now() + SLOW_ANSWER;
+        passed = state.upkeep.gate.pass(STEP_BYTES, deadline).await;
+    }
     let progress = state.pipeline.maintain(work).await.ok()?;
     if let Some(passed) = passed {
         passed.had(progress.bytes);

@@ -285,3 +285,27 @@ fn a_renewal_on_one_replica_restores_what_the_others_dropped() {
     cluster.run_past_grace();
     assert_eq!(REPLICAS.map(|id| cluster.has_value(id, "k")), [true; 3]);
 }
+
+#[test]
+fn purging_is_not_throttled_while_headers_outnumber_values() {
+    let is_throttled = |cluster: &Cluster| {
+        let range = RangeId {
+            bucket: LWW,
+            partition: 0,
+        };
+        let scan = Maintenance::Scan {
+            partitions: 1,
+            ranges: [range].into(),
+        };
+        scan.is_throttled(&cluster.view, &cluster.nodes[&1].fingerprints)
+    };
+    let mut cluster = Cluster::limited(true);
+    cluster.fill(0..700, None);
+    cluster.evict(&Recency::new(1));
+    assert!(is_throttled(&cluster));
+    cluster.fill(700..1_200, None);
+    cluster.evict(&Recency::new(1));
+    assert!(!is_throttled(&cluster));
+    cluster.view.tip.features.set_size_limit(LWW, None);
+    assert!(is_throttled(&cluster));
+}
