@@ -174,6 +174,10 @@ impl Metrics {
         };
         // It is, until peers say otherwise.
         metrics.clock_trusted.set(1);
+        // Prometheus's `rate` needs a sample from before the first refusal.
+        for kind in RefusalKind::ALL.iter().map(|kind| kind.as_str()) {
+            drop(metrics.refusals.get_or_create(&RefusalLabels { kind }));
+        }
         metrics.register_traffic();
         metrics.register_cluster();
         metrics.register_upkeep();
@@ -459,5 +463,14 @@ mod tests {
         let text = Metrics::new().text(UnderWay::default(), Usage::default(), Room::default());
         let is_trusted = text.lines().any(|line| line == "annulet_clock_trusted 1");
         assert!(is_trusted, "{text}");
+    }
+
+    #[test]
+    fn every_kind_of_refusal_starts_at_zero() {
+        let text = Metrics::new().text(UnderWay::default(), Usage::default(), Room::default());
+        for kind in RefusalKind::ALL {
+            let series = format!("annulet_refusals_total{{kind=\"{}\"}} 0", kind.as_str());
+            assert!(text.lines().any(|line| line == series), "{series}");
+        }
     }
 }
