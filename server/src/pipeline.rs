@@ -743,6 +743,19 @@ fn overloaded(what: &str, delay: &Delay) -> Refusal {
     }
 }
 
+/// Refuses work whose timeout is too short for the recent latency, even if little is queued.
+fn too_slow(what: &str, delay: &Delay, left: Duration) -> Refusal {
+    let message = format!(
+        "recent {what} took {:.1?}, more than half of the {left:.1?} that this request has left: \
+         increase the timeout or reduce the load",
+        delay.last()
+    );
+    Refusal {
+        message,
+        ..overloaded(what, delay)
+    }
+}
+
 fn too_late() -> Refusal {
     Refusal::new(
         RefusalKind::TooLate,

@@ -1,7 +1,9 @@
 //! What is read: from memory on the caller's task, else by a small pool of threads.
 
 use super::delay::Delay;
-use super::{Failed, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping};
+use super::{
+    Failed, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping, too_slow,
+};
 use crate::budget::{Budget, Share};
 use crate::clock;
 use crate::config::Limits;
@@ -167,8 +169,11 @@ impl Readers {
         let count = asked.count();
         let queued = clock::now();
         let left = deadline.saturating_duration_since(queued);
-        let in_time = self.queued.used() == 0 || self.delay.fits(left);
-        let Some(place) = self.queued.take(count).filter(|_| in_time) else {
+        if self.queued.used() > 0 && !self.delay.fits(left) {
+            let refusal = too_slow("reads", &self.delay, left);
+            return Ok(Err(refuse_all(count, &refusal)));
+        }
+        let Some(place) = self.queued.take(count) else {
             return Ok(Err(refuse_all(count, &overloaded("reads", &self.delay))));
         };
         let (reply, found) = oneshot::channel();

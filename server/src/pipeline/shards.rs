@@ -7,7 +7,7 @@
 use super::delay::Delay;
 use super::split::size;
 use super::writer::{Alone, Job, WriteJob};
-use super::{Failed, Queue, overloaded, refuse_all, stopping};
+use super::{Failed, Queue, overloaded, refuse_all, stopping, too_slow};
 use crate::budget::{Budget, Share};
 use crate::clock;
 use crate::config::Limits;
@@ -88,10 +88,12 @@ impl Shards {
         }
         let queued = clock::now();
         let left = writes.deadline.saturating_duration_since(queued);
-        let in_time = self.operations.used() == 0 || delay.fits(left);
+        if self.operations.used() > 0 && !delay.fits(left) {
+            return Submitted::Answered(refuse_all(count, &too_slow("writes", delay, left)));
+        }
         let bytes = writes.mutations.iter().map(size).sum();
         let shares = || Some([self.operations.take(count)?, self.bytes.take(bytes)?]);
-        let Some(shares) = in_time.then(shares).flatten().map(Arc::new) else {
+        let Some(shares) = shares().map(Arc::new) else {
             return Submitted::Answered(refuse_all(count, &overloaded("writes", delay)));
         };
         let shards = self.queues.len();

@@ -487,6 +487,23 @@ async fn a_full_queue_refuses_with_a_time_to_come_back() {
 }
 
 #[tokio::test]
+async fn a_refusal_for_a_short_timeout_names_the_timeout() {
+    let bench = Bench::new();
+    bench.probe.hold();
+    let first = bench.spawn(vec![put(GROUP, "a", 1, "1".into())]);
+    bench.probe.sync_begun(1).await;
+    let delay = &bench.pipeline.shared.write_delay;
+    delay.note(clock::now() - PATIENCE);
+    let second = vec![put(GROUP, "b", 1, "1".into())];
+    let answers = bench.ask_within(second, PATIENCE).await.unwrap();
+    bench.probe.release();
+    assert_eq!(kinds(&answers), ["overloaded"]);
+    let refusal = format!("{answers:?}");
+    assert!(refusal.contains("increase the timeout"), "{refusal}");
+    assert_eq!(kinds(&first.await.unwrap().0), ["written"]);
+}
+
+#[tokio::test]
 async fn a_queue_is_bounded_in_bytes_too() {
     let limits = Limits {
         write_bytes_queued: 1000,
