@@ -25,8 +25,8 @@ pub(crate) mod space;
 mod sweep;
 
 use crate::config::Limits;
-use crate::http::State;
 use crate::log;
+use crate::state::State;
 use crate::storage::Stall;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hash::parse_storage_key;

@@ -55,101 +55,24 @@ mod tasks;
 pub(crate) mod top;
 mod unread;
 
-use crate::background::Background;
-use crate::budget::Budget;
 use crate::clock;
-use crate::config::Limits;
-use crate::metadata::membership::Membership;
-use crate::metadata::served::ServedView;
-use crate::metadata::{Metadata, follow};
+use crate::metadata::follow;
 use crate::metrics::{self, Metrics};
-use crate::peers::Peers;
-use crate::peers::incarnation::{self, KnownIncarnations};
-use crate::peers::link::Links;
-use crate::pipeline::{Failed, Pipeline};
+use crate::peers::incarnation;
+use crate::pipeline::Failed;
+use crate::state::State;
 use crate::tls::role::{Caller, Role};
 use annulet_protocol::codec;
-use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
-use annulet_protocol::message::{DiskState, FailureKind, Hello, KnownStore};
-use annulet_protocol::view::{MemberState, View};
-use annulet_replica::repair::marks::Loss;
+use annulet_protocol::message::{DiskState, FailureKind};
 use body::Arriving;
 use bytes::Bytes;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::{Method, Request, StatusCode};
 use respond::{Refused, Response, plain, refusal};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// What every request may need.
-pub(crate) struct State {
-    pub(crate) node: NodeId,
-    pub(crate) epochs: Metadata,
-    pub(crate) open_data: bool,
-    pub(crate) limits: Limits,
-    pub(crate) pipeline: Pipeline,
-    pub(crate) peers: Peers,
-    pub(crate) links: Links,
-    pub(crate) known: KnownIncarnations,
-    /// How it is a member.
-    pub(crate) membership: Membership,
-    /// Addresses that it was given to join by.
-    pub(crate) seeds: Vec<String>,
-    pub(crate) upkeep: Background,
-    pub(crate) turns: key_queue::Turns,
-    pub(crate) sampler: top::Sampler,
-    pub(crate) metrics: Arc<Metrics>,
-    /// Memory of requests and replies.
-    pub(crate) memory: Arc<Budget>,
-    pub(crate) stopping: AtomicBool,
-}
-
-impl State {
-    /// Whether the node is still recovering from a torn write-ahead log.
-    fn serves_nothing(&self) -> bool {
-        self.epochs.is_recovering() || self.pipeline.ranges().marks().loss() == Some(Loss::Synced)
-    }
-
-    /// What this server says of itself to another one.
-    pub(crate) fn hello(&self, time_ms: u64, to: NodeId) -> Hello {
-        let disk = self.pipeline.disk().state();
-        let first = self.epochs.first();
-        let known = self.known.of(to);
-        let served = self.served();
-        let peer = served.view.member(to);
-        let (repair_lag, recovering) = self.upkeep.repair.standing_with(to);
-        Hello {
-            repair_lag,
-            recovering,
-            safe_ms: self.pipeline.clock().time().reported_safe_ms(clock::read()),
-            clock_off: !self.pipeline.trusts_clock(),
-            store: self.known.of(self.node),
-            known: known.map(|mark| KnownStore { node: to, mark }),
-            peer_address: peer.map(|peer| peer.address.clone()),
-            feature_level: self.epochs.levels.own,
-            ..served.hello(self.node, time_ms, disk, first)
-        }
-    }
-
-    /// The view that this server acts under, and its bytes.
-    pub(crate) fn served(&self) -> Arc<ServedView> {
-        self.epochs.served()
-    }
-
-    /// Whether it may own something.
-    fn is_member(&self) -> bool {
-        let view = self.view();
-        let member = view.member(self.node);
-        member.is_some_and(|member| member.state != MemberState::Joining)
-    }
-
-    /// The view that this server acts under.
-    pub(crate) fn view(&self) -> Arc<View> {
-        Arc::clone(&self.served().view)
-    }
-}
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@
 //! - [`cluster_file`]: the file that describes a cluster's first view
 //! - [`storage`]: the data on disk and its identity; `disk`: free space
 //! - `pipeline`: executes operations; `budget`: limits on work in flight
-//! - `http`: connections and endpoints
+//! - `http`: connections and endpoints; `state`: the state that they share with background tasks
 //! - `metadata`: the first view, the metadata log, and the view in effect
 //! - `tls`: certificates and their roles; [`access`]: scopes, and roles for other certificates
 //! - `peers`: heartbeats and connections between nodes
@@ -50,6 +50,7 @@ mod pipeline;
 mod random;
 mod scheduling;
 pub mod server;
+mod state;
 pub mod storage;
 mod tls;
 

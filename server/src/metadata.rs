@@ -29,10 +29,10 @@ mod resync;
 pub(crate) mod served;
 
 use crate::clock;
-use crate::http::State;
 use crate::metadata::served::{Current, ServedView};
 use crate::peers::introduce;
 use crate::pipeline::Failed;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::ids::Incarnation;

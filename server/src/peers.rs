@@ -20,10 +20,10 @@ mod time;
 
 use crate::clock;
 use crate::config::Limits;
-use crate::http::State;
 use crate::metadata::{features, follow};
 use crate::pipeline::Failed;
 use crate::random;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::{EpochHash, NodeId};
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;

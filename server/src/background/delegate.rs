@@ -5,7 +5,7 @@ mod pull;
 pub(super) mod settle;
 
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use annulet_coordinator::client::Core;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};

@@ -1,7 +1,7 @@
 //! Removes the records of deleted buckets.
 
 use super::{in_store, note};
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_replica::repair::deleted::BucketRemover;
 use annulet_replica::rules::{Mutation, Task};

@@ -1,7 +1,7 @@
 //! Reports the storage engine's write stalls and background errors in the log and the metrics.
 
 use super::in_store;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::{Health, Stall};
 use std::sync::Arc;
 use std::time::Duration;

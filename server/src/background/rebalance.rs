@@ -7,7 +7,7 @@ use super::repair::inheritance;
 use super::request::ask;
 use super::{in_store, note};
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};

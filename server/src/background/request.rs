@@ -1,9 +1,9 @@
 //! Sends a background task's operations to another node, or runs them on this one.
 
 use crate::clock;
-use crate::http::State;
 use crate::peers::link::Reuse;
 use crate::pipeline::Failed;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};

@@ -4,9 +4,9 @@
 
 use super::in_store;
 use crate::clock;
-use crate::http::State;
 use crate::metadata::reconcile;
 use crate::peers;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Hello;

@@ -7,7 +7,7 @@ use super::repair::anti_entropy::with_local;
 use super::request::ask_under;
 use super::{in_store, note};
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;

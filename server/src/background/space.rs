@@ -2,7 +2,7 @@
 
 use super::in_store;
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::{Reclaimed, Urgency};
 use annulet_protocol::message::DiskState;
 use annulet_protocol::status::CompactReply;

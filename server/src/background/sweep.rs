@@ -4,7 +4,7 @@ use super::delegate::settle;
 use super::repair::anti_entropy::with_local;
 use super::{in_store, note};
 use crate::config::Limits;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::Usage;
 use crate::storage::wrap::Plain;
 use crate::{clock, random};

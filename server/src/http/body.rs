@@ -1,8 +1,8 @@
 //! Bodies of requests, within bounds.
 
-use super::State;
 use super::respond::{Refused, overloaded, refusal};
 use crate::budget::{Budget, Share};
+use crate::state::State;
 use annulet_protocol::codec::CONTENT_TYPE;
 use annulet_protocol::message::FailureKind;
 use bytes::{Bytes, BytesMut};

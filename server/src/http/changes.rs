@@ -1,8 +1,8 @@
 //! The long poll for change notices. It counts in no latency statistics or load figures.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded, refusal};
+use crate::state::State;
 use crate::tls::role::Caller;
 use annulet_protocol::changes::{ChangePoll, MESSAGE_BYTES_MAX};
 use annulet_protocol::codec;

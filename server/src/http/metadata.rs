@@ -1,13 +1,13 @@
 //! The metadata endpoints: fetching newer epochs, Paxos messages from proposers, bucket and
 //! membership changes, and forced reconfiguration.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, held, overloaded, refusal};
 use crate::budget::Budget;
 use crate::metadata::propose::{self, NotMade};
 use crate::metadata::{self, recover};
 use crate::pipeline::Failed;
+use crate::state::State;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::members::MemberCommand;

@@ -1,6 +1,5 @@
 //! Requests for data.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
 use super::screen;
@@ -10,6 +9,7 @@ use crate::clock;
 use crate::metadata::follow;
 use crate::metrics::Metrics;
 use crate::pipeline::{Answered, Failed};
+use crate::state::State;
 use crate::tls::role::Caller;
 use annulet_protocol::batch;
 use annulet_protocol::codec::{self, Pieces};

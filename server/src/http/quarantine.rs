@@ -1,9 +1,9 @@
 //! The endpoint that reads and discards quarantined hints.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded, refusal};
 use crate::background::hints::quarantine;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::hints::quarantine::QuarantineRequest;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;

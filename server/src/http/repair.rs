@@ -1,9 +1,9 @@
 //! The repair endpoints: the status of anti-entropy, starting a full repair, and safe time.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, overloaded};
 use crate::background::repair::anti_entropy;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
 use annulet_protocol::message::FailureKind;

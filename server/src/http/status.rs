@@ -1,8 +1,8 @@
 //! What a server says of itself to people and their tools.
 
-use super::State;
 use super::respond::{self, Refused, Response, refusal};
 use crate::background::{self, safe_to_stop, space};
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::message::FailureKind;
 use annulet_replica::storage::StoreError;

@@ -1,9 +1,9 @@
 //! The survey endpoints: a summary of the cluster for clients, and a delegate's part for peers.
 
-use super::State;
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, refusal};
 use crate::peers::survey;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::features::SURVEY;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;

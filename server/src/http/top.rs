@@ -1,9 +1,9 @@
 //! The endpoint that samples the hottest and largest keys. Nothing is counted between samples.
 
-use super::State;
 use super::respond::{self, Refused, Response, overloaded, refusal};
 use crate::background::in_store;
 use crate::random;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec;
 use annulet_protocol::hash::KeyHash;

@@ -2,8 +2,8 @@
 //! `annulet_ring::rebalance::auto_remove` makes the decisions.
 
 use super::propose::{self, NotMade};
-use crate::http::State;
 use crate::peers::survey;
+use crate::state::State;
 use crate::{clock, random};
 use annulet_protocol::auto_remove::{Hold, Removal};
 use annulet_protocol::ids::{ChangeId, NodeId};

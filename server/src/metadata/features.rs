@@ -2,7 +2,7 @@
 //! `annulet_ring::metadata::features` decides; this module supplies timers and connections.
 
 use super::propose::{self, NotMade};
-use crate::http::State;
+use crate::state::State;
 use crate::{peers, random};
 use annulet_protocol::features::{PURGE, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};

@@ -3,9 +3,9 @@
 
 use super::{answer, stop};
 use crate::clock;
-use crate::http::State;
 use crate::peers::link::{Call, Reuse};
 use crate::random;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
 use annulet_protocol::ids::NodeId;

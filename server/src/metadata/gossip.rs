@@ -1,8 +1,8 @@
 //! Sends new epochs to peers. `annulet_ring::peers::gossip` decides to whom and how often.
 
 use super::propose;
-use crate::http::State;
 use crate::peers::link::Reuse;
+use crate::state::State;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochId, Offer};
 use annulet_ring::peers::gossip::{self, FANOUT, Forwarding, PAUSE_MS};

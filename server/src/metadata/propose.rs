@@ -3,10 +3,10 @@
 
 use super::{answer, features, follow, gossip, in_chain, offer_after};
 use crate::clock;
-use crate::http::State;
 use crate::peers::link::Reuse;
 use crate::pipeline::Failed;
 use crate::random;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;

@@ -3,9 +3,9 @@
 
 use super::propose::{self, NotMade};
 use crate::clock;
-use crate::http::State;
 use crate::peers::survey;
 use crate::random;
+use crate::state::State;
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer};
 use annulet_protocol::view::View;

@@ -5,8 +5,8 @@
 use super::propose::{self, QUESTION, attempt};
 use super::{answer, follow, in_chain};
 use crate::descriptors::{self, QUESTIONS_MAX};
-use crate::http::State;
 use crate::pipeline::Failed;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::ChangeId;
 use annulet_protocol::metadata::recovery::{

@@ -4,8 +4,8 @@
 use super::propose::{QUESTION, ask};
 use super::{apply, in_chain};
 use crate::clock;
-use crate::http::State;
 use crate::pipeline::Failed;
+use crate::state::State;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::metadata::{ChainAnswer, ChainQuestion};
 use annulet_replica::metadata::resync::{Probe, Report};

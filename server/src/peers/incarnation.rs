@@ -2,10 +2,10 @@
 //! `annulet_replica::metadata::incarnation`.
 
 use crate::clock;
-use crate::http::State;
 use crate::metadata::membership::end;
 use crate::metadata::{self, Ended};
 use crate::pipeline::Failed;
+use crate::state::State;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Hello, StoreMark};
 use annulet_protocol::view::View;

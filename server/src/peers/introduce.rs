@@ -4,7 +4,7 @@
 
 use super::{GREETING, Peer, incarnation, peers_at_start, say_hello};
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use annulet_replica::metadata::incarnation::{Greetings, ages_at_start, may_answer};
 use std::sync::Arc;
 use std::time::Duration;

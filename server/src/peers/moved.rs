@@ -7,7 +7,7 @@
 
 use super::link::{Link, Reuse};
 use super::{GREETING, Peer, greet};
-use crate::http::State;
+use crate::state::State;
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;

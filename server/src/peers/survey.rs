@@ -1,7 +1,7 @@
 //! Runs this node's part in a survey. `annulet_ring::peers::survey` divides the work.
 
 use super::link::Reuse;
-use crate::http::State;
+use crate::state::State;
 use crate::{background, clock, metadata};
 use annulet_protocol::codec;
 use annulet_protocol::ids::NodeId;

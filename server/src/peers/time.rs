@@ -2,7 +2,7 @@
 //! `annulet_protocol::time::node`.
 
 use super::{peers_at_start, round};
-use crate::http::State;
+use crate::state::State;
 use crate::{clock, metadata};
 use annulet_protocol::time::node::NodeTime;
 use annulet_replica::storage::safe_time;

@@ -4,7 +4,7 @@
 use super::unreachable;
 use crate::background::request::ask_one;
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use annulet_coordinator::read::pull::{question, repair};
 use annulet_protocol::codec;
 use annulet_protocol::delegate::Pull;

@@ -3,7 +3,7 @@
 
 use super::unreachable;
 use crate::background::request::ask_under;
-use crate::http::State;
+use crate::state::State;
 use crate::{clock, random};
 use annulet_coordinator::client::{Call, Core, Home, Now};
 use annulet_coordinator::strong::{StrongDone, StrongOperation, Task};

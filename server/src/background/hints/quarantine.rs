@@ -2,7 +2,7 @@
 
 use crate::background::rebalance::compare;
 use crate::background::{in_store, note};
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::hints::quarantine::{QuarantineReply, QuarantineRequest};
 use annulet_protocol::message::Answer;

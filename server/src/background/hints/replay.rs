@@ -3,8 +3,8 @@
 use crate::background::request::ask;
 use crate::background::{in_store, note};
 use crate::clock;
-use crate::http::State;
 use crate::random;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::Answer;

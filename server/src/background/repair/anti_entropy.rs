@@ -3,7 +3,7 @@
 use crate::background::in_store;
 use crate::background::request::ask;
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::request_bytes_max;

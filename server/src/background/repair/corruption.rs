@@ -2,7 +2,7 @@
 
 use crate::background::{in_store, note};
 use crate::clock;
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;

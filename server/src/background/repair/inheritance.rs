@@ -2,7 +2,7 @@
 
 use super::anti_entropy::{ask_peer, maintain};
 use crate::background::in_store;
-use crate::http::State;
+use crate::state::State;
 use annulet_replica::repair::inheritance::Inheritance;
 use std::sync::Arc;
 use std::time::Duration;

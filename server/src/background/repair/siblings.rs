@@ -2,7 +2,7 @@
 
 use crate::background::request::ask;
 use crate::background::{in_store, note};
-use crate::http::State;
+use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation};
