@@ -445,7 +445,7 @@ impl Bucket {
         let session = self.session.as_ref();
         let seen = session.and_then(|session| session.seen(start.hash));
         let shared = self.client.shared();
-        shared.stamp_gathered();
+        self.client.stamp_gathered();
         let now = shared.clock.now();
         let mut core = shared.core();
         let stamp = core.mint_after(start, seen.as_ref(), now);

@@ -1,6 +1,9 @@
 //! The client itself.
 
 use crate::bucket::Bucket;
+use crate::bucket::increment::IncrementQueues;
+use crate::bucket::near_cache::own_writes::NearCaches;
+use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::connect::ConnectOptions;
 use crate::driver::shared::Shared;
@@ -49,8 +52,17 @@ const PROBES_AT_ONCE: usize = 512;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    shared: Arc<Shared>,
+    inner: Arc<Inner>,
     has_breaker: bool,
+}
+
+/// The state that the clones of a client share: that of the driver, and that of the buckets.
+#[derive(Debug)]
+struct Inner {
+    shared: Arc<Shared>,
+    gather: Gather,
+    increments: IncrementQueues,
+    near_caches: NearCaches,
 }
 
 /// A server and how it is.
@@ -172,8 +184,14 @@ impl Client {
     }
 
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
-        Self {
+        let inner = Arc::new(Inner {
             shared,
+            gather: Gather::default(),
+            increments: IncrementQueues::default(),
+            near_caches: NearCaches::default(),
+        });
+        Self {
+            inner,
             has_breaker: false,
         }
     }
@@ -198,7 +216,7 @@ impl Client {
     #[must_use]
     pub fn with_circuit_breaker(mut self, enabled: bool) -> Self {
         if enabled {
-            self.shared.enable_breaker();
+            self.shared().enable_breaker();
         }
         self.has_breaker = enabled;
         self
@@ -206,13 +224,13 @@ impl Client {
 
     /// The circuit breaker, if this handle uses it.
     pub(crate) fn breaker(&self) -> Option<MutexGuard<'_, Breaker>> {
-        self.has_breaker.then(|| self.shared.breaker())?
+        self.has_breaker.then(|| self.shared().breaker())?
     }
 
     /// See [`Breaker::check_cluster`].
     pub(crate) fn check_cluster(&self) -> Result<()> {
         self.breaker().map_or(Ok(()), |mut breaker| {
-            breaker.check_cluster(&self.view(), self.shared.clock.mono_ms())
+            breaker.check_cluster(&self.view(), self.shared().clock.mono_ms())
         })
     }
 
@@ -228,7 +246,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn default_bucket(&self) -> &str {
-        &self.shared.default_bucket
+        &self.shared().default_bucket
     }
 
     /// A bucket of the cluster, whose name has 1 to 64 characters. Asks no server: a bucket that
@@ -316,7 +334,7 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn view(&self) -> Arc<View> {
-        self.shared.view()
+        self.shared().view()
     }
 
     /// What this client has done so far.
@@ -332,8 +350,8 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn statistics(&self) -> Statistics {
-        let counts = self.shared.core().counts;
-        self.shared.counters.read(counts)
+        let counts = self.shared().core().counts;
+        self.shared().counters.read(counts)
     }
 
     /// Asks every server how it is, for people to look at: 512 servers at a time, over a connection
@@ -397,7 +415,7 @@ impl Client {
         let newest = reports.map(|report| report.epoch).max().unwrap_or(0);
         // They say its number, for people.
         let newest = ordinal(view.tip.generation, newest);
-        if let Err(why) = self.shared.refresh(newest).await {
+        if let Err(why) = self.shared().refresh(newest).await {
             tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
         }
         members
@@ -427,14 +445,14 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub async fn close(&self) {
-        self.shared.start_gathered();
-        self.shared
+        self.start_gathered();
+        self.shared()
             .close("this client was closed: connect a new one");
         let drained = async {
             loop {
-                self.shared.hurry();
-                let channels = self.shared.pool.channels();
-                if !self.shared.writes.leases.is_busy()
+                self.shared().hurry();
+                let channels = self.shared().pool.channels();
+                if !self.shared().writes.leases.is_busy()
                     && !channels.iter().any(|channel| channel.is_busy())
                 {
                     break;
@@ -445,21 +463,33 @@ impl Client {
         if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
             tracing::debug!("client closed with requests still in flight");
         }
-        for channel in self.shared.pool.channels() {
+        for channel in self.shared().pool.channels() {
             channel.close_if_idle();
         }
     }
 
     /// The view for calls that cannot fail. It is empty if a lazy client cannot connect.
     pub(crate) async fn connected_view(&self) -> Arc<View> {
-        if let Err(why) = self.shared.ready().await {
+        if let Err(why) = self.shared().ready().await {
             tracing::debug!(%why, "the client is not connected");
         }
         self.view()
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
-        &self.shared
+        &self.inner.shared
+    }
+
+    pub(crate) fn gather(&self) -> &Gather {
+        &self.inner.gather
+    }
+
+    pub(crate) fn increments(&self) -> &IncrementQueues {
+        &self.inner.increments
+    }
+
+    pub(crate) fn near_caches(&self) -> &NearCaches {
+        &self.inner.near_caches
     }
 
     /// Asks every server what it keeps for others, for people to look at: 512 servers at a time,
@@ -539,7 +569,7 @@ impl Client {
         &self,
         address: &str,
     ) -> std::result::Result<Connection, SendFailure> {
-        let dialer = &self.shared.dialer;
+        let dialer = &self.shared().dialer;
         let opened = dialer.open(address, Frames::Short, PROBE_MAX).await;
         opened.map_err(|failure| match failure {
             // What is refused before it is asked anything is not the answer of a server that is

@@ -1,8 +1,8 @@
 //! Atomic counters in strong buckets. Concurrent increments of one key share a Paxos round.
 
 use super::{Bucket, expires_at_ms_of};
+use crate::client::Client;
 use crate::driver::run::run;
-use crate::driver::shared::Shared;
 use crate::options::Ttl;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::session::By;
@@ -17,7 +17,7 @@ use annulet_ring::quorum::Side;
 use bytes::Bytes;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -146,7 +146,7 @@ impl Bucket {
             increment,
             reply,
         };
-        enqueue(shared, member);
+        enqueue(&self.client, member);
         let lost = |_| shared.lost("an increment").with_outcome(Outcome::Unknown);
         let result = result.await.map_err(lost)?;
         paced.finish(&result, 0);
@@ -178,23 +178,23 @@ impl IncrementQueues {
     }
 }
 
-fn enqueue(shared: &Arc<Shared>, member: Member) {
+fn enqueue(client: &Client, member: Member) {
     let start = &member.start;
     let id = (start.bucket().number, start.key.clone(), start.timeout_ms);
-    match shared.increments.lock().entry(id.clone()) {
+    match client.increments().lock().entry(id.clone()) {
         Entry::Occupied(queue) => return queue.into_mut().push_back(member),
         Entry::Vacant(queue) => queue.insert(VecDeque::from([member])),
     };
     let worker = Worker {
-        shared: Arc::clone(shared),
+        client: client.clone(),
         id: Some(id),
     };
-    shared.runtime.spawn(worker.run());
+    client.shared().runtime.spawn(worker.run());
 }
 
 /// Serves one queue until it is empty.
 struct Worker {
-    shared: Arc<Shared>,
+    client: Client,
     /// `None` once the queue is removed.
     id: Option<QueueId>,
 }
@@ -202,7 +202,7 @@ struct Worker {
 impl Worker {
     async fn run(mut self) {
         while let Some((hash, left)) = self.oldest() {
-            let turn = self.shared.writes.wait(hash, left).await;
+            let turn = self.client.shared().writes.wait(hash, left).await;
             let (late, members) = self.take();
             let why = "timed out waiting for this client's other writes of the key: increase the \
                        timeout";
@@ -216,23 +216,23 @@ impl Worker {
 
     /// The key, and how long its oldest member can wait. Removes the queue if it is empty.
     fn oldest(&mut self) -> Option<(KeyHash, Duration)> {
-        let mut queues = self.shared.increments.lock();
+        let mut queues = self.client.increments().lock();
         let Some(Member { start, .. }) = queues.get(self.id.as_ref()?)?.front() else {
             queues.remove(&self.id.take()?);
             return None;
         };
-        let left_ms = start.budget_ms(self.shared.clock.mono_ms());
+        let left_ms = start.budget_ms(self.client.shared().clock.mono_ms());
         Some((start.hash, Duration::from_millis(left_ms.into()) / 2))
     }
 
     fn take(&self) -> (Vec<Member>, Vec<Member>) {
-        let mut queues = self.shared.increments.lock();
+        let mut queues = self.client.increments().lock();
         let Some(queue) = self.id.as_ref().and_then(|id| queues.get_mut(id)) else {
             return Default::default();
         };
         queue.retain(|member| !member.reply.is_closed());
         let time = |member: &Member| (member.start.timeout_ms, member.start.deadline_ms);
-        take_members(queue, self.shared.clock.mono_ms(), time)
+        take_members(queue, self.client.shared().clock.mono_ms(), time)
     }
 
     async fn apply(&self, members: Vec<Member>) {
@@ -243,7 +243,7 @@ impl Worker {
         let increments = members.iter().map(|member| member.increment).collect();
         let deadline_ms = start.deadline_ms;
         let done = match StrongOperation::increment(start, increments) {
-            Ok(operation) => run(span, &self.shared, operation, deadline_ms).await,
+            Ok(operation) => run(span, self.client.shared(), operation, deadline_ms).await,
             Err(error) => Err(error),
         };
         match done {
@@ -262,7 +262,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         if let Some(id) = self.id.take() {
-            self.shared.increments.lock().remove(&id);
+            self.client.increments().lock().remove(&id);
         }
     }
 }

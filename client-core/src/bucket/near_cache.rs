@@ -81,7 +81,7 @@ impl Bucket {
         });
         let cache = Arc::new(NearCache {
             _notices: notices,
-            writes: self.client.shared().near_caches.add(&self.name, &store),
+            writes: self.client.near_caches().add(&self.name, &store),
             store,
         });
         Ok(Self {

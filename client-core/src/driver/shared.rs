@@ -3,9 +3,6 @@
 
 mod refresh;
 
-use crate::bucket::increment::IncrementQueues;
-use crate::bucket::near_cache::own_writes::NearCaches;
-use crate::bucket::route::gather::Gather;
 use crate::config::Config;
 use crate::driver::bootstrap::Bootstrap;
 use crate::driver::key_lock::KeyLocks;
@@ -89,9 +86,6 @@ pub(crate) struct Shared {
     /// Updates, and writes, of the keys of strong buckets.
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
-    pub(crate) increments: IncrementQueues,
-    pub(crate) gather: Gather,
-    pub(crate) near_caches: NearCaches,
     /// Operations that go on in the background, to be woken.
     later: Mutex<Later>,
     /// Why it takes no more calls, once it does not.
@@ -184,9 +178,6 @@ impl Shared {
             heard_ms: AtomicU64::new(0),
             updates: Arc::default(),
             writes: Arc::default(),
-            increments: IncrementQueues::default(),
-            gather: Gather::default(),
-            near_caches: NearCaches::default(),
             later: Mutex::default(),
             closed: OnceLock::new(),
         });

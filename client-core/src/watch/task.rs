@@ -92,7 +92,9 @@ impl Subscription {
                 mailboxes: HashMap::new(),
                 caches: HashMap::new(),
             };
-            shared.runtime.spawn(task.run());
+            // This handle has no session, near cache or circuit breaker.
+            let bucket = client.clone().with_circuit_breaker(false).bucket(bucket);
+            shared.runtime.spawn(task.run(bucket));
             // The other buckets now have a smaller share of the polls.
             shared.watches.wake();
         }
@@ -112,10 +114,8 @@ impl Drop for Subscription {
 }
 
 impl Task {
-    async fn run(mut self) {
+    async fn run(mut self, bucket: Bucket) {
         let (shared, inbox) = (Arc::clone(&self.shared), Arc::clone(&self.inbox));
-        // This handle has no session, near cache or circuit breaker.
-        let bucket = Client::of(Arc::clone(&shared)).bucket(self.name.clone());
         let (mut reads, mut polls) = (FuturesUnordered::new(), FuturesUnordered::new());
         let mut open_polls = Vec::new();
         while !shared.is_closed() && self.catch_up() {

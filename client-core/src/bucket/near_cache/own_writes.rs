@@ -130,7 +130,7 @@ impl Bucket {
     }
 
     fn own_writes(&self) -> Option<Arc<OwnWrites>> {
-        let buckets = lock(self.client.shared().near_caches.0.get()?);
+        let buckets = lock(self.client.near_caches().0.get()?);
         buckets.get(&self.name)?.upgrade()
     }
 

@@ -7,7 +7,7 @@
 use super::group::{Caller, Group, Place};
 use super::{Kind, lock};
 use crate::bucket::Bucket;
-use crate::driver::shared::Shared;
+use crate::client::Client;
 use crate::options::{ReadOptions, WriteOptions};
 use annulet_coordinator::Result;
 use annulet_coordinator::batch::write::VALUE_BYTES_MAX;
@@ -15,8 +15,8 @@ use annulet_ring::quorum::Side;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::cell::Cell;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
@@ -100,7 +100,7 @@ impl Bucket {
         kind: &K,
         request: K::Request,
     ) -> Result<K::Output> {
-        let gather = &self.client.shared().gather;
+        let gather = self.client.gather();
         let others = gather.in_flight.fetch_add(1, Ordering::Relaxed);
         let mut call = Call {
             gather,
@@ -129,11 +129,11 @@ impl Bucket {
 
     /// Adds a request to a group, or returns it.
     fn join<K: Gathered>(&self, kind: &K, request: K::Request) -> Joined<K> {
-        let shared = self.client.shared();
+        let (shared, gather) = (self.client.shared(), self.client.gather());
         if shared.check_open().is_err() {
             return Err(request);
         }
-        let mut waiting = lock(&shared.gather.waiting);
+        let mut waiting = lock(&gather.waiting);
         let groups = K::groups(&mut waiting);
         // A write must not pass an earlier one with other options.
         let last = groups.iter().rposition(|(bucket, group)| {
@@ -151,13 +151,13 @@ impl Bucket {
         let (sender, result) = oneshot::channel();
         let place = groups[at].1.add(request, sender);
         if K::SIDE == Side::Write {
-            shared.gather.has_writes.store(true, Ordering::Release);
+            gather.has_writes.store(true, Ordering::Release);
         }
         if !std::mem::replace(&mut waiting.is_scheduled, true) {
             drop(waiting);
             shared
                 .runtime
-                .spawn(Starter(Some(Arc::clone(shared))).run());
+                .spawn(Starter(Some(self.client.clone())).run());
         }
         Ok((place, result))
     }
@@ -169,21 +169,21 @@ type Joined<K> = std::result::Result<
 >;
 
 /// Fails the waiting calls if it is dropped with its runtime, before it has started them.
-struct Starter(Option<Arc<Shared>>);
+struct Starter(Option<Client>);
 
 impl Starter {
     async fn run(mut self) {
         tokio::task::yield_now().await;
-        if let Some(shared) = self.0.take() {
-            shared.start_gathered();
+        if let Some(client) = self.0.take() {
+            client.start_gathered();
         }
     }
 }
 
 impl Drop for Starter {
     fn drop(&mut self) {
-        if let Some(shared) = self.0.take() {
-            let waiting = std::mem::take(&mut *lock(&shared.gather.waiting));
+        if let Some(client) = self.0.take() {
+            let waiting = std::mem::take(&mut *lock(&client.gather().waiting));
             drop(waiting);
         }
     }
@@ -198,10 +198,10 @@ impl Drop for Starting {
     }
 }
 
-impl Shared {
+impl Client {
     /// Gives the gathered writes their timestamps. Call it before any other write gets one.
     pub(crate) fn stamp_gathered(&self) {
-        if self.gather.has_writes.load(Ordering::Acquire) {
+        if self.gather().has_writes.load(Ordering::Acquire) {
             self.start_gathered();
         }
     }
@@ -211,19 +211,20 @@ impl Shared {
         if IS_STARTING.replace(true) {
             return;
         }
-        let (_thread, _turn) = (Starting, lock(&self.gather.starting));
-        let Waiting { writes, reads, .. } = std::mem::take(&mut *lock(&self.gather.waiting));
-        let _runtime = self.runtime.enter();
+        let (gather, runtime) = (self.gather(), &self.shared().runtime);
+        let (_thread, _turn) = (Starting, lock(&gather.starting));
+        let Waiting { writes, reads, .. } = std::mem::take(&mut *lock(&gather.waiting));
+        let _runtime = runtime.enter();
         let (writes, reads) = (writes.into_iter().map(run), reads.into_iter().map(run));
         for mut group in writes.chain(reads) {
             let begun = group.poll_unpin(&mut Context::from_waker(Waker::noop()));
             if begun.is_pending() {
-                self.runtime.spawn(group);
+                runtime.spawn(group);
             }
         }
-        let waiting = lock(&self.gather.waiting);
+        let waiting = lock(&gather.waiting);
         let has_writes = !waiting.writes.is_empty();
-        self.gather.has_writes.store(has_writes, Ordering::Release);
+        gather.has_writes.store(has_writes, Ordering::Release);
     }
 }
 
@@ -248,7 +249,7 @@ mod tests {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
         let silent = runtime.block_on(Silent::new());
-        let (bucket, gather) = (silent.bucket(), &silent.client.shared().gather);
+        let (bucket, gather) = (silent.bucket(), silent.client.gather());
         let entered = runtime.enter();
         let mut calls = Vec::new();
         for groups in [&[0; CALLS_MIN][..], &[1, 1]].concat() {
