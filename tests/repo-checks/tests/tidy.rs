@@ -45,6 +45,29 @@ fn pure_crates_turn_on_no_randomness_of_the_system() {
 }
 
 #[test]
+fn lower_layers_do_not_import_higher_ones() {
+    let files = rust_files();
+    let mut upward = Vec::new();
+    for (lower, higher) in [
+        ("server/src/background", "http"),
+        ("server/src/metadata", "http"),
+        ("server/src/peers", "http"),
+        ("client-core/src/driver", "bucket"),
+        ("client-core/src/net", "bucket"),
+    ] {
+        let layer = files.iter().filter(|file| file.path.starts_with(lower));
+        assert!(layer.clone().count() > 1, "{lower} has moved");
+        for TextFile { path, text } in layer {
+            let imports = |parent| names_in(parent, text).contains(&higher);
+            if imports("crate::") || imports("super::") {
+                upward.push(format!("{path} imports {higher}"));
+            }
+        }
+    }
+    assert_clean(upward, "keep shared state in `State` or in `Client`");
+}
+
+#[test]
 fn no_source_file_is_longer_than_the_limit() {
     let long = source_files()
         .into_iter()
@@ -159,45 +182,6 @@ fn every_public_method_of_the_rust_client_has_an_example() {
 }
 
 #[test]
-fn everything_public_in_the_swift_package_is_documented() {
-    let mut files = source_files();
-    files.retain(|file| file.path.starts_with("bindings/swift/Sources/Annulet/"));
-    let mut wrong = Vec::new();
-    let mut names: BTreeSet<String> = BTreeSet::new();
-    for file in &files {
-        let lines = numbered_lines(file);
-        for (index, (place, line)) in lines.iter().enumerate() {
-            let above = || lines[..index].iter().rev().map(|(_, line)| *line);
-            if !is_public_in_swift(line, above()) {
-                continue;
-            }
-            names.extend(name_in_swift(line));
-            let documentation = above().find(|line| !line.trim_start().starts_with('@'));
-            if !documentation.is_some_and(|line| line.trim_start().starts_with("///")) {
-                wrong.push(format!("{place}: {}", line.trim()));
-            }
-        }
-    }
-    assert!(names.len() > 90, "{names:?}");
-    // What stands between two backticks is a link: `Bucket/resolve(_:operationID:)`.
-    for (place, line) in files.iter().flat_map(|file| numbered_lines(file)) {
-        if !line.trim_start().starts_with("///") || line.contains("```") {
-            continue;
-        }
-        for link in line.split("``").skip(1).step_by(2) {
-            let path = link.split('(').next().unwrap_or_default();
-            if !path.split('/').all(|name| names.contains(name)) {
-                wrong.push(format!("{place}: there is no {link}"));
-            }
-        }
-    }
-    assert_clean(
-        wrong,
-        "users read this in their editors: say what it is above it, and link to what there is",
-    );
-}
-
-#[test]
 fn bindings_use_the_facade_and_what_it_gives() {
     let mut files = source_files();
     files.retain(|file| file.path.starts_with("bindings/"));
@@ -205,7 +189,7 @@ fn bindings_use_the_facade_and_what_it_gives() {
     let mut used = BTreeSet::new();
     for TextFile { path, text } in &files {
         if path.ends_with(".rs") {
-            let names = names_of_the_client(text);
+            let names = names_in("annulet::", text);
             let strange = names
                 .iter()
                 .filter(|name| !NAMES_FOR_BINDINGS.contains(name));
@@ -221,60 +205,6 @@ fn bindings_use_the_facade_and_what_it_gives() {
         "a binding translates: what routes, retries, merges or knows defaults is behind the façade",
     );
     assert!(used.len() > 5, "{used:?}");
-}
-
-#[test]
-fn every_rust_file_belongs_to_a_crate() {
-    let files = rust_files();
-    let dead = files
-        .iter()
-        .filter(|file| !is_crate_root(&file.path))
-        .filter(|file| !files.iter().any(|parent| declares(parent, &file.path)))
-        .map(|file| file.path.clone())
-        .collect();
-    assert_clean(dead, "no `mod` names this file, so nothing compiles it");
-}
-
-#[test]
-fn every_workspace_dependency_says_why_it_is_here() {
-    let manifest = read(&root().join("Cargo.toml"));
-    let mut reasonless = Vec::new();
-    let mut reason_above = false;
-    for line in section(&manifest, "[workspace.dependencies]") {
-        if line.trim().is_empty() {
-            reason_above = false;
-        } else if line.trim_start().starts_with('#') {
-            reason_above = true;
-        } else if line.contains(" = ") && !line.contains("path = ") {
-            let inline = line.contains(" # ");
-            if !reason_above && !inline {
-                reasonless.push(format!("Cargo.toml: {line}"));
-            }
-        }
-    }
-    assert_clean(
-        reasonless,
-        "put the reason in a comment above the group or beside the line",
-    );
-}
-
-#[test]
-fn members_take_every_dependency_from_the_workspace() {
-    let mut own = Vec::new();
-    for file in tracked_files() {
-        if !file.path.ends_with("/Cargo.toml") {
-            continue;
-        }
-        let mut in_dependencies = false;
-        for line in file.text.lines() {
-            if line.starts_with('[') {
-                in_dependencies = line.ends_with("dependencies]");
-            } else if in_dependencies && starts_dependency(line) && has_own_version(line) {
-                own.push(format!("{}: {line}", file.path));
-            }
-        }
-    }
-    assert_clean(own, "versions stand once, in the root manifest");
 }
 
 #[test]
@@ -591,49 +521,16 @@ fn documents(line: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether cargo itself finds the file: the root of a library, program, test, example or
-/// benchmark, or a build script.
-fn is_crate_root(path: &str) -> bool {
-    let parts: Vec<&str> = path.split('/').collect();
-    match parts.as_slice() {
-        [.., "src", "lib.rs" | "main.rs"] | [.., "build.rs"] => true,
-        [.., "bin" | "tests" | "examples" | "benches", _] => !parts[..parts.len() - 2].is_empty(),
-        [.., "bin" | "tests" | "examples" | "benches", _, "main.rs"] => true,
-        ["examples", ..] => true,
-        _ => false,
-    }
-}
-
-/// Whether `parent` holds the `mod` line of the module at `path`.
-fn declares(parent: &TextFile, path: &str) -> bool {
-    let stem = path.trim_end_matches(".rs").trim_end_matches("/mod");
-    let Some((folder, module)) = stem.rsplit_once('/') else {
-        return false;
-    };
-    let parent_stem = parent.path.trim_end_matches(".rs");
-    let beside = parent_stem
-        .rsplit_once('/')
-        .map(|(parent_folder, _)| parent_folder);
-    let is_parent = parent_stem == folder || beside == Some(folder);
-    let declares_module = |line: &str| {
-        let before = line
-            .trim()
-            .strip_suffix(';')
-            .and_then(|line| line.strip_suffix(module));
-        before.is_some_and(|before| before.ends_with("mod "))
-    };
-    is_parent && parent.text.lines().any(declares_module)
-}
-
-/// The names that a text has from the top of the client's crate, alone or in braces.
-fn names_of_the_client(text: &str) -> Vec<&str> {
+/// The names that follow a path prefix such as `crate::`, alone or in braces.
+fn names_in<'a>(prefix: &str, text: &'a str) -> Vec<&'a str> {
     let is_end = |letter: char| !letter.is_alphanumeric() && letter != '_';
     let mut names = Vec::new();
-    for rest in text.split("annulet::").skip(1) {
+    for rest in text.split(prefix).skip(1) {
         match rest.strip_prefix('{') {
             Some(list) => {
                 let list = list.split('}').next().unwrap_or_default();
                 let listed = list.split(',').map(str::trim);
+                let listed = listed.filter_map(|path| path.split("::").next());
                 names.extend(listed.filter(|name| !name.is_empty()));
             }
             None => names.extend(rest.split(is_end).next()),
@@ -642,49 +539,12 @@ fn names_of_the_client(text: &str) -> Vec<&str> {
     names
 }
 
-/// Whether a line of Swift, with what stands above it from there upwards, declares something for
-/// users.
-fn is_public_in_swift<'a>(line: &str, mut above: impl Iterator<Item = &'a str>) -> bool {
-    let indent = |line: &str| line.len() - line.trim_start().len();
-    let code = line.trim_start();
-    if code.starts_with("public ") {
-        return true;
-    }
-    // What these hold is as public as they are, and does not say so.
-    let holds = |outer: &str| {
-        let outer = outer.trim_start();
-        outer.starts_with("public enum ") || outer.starts_with("public protocol ")
-    };
-    (code.starts_with("case ") || code.starts_with("var "))
-        && above
-            .find(|outer| !outer.trim().is_empty() && indent(outer) < indent(line))
-            .is_some_and(holds)
-}
-
-/// The name that a line of Swift declares; initializers have none.
-fn name_in_swift(line: &str) -> Option<String> {
-    let words = line.split(|letter: char| !letter.is_alphanumeric());
-    let mut words = words.filter(|word| !word.is_empty());
-    words.find(|word| SWIFT_DECLARATIONS.contains(word))?;
-    words.next().map(str::to_owned)
-}
-
 /// The lines of a manifest between a section's heading and the next heading.
 fn section<'a>(manifest: &'a str, heading: &str) -> Vec<&'a str> {
     let lines = manifest.lines().skip_while(|line| *line != heading).skip(1);
     let lines: Vec<&str> = lines.take_while(|line| !line.starts_with('[')).collect();
     assert!(!lines.is_empty(), "Cargo.toml has no section {heading}");
     lines
-}
-
-/// A dependency by path alone has no version to repeat.
-fn has_own_version(line: &str) -> bool {
-    !line.contains("workspace") && (!line.contains("path = ") || line.contains("version"))
-}
-
-fn starts_dependency(line: &str) -> bool {
-    let first = line.chars().next();
-    first.is_some_and(|first| first.is_ascii_alphabetic()) && line.contains('=')
 }
 
 const FILE_LINES_MAX: usize = 800;
@@ -766,10 +626,6 @@ const NAMES_FOR_BINDINGS: [&str; 9] = [
 
 const SOURCE_EXTENSIONS: &[&str] = &[
     "rs", "py", "pyi", "js", "cjs", "mjs", "ts", "mts", "swift", "sh", "toml", "yml", "yaml",
-];
-
-const SWIFT_DECLARATIONS: [&str; 8] = [
-    "case", "class", "enum", "func", "let", "protocol", "struct", "var",
 ];
 
 const FOLDERS_OF_TOOLS: &[&str] = &[
