@@ -1,10 +1,10 @@
 //! What a process has seen of the keys of a siblings bucket, so that its puts replace values
 //! instead of standing beside them.
 
-use super::workload::Keys;
 use crate::connect::Session;
 use crate::failure::Failure;
 use annulet::{Context, WriteOptions};
+use annulet_load::Keys;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

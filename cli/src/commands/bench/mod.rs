@@ -3,21 +3,17 @@
 
 mod contexts;
 mod processes;
-mod run;
-mod tally;
-mod workload;
-mod zipfian;
+mod store;
 
 use self::contexts::Contexts;
 use self::processes::Place;
-use self::run::{Share, Values};
-use self::tally::Tally;
-use self::workload::{Keys, Workload};
+use self::store::BucketStore;
 use crate::args::{Common, Target};
 use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::{output, seeds, units};
 use annulet::{Level, WriteOptions, Written};
+use annulet_load::{Keys, Plan, Tally, Values, Workload};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
 use bytes::Bytes;
@@ -127,14 +123,15 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
         // The workers see to it.
         _ => Contexts::default(),
     };
-    let share = |place| Share {
-        contexts,
-        ..share(&args, values, place, seed)
+    let measure = async |place, session| {
+        let stores = [BucketStore { session, contexts }];
+        let tally = annulet_load::run(plan(&args, values, place, seed), &stores).await;
+        tally.map_err(|error| Failure::failed(error.to_string()))
     };
     if let Some(place) = args.worker {
         processes::wait_for_start()?;
         let tally = tokio::select! {
-            tally = run::run(share(place), session) => tally?,
+            tally = measure(place, session) => tally?,
             orphaned = processes::orphaned() => return Err(orphaned),
         };
         output::json(&tally.pack())?;
@@ -143,7 +140,7 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     let level = session.level_in_effect(args.workload.mostly_writes());
     let bucket = session.bucket_name.clone();
     let tally = if args.processes == 1 {
-        run::run(share(Place::ALONE), session).await?
+        measure(Place::ALONE, session).await?
     } else {
         session.client.close().await;
         processes::run(&args, common).await?
@@ -151,12 +148,11 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     report(&args, &tally, &bucket, level, common)
 }
 
-fn share(args: &BenchArgs, values: Values, place: Place, seed: u64) -> Share {
-    Share {
+fn plan(args: &BenchArgs, values: Values, place: Place, seed: u64) -> Plan {
+    Plan {
         workload: args.workload,
         keys: Keys::new(args.workload, args.keys, place.index, place.of),
         values,
-        contexts: Contexts::default(),
         callers: place.part_of(args.concurrency as usize),
         batch: args.batch as usize,
         rate: args

@@ -3,11 +3,11 @@
 //! its standard input, and prints its tally as one line of JSON.
 
 use super::BenchArgs;
-use super::tally::{Packed, Tally};
 use crate::args::Common;
 use crate::failure::Failure;
 use crate::output;
 use crate::signals::end_of_input;
+use annulet_load::{Packed, Tally};
 use std::ffi::OsString;
 use std::io::BufRead;
 use std::process::Stdio;
@@ -58,13 +58,13 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
     for worker in &mut workers {
         worker.go().await?;
     }
-    let mut whole = Tally::new()?;
+    let mut whole = Tally::default();
     let longest = args.warmup_time() + args.measured_time() + END_MAX;
     for worker in &mut workers {
         let line = worker.line(longest).await?;
         let packed: Packed = serde_json::from_str(&line)
             .map_err(|error| worker.lost(&format!("invalid result: {error}")))?;
-        whole.merge(&packed.unpack()?);
+        whole.merge(&packed.unpack());
     }
     Ok(whole)
 }

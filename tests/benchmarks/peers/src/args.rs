@@ -1,6 +1,6 @@
 //! The command line.
 
-use crate::workload::Workload;
+use annulet_load::Workload;
 use clap::{Parser, ValueEnum};
 use std::path::PathBuf;
 

@@ -5,25 +5,19 @@
 //! # Layout
 //! - `args`: the command line
 //! - `connection`: what a store must offer; `etcd`, `redis`: the stores
-//! - `workload`: the mix of operations and the choice of keys
-//! - `load`: callers, values and measurements; `pace`: the schedule of an open loop
-//! - `clock`: the only reader of the system's clock
+//! - `load`: connects a store to the generator in `annulet-load`
 #![forbid(unsafe_code)]
 
 mod args;
-mod clock;
 mod connection;
 mod etcd;
 mod load;
-mod pace;
 mod redis;
-mod workload;
-mod zipfian;
 
 use crate::args::{Args, Peer};
 use crate::connection::{ClientCredentials, Connection, Credentials};
-use crate::load::{Outcome, Plan};
-use crate::workload::Keys;
+use crate::load::Checked;
+use annulet_load::{Keys, Plan, Tally, Values, Workload};
 use clap::Parser;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -34,15 +28,15 @@ use std::time::Duration;
 async fn main() -> ExitCode {
     let args = Args::parse();
     match run(&args).await {
-        Ok(outcome) => {
-            let report = report(&args, &outcome);
+        Ok(tally) => {
+            let report = report(&args, &tally);
             if args.json {
                 println!("{report}");
             } else {
                 println!("{report:#}");
             }
-            if let Some(error) = outcome.first_error {
-                eprintln!("the first of {} errors: {error}", outcome.errors);
+            if let Some(error) = tally.reasons().values().next() {
+                eprintln!("the first of {} errors: {error}", tally.error_count());
             }
             ExitCode::SUCCESS
         }
@@ -53,7 +47,11 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn run(args: &Args) -> Result<Outcome, String> {
+async fn run(args: &Args) -> Result<Tally, String> {
+    // The first can read a key before its insert has finished, and the second needs scans.
+    if matches!(args.workload, Workload::YcsbD | Workload::YcsbE) {
+        return Err(format!("{} is not supported", args.workload.name()));
+    }
     // The peers' clients take the provider that the process has chosen: the one of Annulet's own
     // client, so that all pay the same for TLS.
     rustls::crypto::ring::default_provider()
@@ -79,23 +77,29 @@ async fn run(args: &Args) -> Result<Outcome, String> {
     }
 }
 
-async fn load_and_measure<C: Connection>(
-    args: &Args,
-    connections: &[C],
-) -> Result<Outcome, String> {
+async fn load_and_measure<C: Connection>(args: &Args, connections: &[C]) -> Result<Tally, String> {
+    let value_size = args.value_size as usize;
     let plan = Plan {
         workload: args.workload,
         callers: args.concurrency.into(),
         rate: args.rate.map(f64::from),
         warmup: Duration::from_millis(args.warmup_ms.into()),
         measured: Duration::from_secs(args.seconds.into()),
-        value_size: args.value_size as usize,
-        keys: Keys::new(args.workload, args.keys.into()),
+        keys: Keys::new(args.workload, args.keys.into(), 0, 1),
+        values: Values::new(value_size, 0),
+        batch: 1,
+        seed: 0,
     };
+    let checked = |connection| Checked {
+        connection,
+        value_size,
+    };
+    let stores: Vec<_> = connections.iter().cloned().map(checked).collect();
     if !args.no_load {
-        load::store_keys(connections, &plan).await?;
+        load::store_keys(&stores, args.keys.into(), &plan.values).await?;
     }
-    load::measure(connections, &plan).await
+    let tally = annulet_load::run(plan, &stores).await;
+    tally.map_err(|error| error.to_string())
 }
 
 fn credentials(args: &Args) -> Result<Credentials, String> {
@@ -116,14 +120,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
-fn report(args: &Args, outcome: &Outcome) -> Value {
-    let latencies = &outcome.latencies;
-    let micros = |quantile: f64| {
-        let nanos = latencies.value_at_quantile(quantile);
-        (nanos as f64 / 100.0).round() / 10.0
-    };
-    let operations = latencies.len();
-    let seconds = outcome.elapsed.as_secs_f64();
+fn report(args: &Args, tally: &Tally) -> Value {
     json!({
         "peer": args.peer.name(),
         "workload": args.workload.name(),
@@ -133,14 +130,14 @@ fn report(args: &Args, outcome: &Outcome) -> Value {
         "rate": args.rate,
         "value_size": args.value_size,
         "keys": args.keys,
-        "seconds": seconds,
-        "operations": operations,
-        "warmup_operations": outcome.warmup_operations,
-        "errors": outcome.errors,
-        "unstarted": outcome.unstarted,
-        "ops_per_second": (operations as f64 / seconds * 10.0).round() / 10.0,
-        "p50_us": micros(0.5),
-        "p99_us": micros(0.99),
-        "p999_us": micros(0.999),
+        "seconds": tally.elapsed.as_secs_f64(),
+        "operations": tally.operations(),
+        "warmup_operations": tally.warmup_operations,
+        "errors": tally.error_count(),
+        "unstarted": tally.unstarted,
+        "ops_per_second": (tally.per_second() * 10.0).round() / 10.0,
+        "p50_us": tally.quantile_us(0.5),
+        "p99_us": tally.quantile_us(0.99),
+        "p999_us": tally.quantile_us(0.999),
     })
 }

@@ -1,7 +1,7 @@
-//! The only place of this program that reads the clock.
+//! The only place of this crate that reads the clock.
 #![expect(
     clippy::disallowed_methods,
-    reason = "measuring is all that this program does; everything else takes the time from here"
+    reason = "measuring is all that this crate does; everything else takes the time from here"
 )]
 
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Workload {
+pub enum Workload {
     /// Reads only, uniform keys
     Get,
     /// Writes only, uniform keys
@@ -30,7 +30,7 @@ pub(crate) enum Workload {
 
 /// One operation of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Read,
     Update,
     Insert,
@@ -49,7 +49,7 @@ enum Choice {
 
 impl Workload {
     /// The name, as in the results.
-    pub(super) fn name(self) -> String {
+    pub fn name(self) -> String {
         let value = self.to_possible_value();
         value
             .map(|value| value.get_name().to_owned())
@@ -57,11 +57,11 @@ impl Workload {
     }
 
     /// Whether the level in effect is that of writes.
-    pub(super) fn mostly_writes(self) -> bool {
+    pub fn mostly_writes(self) -> bool {
         self == Self::Put
     }
 
-    pub(super) fn operation(self, random: &mut impl Rng) -> Operation {
+    pub(crate) fn operation(self, random: &mut impl Rng) -> Operation {
         let (read, update, insert) = match self {
             Self::Get | Self::YcsbC | Self::YcsbE => (100, 0, 0),
             Self::Put => (0, 100, 0),
@@ -90,7 +90,7 @@ impl Workload {
 /// The keys of one process: those that were loaded, and those that it inserts. Each process
 /// inserts keys of its own, so that they need not ask each other.
 #[derive(Clone, Debug)]
-pub(super) struct Keys {
+pub struct Keys {
     loaded: u64,
     process: u64,
     processes: u64,
@@ -100,7 +100,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    pub(super) fn new(workload: Workload, loaded: u64, process: u64, processes: u64) -> Self {
+    pub fn new(workload: Workload, loaded: u64, process: u64, processes: u64) -> Self {
         Self {
             loaded,
             process,
@@ -112,7 +112,7 @@ impl Keys {
     }
 
     /// The key that was loaded, or is to be, under a number.
-    pub(super) fn name(number: u64) -> String {
+    pub fn name(number: u64) -> String {
         // `format!` would be a noticeable part of the CPU time of a batched get.
         let (mut digits, mut rest) = ([b'0'; 12], number);
         for digit in digits.iter_mut().rev() {
@@ -123,7 +123,7 @@ impl Keys {
     }
 
     /// A key that is there.
-    pub(super) fn existing(&self, random: &mut impl Rng) -> String {
+    pub(crate) fn existing(&self, random: &mut impl Rng) -> String {
         let place = match self.choice {
             Choice::Uniform => random.random_range(0..self.loaded),
             Choice::Zipfian => scatter(self.zipfian.draw(random)) % self.loaded,
@@ -136,12 +136,12 @@ impl Keys {
     }
 
     /// A key that is not there yet. It counts as there once it is [`Keys::was_inserted`].
-    pub(super) fn fresh(&self, taken: &AtomicU64) -> String {
+    pub(crate) fn fresh(&self, taken: &AtomicU64) -> String {
         let place = self.loaded + taken.fetch_add(1, Ordering::Relaxed);
         Self::name(self.number(place))
     }
 
-    pub(super) fn was_inserted(&self) {
+    pub(crate) fn was_inserted(&self) {
         self.inserted.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -156,7 +156,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::bench::zipfian::THETA;
+    use crate::zipfian::THETA;
     use rand::SeedableRng;
     use rand_chacha::ChaCha8Rng;
     use std::collections::BTreeSet;

@@ -1,5 +1,4 @@
-//! YCSB's distribution of keys. `annulet-bench-peers` compiles this file too, so that every store
-//! gets the same load.
+//! YCSB's distribution of keys.
 
 use rand::Rng;
 

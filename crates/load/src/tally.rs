@@ -1,6 +1,5 @@
 //! What was measured: a latency histogram and counts, of one process or merged from several.
 
-use crate::failure::Failure;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -8,24 +7,24 @@ use std::time::Duration;
 
 /// Measurements, in nanoseconds.
 #[derive(Clone, Debug)]
-pub(super) struct Tally {
+pub struct Tally {
     latency: Histogram<u64>,
     errors: BTreeMap<String, u64>,
     /// What the first error of each kind said.
     reasons: BTreeMap<String, String>,
     /// Operations before the measurement, to which some of the process's CPU time belongs.
-    pub(super) warmup_operations: u64,
+    pub warmup_operations: u64,
     /// Reads that found nothing.
-    pub(super) not_found: u64,
+    pub not_found: u64,
     /// Operations of an open loop whose time came, and that no caller was free to begin.
-    pub(super) unstarted: u64,
+    pub unstarted: u64,
     /// From the begin of measuring to the end of the last operation.
-    pub(super) elapsed: Duration,
+    pub elapsed: Duration,
 }
 
 /// A tally on its way between processes.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Packed {
+pub struct Packed {
     /// Each latency with how often it was seen.
     latency: Vec<(u64, u64)>,
     errors: BTreeMap<String, u64>,
@@ -36,11 +35,11 @@ pub(super) struct Packed {
     elapsed_ns: u64,
 }
 
-impl Tally {
-    pub(super) fn new() -> Result<Self, Failure> {
+impl Default for Tally {
+    fn default() -> Self {
         let latency = Histogram::new_with_bounds(1, LATENCY_NS_MAX, SIGNIFICANT_DIGITS)
-            .map_err(|error| Failure::failed(format!("cannot create a histogram: {error}")))?;
-        Ok(Self {
+            .expect("the bounds are valid constants");
+        Self {
             latency,
             errors: BTreeMap::new(),
             reasons: BTreeMap::new(),
@@ -48,17 +47,19 @@ impl Tally {
             not_found: 0,
             unstarted: 0,
             elapsed: Duration::ZERO,
-        })
+        }
     }
+}
 
+impl Tally {
     /// An operation was done.
-    pub(super) fn record(&mut self, latency: Duration) {
+    pub(crate) fn record(&mut self, latency: Duration) {
         let nanoseconds = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latency.saturating_record(nanoseconds.max(1));
     }
 
     /// An operation failed. Its latency is no measure of the others.
-    pub(super) fn record_error(&mut self, kind: &str, reason: impl FnOnce() -> String) {
+    pub(crate) fn record_error(&mut self, kind: &str, reason: impl FnOnce() -> String) {
         match self.errors.get_mut(kind) {
             Some(count) => *count += 1,
             None => {
@@ -68,7 +69,7 @@ impl Tally {
         }
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub fn merge(&mut self, other: &Self) {
         let Self {
             latency,
             errors,
@@ -95,23 +96,23 @@ impl Tally {
         self.elapsed = self.elapsed.max(*elapsed);
     }
 
-    pub(super) fn operations(&self) -> u64 {
+    pub fn operations(&self) -> u64 {
         self.latency.len()
     }
 
-    pub(super) fn errors(&self) -> &BTreeMap<String, u64> {
+    pub fn errors(&self) -> &BTreeMap<String, u64> {
         &self.errors
     }
 
-    pub(super) fn reasons(&self) -> &BTreeMap<String, String> {
+    pub fn reasons(&self) -> &BTreeMap<String, String> {
         &self.reasons
     }
 
-    pub(super) fn error_count(&self) -> u64 {
+    pub fn error_count(&self) -> u64 {
         self.errors.values().sum()
     }
 
-    pub(super) fn per_second(&self) -> f64 {
+    pub fn per_second(&self) -> f64 {
         match self.elapsed.as_secs_f64() {
             0.0 => 0.0,
             seconds => self.operations() as f64 / seconds,
@@ -119,19 +120,19 @@ impl Tally {
     }
 
     /// The latency that this part of the operations did not exceed, in microseconds.
-    pub(super) fn quantile_us(&self, quantile: f64) -> f64 {
+    pub fn quantile_us(&self, quantile: f64) -> f64 {
         microseconds(self.latency.value_at_quantile(quantile) as f64)
     }
 
-    pub(super) fn mean_us(&self) -> f64 {
+    pub fn mean_us(&self) -> f64 {
         microseconds(self.latency.mean())
     }
 
-    pub(super) fn max_us(&self) -> f64 {
+    pub fn max_us(&self) -> f64 {
         microseconds(self.latency.max() as f64)
     }
 
-    pub(super) fn pack(&self) -> Packed {
+    pub fn pack(&self) -> Packed {
         let values = self.latency.iter_recorded();
         Packed {
             latency: values
@@ -148,8 +149,8 @@ impl Tally {
 }
 
 impl Packed {
-    pub(super) fn unpack(self) -> Result<Tally, Failure> {
-        let mut tally = Tally::new()?;
+    pub fn unpack(self) -> Tally {
+        let mut tally = Tally::default();
         for (value, count) in self.latency {
             tally.latency.saturating_record_n(value, count);
         }
@@ -159,7 +160,7 @@ impl Packed {
         tally.not_found = self.not_found;
         tally.unstarted = self.unstarted;
         tally.elapsed = Duration::from_nanos(self.elapsed_ns);
-        Ok(tally)
+        tally
     }
 }
 
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
 
     fn tally(latencies_us: impl IntoIterator<Item = u64>) -> Tally {
-        let mut tally = Tally::new().unwrap();
+        let mut tally = Tally::default();
         for us in latencies_us {
             tally.record(Duration::from_micros(us));
         }
@@ -205,9 +206,9 @@ mod tests {
         other.unstarted = 4;
         other.elapsed = Duration::from_secs(1);
 
-        let mut merged = Tally::new().unwrap();
+        let mut merged = Tally::default();
         for part in [one, other] {
-            merged.merge(&part.pack().unpack().unwrap());
+            merged.merge(&part.pack().unpack());
         }
         assert_eq!(merged.operations(), 1000);
         assert_eq!(merged.errors()["Timeout"], 2);

@@ -1,14 +1,13 @@
 //! One process's share of a benchmark: its callers, and the clock they go by.
 
-use super::contexts::Contexts;
+use super::store::Store;
 use super::tally::Tally;
 use super::workload::{Keys, Operation, Workload};
 use crate::clock;
-use crate::connect::Session;
-use crate::failure::Failure;
 use bytes::Bytes;
 use rand::{Rng, RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,30 +16,29 @@ use tokio::task::JoinSet;
 
 /// What one process does.
 #[derive(Clone)]
-pub(super) struct Share {
-    pub(super) workload: Workload,
-    pub(super) keys: Keys,
-    pub(super) values: Values,
-    pub(super) contexts: Contexts,
-    pub(super) callers: usize,
+pub struct Plan {
+    pub workload: Workload,
+    pub keys: Keys,
+    pub values: Values,
+    pub callers: usize,
     /// Keys per call.
-    pub(super) batch: usize,
+    pub batch: usize,
     /// Calls a second of an open loop; a closed one if it is not given.
-    pub(super) rate: Option<f64>,
-    pub(super) warmup: Duration,
-    pub(super) measured: Duration,
-    pub(super) seed: u64,
+    pub rate: Option<f64>,
+    pub warmup: Duration,
+    pub measured: Duration,
+    pub seed: u64,
 }
 
 /// Values to write, cut out of random bytes, so that storing them is no easier than real ones.
 #[derive(Clone)]
-pub(super) struct Values {
+pub struct Values {
     pool: Bytes,
     size: usize,
 }
 
 impl Values {
-    pub(super) fn new(size: usize, seed: u64) -> Self {
+    pub fn new(size: usize, seed: u64) -> Self {
         let mut pool = vec![0; size + POOL_BYTES];
         ChaCha8Rng::seed_from_u64(seed).fill_bytes(&mut pool);
         Self {
@@ -49,33 +47,36 @@ impl Values {
         }
     }
 
-    pub(super) fn next(&self, random: &mut impl Rng) -> Bytes {
+    pub fn next(&self, random: &mut impl Rng) -> Bytes {
         let at = random.random_range(0..=POOL_BYTES);
         self.pool.slice(at..at + self.size)
     }
 }
 
-/// Runs a share to its end.
-pub(super) async fn run(share: Share, session: Arc<Session>) -> Result<Tally, Failure> {
+/// Warms up, then measures. The callers are divided evenly among the clients in `stores`.
+///
+/// # Errors
+/// If the pacing thread cannot start, or a caller panics. The store's errors are only counted.
+pub async fn run(plan: Plan, stores: &[impl Store]) -> io::Result<Tally> {
     let start = clock::now();
-    let from = start + share.warmup;
-    let end = from + share.measured;
-    let pace = share.rate.map(|rate| Arc::new(Pace::new(start, rate)));
-    let tallies: Vec<_> = (0..share.callers.min(TALLIES))
-        .map(|_| Tally::new().map(|tally| Arc::new(Mutex::new(tally))))
-        .collect::<Result<_, _>>()?;
+    let from = start + plan.warmup;
+    let end = from + plan.measured;
+    let pace = plan.rate.map(|rate| Arc::new(Pace::new(start, rate)));
+    let tallies: Vec<_> = (0..plan.callers.min(TALLIES))
+        .map(|_| Arc::new(Mutex::new(Tally::default())))
+        .collect();
     let pacer = pace
         .clone()
-        .map(|pace| pacing_thread(pace, end, share.callers))
+        .map(|pace| pacing_thread(pace, end, plan.callers))
         .transpose()?;
     let taken = Arc::new(AtomicU64::new(0));
     let mut callers = JoinSet::new();
-    for number in 0..share.callers {
+    for (number, store) in (0..plan.callers).zip(stores.iter().cycle()) {
         let caller = Caller {
-            share: share.clone(),
-            session: Arc::clone(&session),
+            plan: plan.clone(),
+            store: store.clone(),
             tally: Arc::clone(&tallies[number % tallies.len()]),
-            random: ChaCha8Rng::seed_from_u64(share.seed.wrapping_add(number as u64)),
+            random: ChaCha8Rng::seed_from_u64(plan.seed.wrapping_add(number as u64)),
             taken: Arc::clone(&taken),
             from,
             end,
@@ -83,28 +84,28 @@ pub(super) async fn run(share: Share, session: Arc<Session>) -> Result<Tally, Fa
         callers.spawn(caller.run(pace.clone()));
     }
     while let Some(ended) = callers.join_next().await {
-        ended.map_err(|error| Failure::failed(format!("a caller task failed: {error}")))?;
+        ended.map_err(|error| io::Error::other(format!("a caller task failed: {error}")))?;
     }
     let elapsed = clock::now().max(end) - from;
     if let Some(pacer) = pacer {
         // It ends by itself at the end of the time, which is over.
         pacer
             .join()
-            .map_err(|_| Failure::failed("the pacing thread panicked"))?;
+            .map_err(|_| io::Error::other("the pacing thread panicked"))?;
     }
-    let mut whole = Tally::new()?;
+    let mut whole = Tally::default();
     for tally in tallies {
         whole.merge(&tally.lock().unwrap_or_else(PoisonError::into_inner));
     }
     whole.elapsed = elapsed;
-    whole.unstarted = pace.map_or(0, |pace| pace.unstarted(from, end)) * share.batch as u64;
+    whole.unstarted = pace.map_or(0, |pace| pace.unstarted(from, end)) * plan.batch as u64;
     Ok(whole)
 }
 
 /// One caller: an operation after the other.
-struct Caller {
-    share: Share,
-    session: Arc<Session>,
+struct Caller<S> {
+    plan: Plan,
+    store: S,
     tally: Arc<Mutex<Tally>>,
     random: ChaCha8Rng,
     taken: Arc<AtomicU64>,
@@ -112,7 +113,7 @@ struct Caller {
     end: Instant,
 }
 
-impl Caller {
+impl<S: Store> Caller<S> {
     async fn run(mut self, pace: Option<Arc<Pace>>) {
         loop {
             // In an open loop latency counts from when the operation was meant to begin, so that
@@ -122,7 +123,7 @@ impl Caller {
                 Some(pace) => pace.next(self.from, self.end).await,
             };
             let Some(began) = began else { return };
-            match self.share.batch {
+            match self.plan.batch {
                 1 => {
                     let result = self.operate().await;
                     self.record(began, [result]);
@@ -136,7 +137,7 @@ impl Caller {
     }
 
     /// Counts the results of a call that has just returned.
-    fn record(&self, began: Instant, results: impl IntoIterator<Item = annulet::Result<bool>>) {
+    fn record(&self, began: Instant, results: impl IntoIterator<Item = Result<bool, S::Error>>) {
         let latency = clock::now().saturating_duration_since(began);
         let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
         for result in results {
@@ -146,91 +147,54 @@ impl Caller {
                     tally.record(latency);
                     tally.not_found += u64::from(!found);
                 }
-                Err(error) => tally.record_error(error.kind().as_str(), || error.to_string()),
+                Err(error) => tally.record_error(S::error_kind(&error), || error.to_string()),
             }
         }
     }
 
-    /// Does one kind of operation on a batch of keys. Says of each what [`Self::operate`] does.
-    async fn operate_on_batch(&mut self) -> Vec<annulet::Result<bool>> {
-        let (share, session, random) = (&self.share, &self.session, &mut self.random);
-        let operation = share.workload.operation(random);
+    /// Does one kind of operation on a batch of keys, with results as from [`Self::operate`].
+    async fn operate_on_batch(&mut self) -> Vec<Result<bool, S::Error>> {
+        let (plan, store, random) = (&self.plan, &mut self.store, &mut self.random);
+        let operation = plan.workload.operation(random);
         let key = |_| match operation {
-            Operation::Insert => Bytes::from(share.keys.fresh(&self.taken)),
-            _ => Bytes::from(share.keys.existing(random)),
+            Operation::Insert => plan.keys.fresh(&self.taken),
+            _ => plan.keys.existing(random),
         };
-        let mut keys: Vec<_> = (0..share.batch).map(key).collect();
-        let mut results = vec![Ok(true); share.batch];
-        if matches!(operation, Operation::Read | Operation::ReadThenUpdate) {
-            let asked = match operation {
-                Operation::Read => std::mem::take(&mut keys),
-                _ => keys.clone(),
-            };
-            let found = session
-                .bucket
-                .multi_get_with(asked, &session.reading())
-                .await;
-            for (result, entry) in results.iter_mut().zip(found) {
-                *result = entry.map(|entry| entry.is_some());
-            }
-        }
-        if operation != Operation::Read {
-            let entries = keys.into_iter().map(|key| (key, share.values.next(random)));
-            let (entries, options) = (entries.collect::<Vec<_>>(), session.writing(None));
-            let written = session.bucket.multi_put_with(entries, &options).await;
-            for (result, written) in results.iter_mut().zip(written) {
-                match written {
-                    Ok(_) if operation == Operation::Insert => share.keys.was_inserted(),
-                    Ok(_) => {}
-                    Err(error) => *result = Err(error),
-                }
+        let keys: Vec<_> = (0..plan.batch).map(key).collect();
+        let mut results = match operation {
+            Operation::Read => return store.multi_get(keys).await,
+            Operation::ReadThenUpdate => store.multi_get(keys.clone()).await,
+            Operation::Update | Operation::Insert => keys.iter().map(|_| Ok(true)).collect(),
+        };
+        let entries = keys.into_iter().map(|key| (key, plan.values.next(random)));
+        let written = store.multi_put(entries.collect()).await;
+        for (result, written) in results.iter_mut().zip(written) {
+            match written {
+                Ok(()) if operation == Operation::Insert => plan.keys.was_inserted(),
+                Ok(()) => {}
+                Err(error) => *result = Err(error),
             }
         }
         results
     }
 
-    /// Says whether what was read was there.
-    async fn operate(&mut self) -> annulet::Result<bool> {
-        let Self {
-            share,
-            session,
-            random,
-            ..
-        } = self;
-        let (bucket, reading) = (&session.bucket, session.reading());
-        let put = async |key: String, value| {
-            let options = share.contexts.writing(session, &key).await?;
-            let written = bucket.put_with(&key, value, &options).await?;
-            share.contexts.note(key, written.context);
-            annulet::Result::Ok(())
+    /// Returns false if a read found no value.
+    async fn operate(&mut self) -> Result<bool, S::Error> {
+        let (plan, store, random) = (&self.plan, &mut self.store, &mut self.random);
+        let operation = plan.workload.operation(random);
+        let key = match operation {
+            Operation::Read => return store.get(plan.keys.existing(random)).await,
+            Operation::Insert => plan.keys.fresh(&self.taken),
+            Operation::Update | Operation::ReadThenUpdate => plan.keys.existing(random),
         };
-        match share.workload.operation(random) {
-            Operation::Read => {
-                let key = share.keys.existing(random);
-                Ok(bucket.get_with(key, &reading).await?.is_some())
-            }
-            Operation::Update => {
-                let (key, value) = (share.keys.existing(random), share.values.next(random));
-                put(key, value).await?;
-                Ok(true)
-            }
-            Operation::Insert => {
-                let (key, value) = (share.keys.fresh(&self.taken), share.values.next(random));
-                put(key, value).await?;
-                share.keys.was_inserted();
-                Ok(true)
-            }
-            Operation::ReadThenUpdate => {
-                let (key, value) = (share.keys.existing(random), share.values.next(random));
-                let found = bucket.get_with(&key, &reading).await?;
-                let is_found = found.is_some();
-                if let Some(entry) = found {
-                    share.contexts.note(key.clone(), Some(entry.context));
-                }
-                put(key, value).await?;
-                Ok(is_found)
-            }
+        let value = plan.values.next(random);
+        let is_found =
+            operation != Operation::ReadThenUpdate || store.get_for_update(key.clone()).await?;
+        store.put(key, value).await?;
+        if operation == Operation::Insert {
+            plan.keys.was_inserted();
         }
+        Ok(is_found)
     }
 }
 
@@ -297,7 +261,7 @@ fn pacing_thread(
     pace: Arc<Pace>,
     end: Instant,
     callers: usize,
-) -> Result<std::thread::JoinHandle<()>, Failure> {
+) -> io::Result<std::thread::JoinHandle<()>> {
     let work = move || {
         let mut released = 0;
         loop {
@@ -317,7 +281,7 @@ fn pacing_thread(
     std::thread::Builder::new()
         .name("pacer".to_owned())
         .spawn(work)
-        .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
+        .map_err(|error| io::Error::other(format!("cannot start a thread: {error}")))
 }
 
 /// Random bytes beyond one value: so many different values there are.
