@@ -19,10 +19,10 @@
 mod history;
 mod space;
 
-pub use crate::floor_model::{Counterexample, Explored, Violation};
+pub use crate::floor_model::{Counterexample, Violation};
 
 use crate::floor_model::replicas::Replicas;
-use crate::floor_model::search;
+use crate::search::{self, Explored};
 use annulet_protocol::bucket::Mode;
 
 /// When the value of [`Request::Lease`] expires, in milliseconds.

@@ -19,13 +19,12 @@
 pub(crate) mod cluster;
 pub mod handoff;
 pub(crate) mod replicas;
-pub(crate) mod search;
 mod space;
 
-pub use search::{Counterexample, Explored, Violation};
-
+use crate::search::{self, Explored};
 use annulet_protocol::bucket::Mode;
 use replicas::Replicas;
+use std::fmt;
 
 /// When a value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,5 +76,35 @@ impl Scenario {
         #[cfg(feature = "faults")]
         let replicas = replicas.with_fault(self.fault);
         search::explore(&mut space::Lww::new(self, replicas), Default::default())
+    }
+}
+
+/// A shortest trace that violates a property.
+pub type Counterexample = search::Counterexample<Violation>;
+
+/// A property that does not hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Violation {
+    /// A replica stores a live value, although a record that ended it was purged.
+    Resurrected,
+    /// A read quorum shows a live value that an acknowledged write has superseded.
+    StaleRead,
+    /// A live, acknowledged value is missing from a read quorum, or is covered by an absent reply.
+    Lost,
+    /// A replica rejects a timely renewal of a live record.
+    NotRenewed,
+    /// A complete round of the proof leaves a dead record, or fails to repair a live one.
+    NotConverged,
+    /// The results of the calls have no sequential order in which versions rise.
+    NotLinearizable,
+    /// One write took effect under two ballots.
+    AppliedTwice,
+    /// A read of a key that no replica stores needs a Paxos round.
+    AbsentReadStores,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self:?}")
     }
 }

@@ -13,6 +13,7 @@
 //! - [`floor_model`]: model of purging one key of an `lww` bucket
 //! - [`ballot_floor_model`]: model of purging one key of a `strong` bucket
 //! - [`metadata_model`]: model of the metadata log and its voters
+//! - [`search`]: the exhaustive search that the models share
 //! - [`seeds`]: runs many seeds, or replays one
 //! - [`versions`]: builds messages as older and newer releases would write them
 //! - `mixed`, `origins`: the hasher and the trace reconstruction that the models share
@@ -23,10 +24,10 @@ pub mod control;
 pub mod floor_model;
 pub mod metadata_model;
 mod mixed;
-mod origins;
 pub mod recoveries;
 pub mod ring_model;
 pub mod rounds;
+pub mod search;
 pub mod seeds;
 pub mod siblings_model;
 pub mod sim;

@@ -49,15 +49,10 @@ mod recovery;
 mod state;
 mod steps;
 
-use crate::mixed::Mixed;
-use crate::origins::Origins;
+use crate::search::{Explored, Space, Successors, explore};
 use records::Record;
 use state::{NODES_MAX, PROPOSALS_MAX, RECOVERIES_MAX, State};
-use std::collections::HashSet;
 use steps::Step;
-
-/// Most states: a scenario that has more takes too long.
-const STATES_MAX: usize = 3_000_000;
 
 /// A rule that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,18 +100,6 @@ pub struct Scenario {
     recoveries: usize,
     partial: bool,
     returns: bool,
-}
-
-/// How far a scenario was tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tried {
-    /// Different states.
-    pub states: usize,
-    /// Steps of the longest course without a detour.
-    pub depth: usize,
-    /// States in which somebody acts under one of the last epochs; with recoveries, in which all
-    /// that are alive act under one that was recovered.
-    pub completed: usize,
 }
 
 impl Scenario {
@@ -179,15 +162,14 @@ impl Scenario {
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
-    pub fn check(&self, broken: Option<Broken>) -> Result<Tried, String> {
+    pub fn check(&self, broken: Option<Broken>) -> Result<Explored, String> {
         let mut search = Search {
             scenario: self,
             broken,
             nodes: self.nodes(),
             last: self.records.iter().map(|r| r.number).max().unwrap_or(0),
-            origins: Origins::new(),
         };
-        search.run()
+        explore(&mut search, State::default()).map_err(|found| found.to_string())
     }
 
     /// How many servers are named.
@@ -209,52 +191,39 @@ struct Search<'a> {
     nodes: usize,
     /// The highest number of what is proposed.
     last: u8,
-    /// For each state which one it came from, and how.
-    origins: Origins<Step>,
 }
 
 impl Search<'_> {
     fn breaks(&self, broken: Broken) -> bool {
         self.broken == Some(broken)
     }
+}
 
-    fn run(&mut self) -> Result<Tried, String> {
-        let first = State::default();
-        let mut known: HashSet<u128, Mixed> = HashSet::default();
-        known.insert(first.key());
-        let mut open = vec![(0, first)];
-        let (mut depth, mut completed) = (0, 0);
+impl Space for Search<'_> {
+    type State = State;
+    type Step = Step;
+    type Key = u128;
+    type Violation = &'static str;
+
+    const STATES_MAX: usize = 3_000_000;
+
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
         let mut steps = Vec::new();
-        while !open.is_empty() {
-            let mut next = Vec::new();
-            for (index, state) in &open {
-                steps.clear();
-                self.steps(state, &mut steps);
-                for (step, after) in &steps {
-                    if !known.insert(after.key()) {
-                        continue;
-                    }
-                    let number = self.origins.note(*index, *step);
-                    if let Some(why) = self.broken_rule(after) {
-                        let course = self.origins.course(number);
-                        let states = known.len();
-                        let course = course.join("\n  ");
-                        return Err(format!("{why} ({states} states)\n  {course}"));
-                    }
-                    completed += usize::from(self.is_completed(after));
-                    next.push((number, *after));
-                }
-            }
-            if known.len() > STATES_MAX {
-                return Err(format!("more than {STATES_MAX} states, depth {depth}"));
-            }
-            (open, depth) = (next, depth + 1);
-        }
-        Ok(Tried {
-            states: known.len(),
-            depth,
-            completed,
-        })
+        self.steps(state, &mut steps);
+        next.extend(steps.into_iter().map(|(step, after)| (step, Ok(after))));
+    }
+
+    fn check(&mut self, state: &State) -> Result<(), Self::Violation> {
+        self.broken_rule(state).map_or(Ok(()), Err)
+    }
+
+    fn key(state: &State) -> u128 {
+        state.key()
+    }
+
+    /// A node acts on a final epoch or, with recoveries, all live nodes act on a recovered one.
+    fn is_goal(&self, state: &State) -> bool {
+        self.is_completed(state)
     }
 }
 

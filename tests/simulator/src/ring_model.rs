@@ -34,18 +34,13 @@
 mod state;
 mod steps;
 
-use crate::mixed::Mixed;
-use crate::origins::Origins;
+use crate::search::{Explored, Space, Successors, explore};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_ring::placement::replicas::{Lists, RegionReplicas, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
 use state::{ACTS_MAX, NODES_MAX, State};
-use std::collections::HashSet;
 use steps::Step;
-
-/// Most states: a scenario that has more takes too long.
-const STATES_MAX: usize = 3_000_000;
 
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,17 +253,6 @@ pub struct Scenario {
     pushes: bool,
 }
 
-/// How far a scenario was tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tried {
-    /// Different states, but for names.
-    pub states: usize,
-    /// Steps of the longest course without a detour.
-    pub depth: usize,
-    /// States in which all operations are completed under the last epoch.
-    pub completed: usize,
-}
-
 impl Scenario {
     /// These operations, in any order, while epochs with these lists follow each other, such as
     /// `ABC`, `ABC/ABD` with a next list, `ABD`.
@@ -313,7 +297,7 @@ impl Scenario {
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
-    pub fn check(&self, broken: Option<Broken>) -> Result<Tried, String> {
+    pub fn check(&self, broken: Option<Broken>) -> Result<Explored, String> {
         assert!(self.acts.len() <= ACTS_MAX, "too many operations");
         let listed = broken == Some(Broken::CopiedFromList);
         let epochs = self.lists.iter().zip(&self.whole);
@@ -329,9 +313,9 @@ impl Scenario {
             nodes: nodes(&epochs),
             alike: alike(&epochs),
             epochs,
-            origins: Origins::new(),
         };
-        search.run()
+        let first = State::default().named(&search.alike);
+        explore(&mut search, first).map_err(|found| found.to_string())
     }
 }
 
@@ -419,51 +403,40 @@ struct Search<'a> {
     /// Nodes that cannot be told apart.
     alike: Vec<Vec<usize>>,
     epochs: Vec<Epoch>,
-    /// For each state which one it came from, and how.
-    origins: Origins<Step>,
 }
 
 impl Search<'_> {
     fn breaks(&self, broken: Broken) -> bool {
         self.broken == Some(broken)
     }
+}
 
-    fn run(&mut self) -> Result<Tried, String> {
-        let first = State::default().named(&self.alike);
-        let mut known: HashSet<u128, Mixed> = HashSet::default();
-        known.insert(first.key());
-        let mut open = vec![(0, first)];
-        let (mut depth, mut completed) = (0, 0);
+impl Space for Search<'_> {
+    type State = State;
+    type Step = Step;
+    type Key = u128;
+    type Violation = &'static str;
+
+    const STATES_MAX: usize = 3_000_000;
+
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
         let mut steps = Vec::new();
-        while !open.is_empty() {
-            let mut next = Vec::new();
-            for (index, state) in &open {
-                steps.clear();
-                self.steps(state, &mut steps);
-                for (step, after) in &steps {
-                    let after = after.named(&self.alike);
-                    if !known.insert(after.key()) {
-                        continue;
-                    }
-                    let number = self.origins.note(*index, *step);
-                    if let Some(why) = after.broken {
-                        let course = self.origins.course(number);
-                        return Err(format!("{why}\n  {}", course.join("\n  ")));
-                    }
-                    let last = usize::from(after.decided) + 1 == self.epochs.len();
-                    completed += usize::from(last && after.is_over(self.acts.len()));
-                    next.push((number, after));
-                }
-            }
-            if known.len() > STATES_MAX {
-                return Err(format!("more than {STATES_MAX} states"));
-            }
-            (open, depth) = (next, depth + 1);
+        self.steps(state, &mut steps);
+        for (step, after) in steps {
+            next.push((step, Ok(after.named(&self.alike))));
         }
-        Ok(Tried {
-            states: known.len(),
-            depth,
-            completed,
-        })
+    }
+
+    fn check(&mut self, state: &State) -> Result<(), Self::Violation> {
+        state.broken.map_or(Ok(()), Err)
+    }
+
+    fn key(state: &State) -> u128 {
+        state.key()
+    }
+
+    /// All operations have completed under the last epoch.
+    fn is_goal(&self, state: &State) -> bool {
+        usize::from(state.decided) + 1 == self.epochs.len() && state.is_over(self.acts.len())
     }
 }

@@ -30,15 +30,12 @@ mod state;
 mod steps;
 
 use crate::mixed::Mixed;
-use crate::origins::Origins;
+use crate::search::{Explored, Space, Successors, explore};
 use records::{Id, Records};
 use state::{ATTEMPTS_MAX, OPS_MAX, State};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ops::Range;
 use steps::Step;
-
-/// Most states: a scenario that has more takes too long.
-const STATES_MAX: usize = 5_000_000;
 
 /// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,23 +169,12 @@ pub struct Scenario {
     pub floors: bool,
 }
 
-/// How far a scenario was tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tried {
-    /// Different states.
-    pub states: usize,
-    /// Steps of the longest course without a detour.
-    pub depth: usize,
-    /// States in which everything was acknowledged.
-    pub acknowledged: usize,
-}
-
 impl Scenario {
     /// Tries everything.
     ///
     /// # Errors
     /// The steps to a state that breaks a rule.
-    pub fn check(&self, broken: Option<Broken>) -> Result<Tried, String> {
+    pub fn check(&self, broken: Option<Broken>) -> Result<Explored, String> {
         let attempts = self.acts.iter().map(|act| act.attempts).sum::<usize>();
         assert!(
             self.acts.len() <= OPS_MAX && attempts <= ATTEMPTS_MAX,
@@ -204,9 +190,9 @@ impl Scenario {
             records: Records::new(),
             starts,
             judged: HashMap::default(),
-            origins: Origins::new(),
         };
-        search.run()
+        let first = search.first();
+        explore(&mut search, first).map_err(|found| found.to_string())
     }
 }
 
@@ -219,8 +205,6 @@ struct Search<'a> {
     starts: Vec<usize>,
     /// Records of all owners that break no rule, and what they are together.
     judged: HashMap<u128, Id, Mixed>,
-    /// For each state which one it came from, and how.
-    origins: Origins<Step>,
 }
 
 impl Search<'_> {
@@ -233,51 +217,42 @@ impl Search<'_> {
         self.starts.partition_point(|start| *start <= attempt) - 1
     }
 
-    fn run(&mut self) -> Result<Tried, String> {
-        let first = self.first();
-        let mut known: HashSet<u128, Mixed> = HashSet::default();
-        known.insert(first.key());
-        let mut open = vec![(0, first)];
-        let (mut depth, mut acknowledged) = (0, 0);
-        let mut steps = Vec::new();
-        while !open.is_empty() {
-            let mut next = Vec::new();
-            for (index, state) in &open {
-                self.steps(state, &mut steps);
-                for step in &steps {
-                    let Some(after) = self.apply(state, *step) else {
-                        continue;
-                    };
-                    if !known.insert(after.key()) {
-                        continue;
-                    }
-                    let number = self.origins.note(*index, *step);
-                    if let Err(why) = self.judge(&after) {
-                        let course = self.origins.course(number);
-                        return Err(format!("{why}\n  {}", course.join("\n  ")));
-                    }
-                    let ops = &after.ops[..self.scenario.acts.len()];
-                    acknowledged += usize::from(ops.iter().all(|op| op.acked));
-                    next.push((number, after));
-                }
-            }
-            if known.len() > STATES_MAX {
-                return Err(format!("more than {STATES_MAX} states"));
-            }
-            (open, depth) = (next, depth + 1);
-        }
-        Ok(Tried {
-            states: known.len(),
-            depth,
-            acknowledged,
-        })
-    }
-
     fn first(&self) -> State {
         let mut first = State::default();
         for (op, act) in first.ops.iter_mut().zip(&self.scenario.acts) {
             op.begun = act.source == Source::Blind;
         }
         first
+    }
+}
+
+impl Space for Search<'_> {
+    type State = State;
+    type Step = Step;
+    type Key = u128;
+    type Violation = String;
+
+    const STATES_MAX: usize = 5_000_000;
+
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
+        let mut steps = Vec::new();
+        self.steps(state, &mut steps);
+        for step in steps {
+            next.extend(self.apply(state, step).map(|after| (step, Ok(after))));
+        }
+    }
+
+    fn check(&mut self, state: &State) -> Result<(), Self::Violation> {
+        self.judge(state)
+    }
+
+    fn key(state: &State) -> u128 {
+        state.key()
+    }
+
+    /// Every operation was acknowledged.
+    fn is_goal(&self, state: &State) -> bool {
+        let ops = &state.ops[..self.scenario.acts.len()];
+        ops.iter().all(|op| op.acked)
     }
 }

@@ -2,9 +2,10 @@
 
 use super::history::{Event, History, Outcome, is_linearizable};
 use super::{CALLS_MAX, Call, EXPIRY_MS, RESERVED, ROUNDS_MAX, Request, Scenario};
+use crate::floor_model::Violation;
 use crate::floor_model::cluster::{Background, Cluster, REPLICAS};
 use crate::floor_model::replicas::{BUCKET, KEY, Memo, NOW_MS, Node, Replicas};
-use crate::floor_model::search::{Space, Successors, Violation};
+use crate::search::{Space, Successors};
 use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::strong::round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use annulet_coordinator::strong::votes::Votes;
@@ -452,8 +453,10 @@ impl<'a> Strong<'a> {
 impl Space for Strong<'_> {
     type State = State;
     type Step = Step;
+    type Key = State;
+    type Violation = Violation;
 
-    fn steps(&mut self, state: &State, next: &mut Successors<Self>) {
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
         for call in 0..self.calls.len() {
             self.call_steps(state, call, next);
         }
@@ -465,6 +468,8 @@ impl Space for Strong<'_> {
             next.push((Step::Background(step), Ok(State { cluster, ..*state })));
         };
         state.cluster.steps(&mut self.replicas, closings_ms, visit);
+        // Many steps change nothing, and a comparison is cheaper than a key.
+        next.retain(|(_, after)| after.as_ref() != Ok(state));
     }
 
     fn check(&mut self, state: &State) -> Result<(), Violation> {
@@ -478,7 +483,7 @@ impl Space for Strong<'_> {
         *self.converged.entry(state.cluster.nodes).or_insert(checked)
     }
 
-    fn canonical(state: &State) -> State {
+    fn key(state: &State) -> State {
         let renamed = state.cluster.sorted().map(|(order, cluster)| {
             let mut renamed = State { cluster, ..*state };
             for call in &mut renamed.calls {
@@ -489,7 +494,7 @@ impl Space for Strong<'_> {
         renamed.min().unwrap_or(*state)
     }
 
-    fn has_floor(&self, state: &State) -> bool {
+    fn is_goal(&self, state: &State) -> bool {
         state.cluster.has_floor(&self.replicas)
     }
 }

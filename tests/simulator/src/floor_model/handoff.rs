@@ -13,7 +13,8 @@
 
 use super::cluster::{REPLICAS, peers};
 use super::replicas::{BUCKET, KEY, Node, Replicas};
-use super::search::{self, Counterexample, Explored, Space, Successors, Violation};
+use super::{Counterexample, Violation};
+use crate::search::{self, Explored, Space, Successors};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
@@ -164,8 +165,10 @@ impl Handoff {
 impl Space for Handoff {
     type State = State;
     type Step = Step;
+    type Key = State;
+    type Violation = Violation;
 
-    fn steps(&mut self, state: &State, next: &mut Successors<Self>) {
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
         for at in 0..REPLICAS {
             let own = [Step::Ask, Step::Close, Step::DeliverHint, Step::Drain].map(|step| step(at));
             let pulls = [Step::Pull(at, 0), Step::Pull(at, 1)];
@@ -191,12 +194,12 @@ impl Space for Handoff {
         exists.then_some(()).ok_or(Violation::Lost)
     }
 
-    fn canonical(state: &State) -> State {
+    fn key(state: &State) -> State {
         *state
     }
 
     /// The floor follows once every replica has closed the range.
-    fn has_floor(&self, state: &State) -> bool {
+    fn is_goal(&self, state: &State) -> bool {
         let is_closed = |node: &Node| self.replicas.marks(*node).closed > Stamp::default();
         state.nodes.iter().all(is_closed)
     }

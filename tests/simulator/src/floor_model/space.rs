@@ -1,9 +1,10 @@
 //! The states, steps and properties of the `lww` model.
 
+use super::Violation;
 use super::cluster::{Background, Cluster, REPLICAS, peers};
 use super::replicas::{BUCKET, KEY, Memo, NOW_MS, Node, Replicas};
-use super::search::{Space, Successors, Violation};
 use super::{Expires, Scenario, Write};
+use crate::search::{Space, Successors};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::message::{self, Absent, Answer, Operation, Read, Source, Touch};
@@ -278,8 +279,10 @@ impl<'a> Lww<'a> {
 impl Space for Lww<'_> {
     type State = State;
     type Step = Step;
+    type Key = State;
+    type Violation = Violation;
 
-    fn steps(&mut self, state: &State, next: &mut Successors<Self>) {
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
         for own in 0..REPLICAS as u8 {
             self.write_steps(state, own, next);
         }
@@ -293,6 +296,8 @@ impl Space for Lww<'_> {
             *after = after.map(|after| self.observe(state, after));
         }
         self.corruption_steps(state, next);
+        // Many steps change nothing, and a comparison is cheaper than a key.
+        next.retain(|(_, after)| after.as_ref() != Ok(state));
     }
 
     fn check(&mut self, state: &State) -> Result<(), Violation> {
@@ -334,7 +339,7 @@ impl Space for Lww<'_> {
         }
     }
 
-    fn canonical(state: &State) -> State {
+    fn key(state: &State) -> State {
         let renamed = state.cluster.sorted().map(|(order, cluster)| State {
             cluster,
             confirmed: order.map(|old| state.confirmed[old]),
@@ -344,7 +349,7 @@ impl Space for Lww<'_> {
         renamed.min().unwrap_or(*state)
     }
 
-    fn has_floor(&self, state: &State) -> bool {
+    fn is_goal(&self, state: &State) -> bool {
         state.cluster.has_floor(&self.replicas)
     }
 }

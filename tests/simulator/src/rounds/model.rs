@@ -16,6 +16,7 @@
 //! all that was seen or done by those that ended before it began. An operation that is said not to
 //! be applied is in no log that is agreed on.
 
+use crate::search::{Space, Successors, explore};
 use annulet_coordinator::client::{Core, Home};
 use annulet_coordinator::strong::proposer::Reservation;
 use annulet_coordinator::strong::round::{Basis, Proposal};
@@ -29,15 +30,13 @@ use annulet_protocol::view::{Members, View};
 use annulet_replica::acceptor::{Accepted, Acceptor};
 use annulet_ring::placement::replicas::{RegionReplicas, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 const OWNERS: usize = 3;
 /// Most writes of a model.
 const WRITES_MAX: usize = 4;
-/// Most states: a model that has more takes too long.
-const STATES_MAX: usize = 3_000_000;
 const AT: (u32, &[u8]) = (1, b"k");
 /// Epoch of everything.
 const EPOCH: u64 = 1;
@@ -122,7 +121,7 @@ struct Client {
 }
 
 #[derive(Clone, Debug)]
-struct State {
+pub(crate) struct State {
     owners: Vec<Owner>,
     clients: Vec<Client>,
     /// By ballot.
@@ -178,21 +177,8 @@ impl Model {
     /// # Errors
     /// The steps to a state that breaks a rule.
     pub fn check(&self) -> Result<usize, String> {
-        let first = self.first();
-        let mut known = HashSet::from([first.key()]);
-        let mut open = vec![first];
-        while let Some(state) = open.pop() {
-            for next in self.steps(&state) {
-                if let Some(why) = &next.broken {
-                    return Err(format!("{why}\n  {}", next.course().join("\n  ")));
-                }
-                if known.insert(next.key()) {
-                    open.push(next);
-                }
-            }
-            assert!(known.len() < STATES_MAX, "too many states");
-        }
-        Ok(known.len())
+        let explored = explore(&mut &*self, self.first()).map_err(|found| found.violation)?;
+        Ok(explored.states)
     }
 
     fn first(&self) -> State {
@@ -539,6 +525,31 @@ impl Client {
         (self.answered, self.accepted) = (0, 0);
         (self.outbid, self.exposed, self.since) = (false, false, None);
         (self.must_see, self.rounds) = (0, 0);
+    }
+}
+
+impl Space for &Model {
+    type State = State;
+    /// Each state carries its own trace, which is freed with it.
+    type Step = ();
+    type Key = u128;
+    type Violation = String;
+
+    const STATES_MAX: usize = 3_000_000;
+    const IS_DEPTH_FIRST: bool = true;
+
+    fn successors(&mut self, state: &State, next: &mut Successors<Self>) {
+        for after in self.steps(state) {
+            let checked = match &after.broken {
+                Some(why) => Err(format!("{why}\n  {}", after.course().join("\n  "))),
+                None => Ok(after),
+            };
+            next.push(((), checked));
+        }
+    }
+
+    fn key(state: &State) -> u128 {
+        state.key()
     }
 }
 

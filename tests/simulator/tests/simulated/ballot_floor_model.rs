@@ -52,7 +52,7 @@ fn check(scenario: &Scenario) {
     match scenario.check() {
         Ok(explored) => {
             println!("{scenario:?}: {explored:?}");
-            assert!(explored.with_floor > 0);
+            assert!(explored.goals > 0);
         }
         Err(counterexample) => panic!("{scenario:?}: {counterexample}"),
     }

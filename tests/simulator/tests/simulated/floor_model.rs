@@ -33,7 +33,7 @@ fn explore(scenario: &Scenario) {
     match scenario.check() {
         Ok(explored) => {
             println!("{scenario:?}: {explored:?}");
-            assert!(explored.with_floor > 0);
+            assert!(explored.goals > 0);
         }
         Err(counterexample) => panic!("{scenario:?}: {counterexample}"),
     }
@@ -96,7 +96,7 @@ fn all_kinds_of_writes_combine_with_corruption() {
 #[test]
 fn no_replica_rejects_a_write_that_waits_as_a_hint_or_on_a_former_replica() {
     let explored = handoff::check(None).unwrap_or_else(|found| panic!("{found}"));
-    assert!(explored.with_floor > 0);
+    assert!(explored.goals > 0);
 }
 
 #[test]

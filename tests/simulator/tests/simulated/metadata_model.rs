@@ -70,7 +70,7 @@ fn holds(scenario: &Scenario) {
     match scenario.check(None) {
         Ok(tried) => {
             eprintln!("{tried:?}");
-            assert!(tried.completed > 0, "nothing was tried to its end");
+            assert!(tried.goals > 0, "nothing was tried to its end");
         }
         Err(why) => panic!("{why}"),
     }

@@ -68,7 +68,7 @@ fn holds(scenario: &Scenario) {
     match scenario.check(None) {
         Ok(tried) => {
             eprintln!("{tried:?}");
-            assert!(tried.completed > 0, "nothing was tried to its end");
+            assert!(tried.goals > 0, "nothing was tried to its end");
         }
         Err(why) => panic!("{why}"),
     }
@@ -148,7 +148,7 @@ fn who_owns_a_key_again_before_it_has_handed_it_over_goes_on_with_it() {
     ];
     let kept = Scenario::new(BACK_SOON, &acts).check(Some(Broken::ArcKept));
     let tried = kept.unwrap_or_else(|why| panic!("{why}"));
-    assert!(tried.completed > 0, "nothing was tried to its end");
+    assert!(tried.goals > 0, "nothing was tried to its end");
 }
 
 #[test]

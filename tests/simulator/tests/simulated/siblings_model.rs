@@ -237,10 +237,7 @@ fn try_all(cases: Cases) {
         match scenario.check(None) {
             Ok(tried) => {
                 println!("{name}: {tried:?}");
-                assert!(
-                    tried.states > 1 && tried.acknowledged > 0,
-                    "{name}: {tried:?}"
-                );
+                assert!(tried.states > 1 && tried.goals > 0, "{name}: {tried:?}");
             }
             Err(why) => panic!("{name}: {why}"),
         }
