@@ -1,15 +1,12 @@
 //! Bytes of what servers say to each other to copy an arc, pinned: servers of different versions
 //! must understand each other.
 
+use super::hex;
 use annulet_protocol::codec::{decode_reply, decode_request, encode};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::message::{Answer, Load, Operation, Reply, Request};
 use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn request(asked: CopyArc) -> Request {
     Request {

@@ -3,6 +3,7 @@
 //!
 //! What newer versions may add is tolerated: unknown fields, operations, answers and names.
 
+use super::fixtures::{CLUSTER, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{
@@ -10,8 +11,7 @@ use annulet_protocol::codec::{
     decode_view, encode,
 };
 use annulet_protocol::hash::KeyHash;
-use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
-use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
+use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{DEPTH_MAX, OPERATIONS_MAX, REQUEST_OVERHEAD_BYTES};
 use annulet_protocol::message::{
@@ -19,7 +19,7 @@ use annulet_protocol::message::{
     RefusalKind, Reply, Request, RequestOf, Source, Touch, Write, Written,
 };
 use annulet_protocol::placement::{RegionTable, Table};
-use annulet_protocol::record::{Expiry, Head, Origin, Record, Version};
+use annulet_protocol::record::{Expiry, Head, Record, Version};
 use annulet_protocol::scan::{Page, PageEntry, PageKey, Scan};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
@@ -28,30 +28,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 const VALUE_BYTES_MAX: usize = 1 << 20;
-
-fn record(value: Option<&'static str>, expires_at_ms: Option<u64>) -> Record {
-    let op = OpId {
-        client: Incarnation([0xaa; 16]),
-        sequence: 3,
-        first_sent_ms: 1_700_000_000_000,
-    };
-    let origin = Origin {
-        stamp: Stamp::at(1_700_000_000_001).next(),
-        op,
-    };
-    Record::seal(1, b"key", origin, value.map(Bytes::from), expires_at_ms)
-}
-
-fn request(operations: Vec<Operation>) -> Request {
-    Request {
-        cluster: CLUSTER,
-        epoch: 7,
-        budget_ms: 5_000,
-        operations,
-    }
-}
 
 fn read(head_only: bool) -> Operation {
     Operation::Read(Read {
@@ -115,16 +92,6 @@ fn page(record: Record, reached: Option<&'static str>) -> Page {
     }
 }
 
-fn write(source: Source, record: Record) -> Operation {
-    Operation::Write(Write {
-        bucket: 1,
-        key: "key".into(),
-        source,
-        record,
-        gone: false,
-    })
-}
-
 /// What is brought of a record that expired long ago.
 fn gone(head: Head) -> Operation {
     Operation::Write(Write {
@@ -137,21 +104,6 @@ fn gone(head: Head) -> Operation {
         },
         gone: true,
     })
-}
-
-fn reply(results: Vec<Answer>) -> Reply {
-    Reply {
-        cluster: CLUSTER,
-        node: NodeId(0x0102_0304_0506_0708),
-        epoch: 8,
-        time_ms: 1_700_000_000_002,
-        load: Load {
-            in_flight: 2,
-            service_us: 150,
-        },
-        results,
-        read_only: Vec::new(),
-    }
 }
 
 fn view() -> View {
@@ -407,27 +359,9 @@ fn answers_about_arcs_never_change() {
 
 #[test]
 fn reports_about_hints_never_change() {
-    let stored = record(Some("value"), None);
-    let report = HintsReport {
-        node: NodeId(9),
-        bytes: 500,
-        bytes_max: 1_000,
-        waiting: vec![HintsWaiting {
-            owner: NodeId(2),
-            count: 3,
-        }],
-        aside: 1,
-        aside_listed: vec![HintAside {
-            bucket: 1,
-            key: "key".into(),
-            version: stored.head.version,
-            owners: vec![NodeId(3)],
-            since_ms: 1_700_000_000_002,
-        }],
-    };
     pin(
         "report about hints",
-        &report,
+        &report(),
         decode_hints,
         "86a46e6f646509a56279746573cd01f4a962797465735f6d6178cd03e8a77761697469\
              6e679182a56f776e657202a5636f756e7403a5617369646501ac61736964655f6c6973\

@@ -1,130 +1,33 @@
 //! The bytes of the chain of epochs, pinned: records are named by the hash of theirs.
 
+use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
+use super::pin;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{
     DecodeError, decode_bucket_reply, decode_bucket_request, decode_chain_reply,
     decode_chain_request, decode_deltas, decode_view, encode,
 };
-use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
+use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{EPOCHS_MAX, REQUEST_OVERHEAD_BYTES};
 use annulet_protocol::metadata::{
-    Accept, BucketChange, BucketCommand, BucketGone, BucketReply, BucketRequest, BucketSettings,
-    ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Decided, DeleteBucket, Deltas, EpochId,
-    EpochRecord, Granted, ListChange, ListPlace, MemberChange, MemberGone, MemberSettings,
-    NextList, Offer, Prepare, Promised, SetBucket, Step,
+    Accept, BucketCommand, BucketReply, BucketRequest, ChainAnswer, ChainQuestion, ChainReply,
+    ChainRequest, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted, Offer, Prepare,
+    Promised, SetBucket,
 };
 use annulet_protocol::placement::{Joint, RegionTable, Table};
 use annulet_protocol::view::{Member, MemberState, Tip, View};
 use bytes::Bytes;
-use serde::Serialize;
-use std::fmt::Debug;
-
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
-
-fn record() -> EpochRecord {
-    EpochRecord {
-        generation: 0,
-        number: 7,
-        before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
-        change: ChangeId([0xab; 16]),
-        buckets: vec![
-            BucketChange::Created(Bucket::new(4, "carts")),
-            BucketChange::Set(BucketSettings {
-                number: 3,
-                read_level: Level::One,
-                write_level: Level::All,
-                ttl_ms: Some(60_000),
-            }),
-            BucketChange::Deleted(BucketGone { number: 2 }),
-        ],
-        ..EpochRecord::default()
-    }
-}
-
-/// A record that changes members and lists.
-fn grown() -> EpochRecord {
-    let place = ListPlace {
-        partition: 6,
-        since: 5,
-    };
-    EpochRecord {
-        number: 7,
-        before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1)],
-        change: ChangeId([0xab; 16]),
-        members: vec![
-            MemberChange::Joined(Member {
-                id: NodeId(9),
-                address: "host:7400".into(),
-                capacity: 2,
-                zone: "a".into(),
-                region: "north".into(),
-                state: MemberState::Joining,
-            }),
-            MemberChange::Set(MemberSettings {
-                id: NodeId(8),
-                address: "host:7401".into(),
-                capacity: 1,
-                zone: String::new(),
-                state: MemberState::Active,
-            }),
-            MemberChange::Left(MemberGone { id: NodeId(4) }),
-        ],
-        lists: vec![
-            ListChange::Opened(NextList {
-                partition: 3,
-                region: "north".into(),
-                step: Step::Replaced {
-                    position: 1,
-                    owner: 8,
-                },
-            }),
-            ListChange::Closed(place),
-            ListChange::Aborted(ListPlace {
-                partition: 7,
-                ..place
-            }),
-        ],
-        doubles: true,
-        list_length: Some(5),
-        ..EpochRecord::default()
-    }
-}
 
 fn point() -> EpochId {
-    record().point()
-}
-
-fn ballot() -> Ballot {
-    Ballot {
-        number: 5,
-        proposer: Incarnation([0xba; 16]),
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A message writes these bytes, and they are read as it.
-#[track_caller]
-fn pin<M: Serialize + PartialEq + Debug>(
-    message: &M,
-    decode: impl Fn(&[u8]) -> Result<M, DecodeError>,
-    expected: &str,
-) {
-    let bytes = encode(message);
-    assert_eq!(hex(&bytes), expected.replace(char::is_whitespace, ""));
-    assert_eq!(decode(&bytes).as_ref(), Ok(message));
+    epoch_record().point()
 }
 
 #[test]
 fn records() {
     pin(
-        &record(),
+        &epoch_record(),
         EpochRecord::decode,
         "85a66e756d62657207a66265666f7265c410e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6e6a76b \
              65657065727393010203a66368616e6765c410ababababababababababababababababa7 \
@@ -139,7 +42,7 @@ fn records() {
     let higher = EpochRecord {
         generation: 2,
         buckets: Vec::new(),
-        ..record()
+        ..epoch_record()
     };
     pin(
         &higher,

@@ -4,6 +4,7 @@
 mod copy;
 mod data;
 mod epochs;
+mod fixtures;
 mod many;
 mod members;
 mod recovery;
@@ -13,3 +14,23 @@ mod siblings;
 mod size_limit;
 mod status;
 mod strong;
+
+use annulet_protocol::codec::{DecodeError, encode};
+use serde::Serialize;
+use std::fmt::Debug;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A message writes these bytes, and they are read as it.
+#[track_caller]
+fn pin<M: Serialize + PartialEq + Debug>(
+    message: &M,
+    decode: impl Fn(&[u8]) -> Result<M, DecodeError>,
+    expected: &str,
+) {
+    let bytes = encode(message);
+    assert_eq!(hex(&bytes), expected.replace(char::is_whitespace, ""));
+    assert_eq!(decode(&bytes).as_ref(), Ok(message));
+}

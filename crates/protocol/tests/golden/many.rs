@@ -1,5 +1,6 @@
 //! Bytes of reads and writes of many keys and of their answers, pinned.
 
+use super::hex;
 use annulet_protocol::batch::{FoundMany, Keys, ReadMany, Records, WriteMany, WrittenMany};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::codec::{DecodeError, decode_reply, decode_request, encode};
@@ -9,10 +10,6 @@ use annulet_protocol::message::{
     Absent, Answer, Load, Operation, Refusal, RefusalKind, Reply, Request, Written,
 };
 use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn request(keys: &[&str], times: usize) -> Request {
     let many = ReadMany {

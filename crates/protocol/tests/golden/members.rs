@@ -1,9 +1,11 @@
 //! Bytes of what changes members, and of what servers say of their copies, pinned.
 
+use super::fixtures::CLUSTER;
+use super::hex;
 use annulet_protocol::codec::{
     decode_chain_reply, decode_chain_request, decode_member_reply, decode_member_request, encode,
 };
-use annulet_protocol::ids::{ChangeId, ClusterId, NodeId};
+use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
 };
@@ -11,12 +13,6 @@ use annulet_protocol::metadata::{
     ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, ListPlace,
 };
 use annulet_protocol::view::{Member, MemberState};
-
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 fn member() -> Member {
     Member {

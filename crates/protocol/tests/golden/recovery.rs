@@ -1,11 +1,13 @@
 //! The bytes of a chain that is begun anew, pinned.
 
+use super::fixtures::CLUSTER;
+use super::pin;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::codec::{
     DecodeError, decode_chain_reply, decode_chain_request, decode_recover_reply,
     decode_recover_request, encode,
 };
-use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
+use annulet_protocol::ids::{ChangeId, EpochHash, Incarnation, NodeId};
 use annulet_protocol::limits::{EPOCHS_MAX, KEEPERS_MAX};
 use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
@@ -14,10 +16,6 @@ use annulet_protocol::metadata::{
     ChainAnswer, ChainQuestion, ChainReply, ChainRequest, EpochId, Offer,
 };
 use bytes::Bytes;
-use serde::Serialize;
-use std::fmt::Debug;
-
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 
 fn point(generation: u64) -> EpochId {
     let hash = "5ef2c981213182ad76bd50c2e6028604".parse().unwrap();
@@ -26,22 +24,6 @@ fn point(generation: u64) -> EpochId {
         number: 7,
         hash,
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A message writes these bytes, and they are read as it.
-#[track_caller]
-fn pin<M: Serialize + PartialEq + Debug>(
-    message: &M,
-    decode: impl Fn(&[u8]) -> Result<M, DecodeError>,
-    expected: &str,
-) {
-    let bytes = encode(message);
-    assert_eq!(hex(&bytes), expected.replace(char::is_whitespace, ""));
-    assert_eq!(decode(&bytes).as_ref(), Ok(message));
 }
 
 fn stands() -> Stands {

@@ -1,5 +1,6 @@
 //! Bytes of what servers say of themselves, pinned.
 
+use super::hex;
 use annulet_protocol::codec::{decode_hello, decode_status, decode_stop_reply, encode};
 use annulet_protocol::ids::{ClusterId, EpochHash, NodeId};
 use annulet_protocol::limits::JOINT_MAX;
@@ -8,10 +9,6 @@ use annulet_protocol::status::{
     CompactReply, CopyState, DAMAGED_MAX, NodeHealth, STOP_REASONS_MAX, StatusReply, StatusReport,
     StopReason, StopReasonKind, StopReply,
 };
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 const COPY: CopyState = CopyState {
     partition: 5,

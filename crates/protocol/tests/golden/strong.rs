@@ -1,5 +1,6 @@
 //! Messages of strong buckets, pinned: servers and clients of different versions speak them.
 
+use super::hex;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::codec::{decode_reply, decode_request, encode};
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId, OpId};
@@ -44,10 +45,6 @@ fn register() -> (Register, Bytes) {
         NewValue::Is(value) => (second.register, value),
         NewValue::Kept => panic!("a value was set"),
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn check_request(operation: Operation, golden: &str) {

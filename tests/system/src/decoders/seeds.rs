@@ -7,6 +7,7 @@
 mod changes;
 mod epochs;
 mod examples;
+mod fixtures;
 mod messages;
 mod repair;
 mod session;

@@ -2,12 +2,12 @@
 
 use super::Seeds;
 use super::examples::revoke;
+use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
 use super::messages::{changed, crowded, without_names};
-use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
 use annulet_protocol::features::{PURGE, SIZE_LIMIT};
-use annulet_protocol::ids::{ChangeId, ClusterId, EpochHash, Incarnation, NodeId};
+use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
     LeaveMember, MemberCommand, MemberReply, MemberRequest, SetListLength, SetMember,
@@ -16,99 +16,18 @@ use annulet_protocol::metadata::recovery::{
     ForcedReconfiguration, MemberFound, RecoverOutcome, RecoverReply, RecoverRequest, Seal, Stands,
 };
 use annulet_protocol::metadata::{
-    Accept, BucketChange, BucketCommand, BucketGone, BucketGrace, BucketReply, BucketRequest,
-    BucketSettings, ChainAnswer, ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver,
-    CreateWithGrace, Decided, DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListChange,
-    ListPlace, MemberChange, MemberGone, MemberSettings, NextList, Offer, Prepare, Promised,
-    SetBucket, SetWithGrace, Step,
+    Accept, BucketChange, BucketCommand, BucketGrace, BucketReply, BucketRequest, ChainAnswer,
+    ChainQuestion, ChainReply, ChainRequest, Copies, CopiesOver, CreateWithGrace, Decided,
+    DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListPlace, Offer, Prepare, Promised,
+    SetBucket, SetWithGrace,
 };
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
 use annulet_protocol::view::{Member, MemberState};
 use bytes::Bytes;
 
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
-
-fn record() -> EpochRecord {
-    EpochRecord {
-        generation: 0,
-        number: 7,
-        before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
-        change: ChangeId([0xab; 16]),
-        buckets: vec![
-            BucketChange::Created(Bucket::new(4, "carts")),
-            BucketChange::Set(BucketSettings {
-                number: 3,
-                read_level: Level::One,
-                write_level: Level::All,
-                ttl_ms: Some(60_000),
-            }),
-            BucketChange::Deleted(BucketGone { number: 2 }),
-        ],
-        ..EpochRecord::default()
-    }
-}
-
-/// A record that changes members and lists.
-fn grown() -> EpochRecord {
-    let place = ListPlace {
-        partition: 6,
-        since: 5,
-    };
-    EpochRecord {
-        number: 7,
-        before: EpochHash([0xe6; 16]),
-        keepers: vec![NodeId(1)],
-        change: ChangeId([0xab; 16]),
-        members: vec![
-            MemberChange::Joined(Member {
-                id: NodeId(9),
-                address: "host:7400".into(),
-                capacity: 2,
-                zone: "a".into(),
-                region: "north".into(),
-                state: MemberState::Joining,
-            }),
-            MemberChange::Set(MemberSettings {
-                id: NodeId(8),
-                address: "host:7401".into(),
-                capacity: 1,
-                zone: String::new(),
-                state: MemberState::Active,
-            }),
-            MemberChange::Left(MemberGone { id: NodeId(4) }),
-        ],
-        lists: vec![
-            ListChange::Opened(NextList {
-                partition: 3,
-                region: "north".into(),
-                step: Step::Replaced {
-                    position: 1,
-                    owner: 8,
-                },
-            }),
-            ListChange::Closed(place),
-            ListChange::Aborted(ListPlace {
-                partition: 7,
-                ..place
-            }),
-        ],
-        doubles: true,
-        list_length: Some(5),
-        ..EpochRecord::default()
-    }
-}
-
-fn ballot() -> Ballot {
-    Ballot {
-        number: 5,
-        proposer: Incarnation([0xba; 16]),
-    }
-}
-
 pub(super) fn add(seeds: &mut Seeds) {
-    let bytes = record().encode();
+    let bytes = epoch_record().encode();
     seeds.add("epoch_record", "all_changes", bytes.to_vec());
     seeds.add("epoch_record", "cut_short", &bytes[..bytes.len() / 2]);
     let unknown = changed(&bytes, b"\xa7deleted", b"\xa7renamed");
@@ -118,7 +37,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let higher = EpochRecord {
         generation: 2,
         buckets: Vec::new(),
-        ..record()
+        ..epoch_record()
     };
     seeds.add("epoch_record", "higher_generation", encode(&higher));
     let grown = encode(&grown());
@@ -131,7 +50,7 @@ pub(super) fn add(seeds: &mut Seeds) {
         buckets: vec![BucketChange::Grace(BucketGrace { number, grace_ms })],
         feature_level: Some(PURGE),
         revoke: Some(Box::new(revoke())),
-        ..record()
+        ..epoch_record()
     };
     seeds.add("epoch_record", "level_and_grace", encode(&raised));
     add_questions(seeds);
@@ -143,7 +62,7 @@ pub(super) fn add(seeds: &mut Seeds) {
 }
 
 fn add_questions(seeds: &mut Seeds) {
-    let (of, ballot, record) = (record().point(), ballot(), record().encode());
+    let (of, ballot, record) = (epoch_record().point(), ballot(), epoch_record().encode());
     let anew = EpochId {
         generation: 2,
         ..of
@@ -214,7 +133,7 @@ pub(super) fn add_crowded(seeds: &mut Seeds) {
 }
 
 fn add_answers(seeds: &mut Seeds) {
-    let (point, ballot, record) = (record().point(), ballot(), record().encode());
+    let (point, ballot, record) = (epoch_record().point(), ballot(), epoch_record().encode());
     let promised = |record| Promised { ballot, record };
     let place = ListPlace {
         partition: 5,
@@ -348,7 +267,7 @@ fn add_limits(seeds: &mut Seeds) {
     let limited = EpochRecord {
         buckets: vec![change(3, Some(limit)), change(4, None)],
         feature_level: Some(SIZE_LIMIT),
-        ..record()
+        ..epoch_record()
     };
     seeds.add("epoch_record", "size_limits", encode(&limited));
     let create = CreateWithLimit {
@@ -444,12 +363,12 @@ fn add_buckets(seeds: &mut Seeds) {
 
 fn stands() -> Stands {
     Stands {
-        newest: record().point(),
+        newest: epoch_record().point(),
         sealed: 2,
         known: true,
-        records: vec![record().encode()],
+        records: vec![epoch_record().encode()],
         ballot: ballot(),
-        accepted: Some(record().encode()),
+        accepted: Some(epoch_record().encode()),
         recovering: false,
     }
 }
@@ -471,7 +390,7 @@ fn add_recoveries(seeds: &mut Seeds) {
         why: why.into(),
     };
     let anew = ForcedReconfiguration {
-        epoch: record().point(),
+        epoch: epoch_record().point(),
         keepers: vec![NodeId(1)],
     };
     for (file, outcome) in [
@@ -485,8 +404,8 @@ fn add_recoveries(seeds: &mut Seeds) {
         let reply = RecoverReply {
             cluster: CLUSTER,
             node: NodeId(9),
-            members: vec![found(Some(record().point()), ""), found(None, "why")],
-            newest: record().point(),
+            members: vec![found(Some(epoch_record().point()), ""), found(None, "why")],
+            newest: epoch_record().point(),
             keepers: vec![NodeId(1), NodeId(2), NodeId(3)],
             outcome,
         };

@@ -1,19 +1,20 @@
 //! One message of each kind, with all its fields.
 
+use super::fixtures::CLUSTER;
+pub(super) use super::fixtures::{BUCKET, KEY, record, reply, report, request, write};
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::features::{Features, SIZE_LIMIT};
 use annulet_protocol::hash::{KeyHash, storage_key};
-use annulet_protocol::hints::{HintAside, HintsReport, HintsWaiting};
-use annulet_protocol::ids::{ClusterId, EpochHash, Incarnation, NodeId, OpId};
+use annulet_protocol::ids::{EpochHash, Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{
-    Answer, DiskState, Failure, FailureKind, Hello, Hint, KnownStore, Load, Operation, Read, Reply,
-    Request, Source, StoreMark, Write,
+    Answer, DiskState, Failure, FailureKind, Hello, Hint, KnownStore, Operation, Read, Source,
+    StoreMark, Write,
 };
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::rebalance::{Copied, CopiedEntry, CopyArc};
-use annulet_protocol::record::{Expiry, Origin, Record};
+use annulet_protocol::record::{Expiry, Record};
 use annulet_protocol::revocation::{CertificateId, Revoke, RevokedCertificate};
 use annulet_protocol::scan::{PageEntry, PageKey, Scan};
 use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted, Spread};
@@ -23,39 +24,10 @@ use annulet_protocol::view::{Member, MemberState, Tip, View};
 use annulet_replica::storage::layout;
 use bytes::Bytes;
 
-const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
-/// Number of the bucket.
-pub(super) const BUCKET: u32 = 1;
-/// The key.
-pub(super) const KEY: Bytes = Bytes::from_static(b"key");
-
-/// A record of [`KEY`] with its checksums; a tombstone without a value.
-pub(super) fn record(value: Option<&'static str>, expires_at_ms: Option<u64>) -> Record {
-    let op = OpId {
-        client: Incarnation([0xaa; 16]),
-        sequence: 3,
-        first_sent_ms: 1_700_000_000_000,
-    };
-    let stamp = Stamp::at(1_700_000_000_001).next();
-    let origin = Origin { stamp, op };
-    let value = value.map(Bytes::from);
-    Record::seal(BUCKET, &KEY, origin, value, expires_at_ms)
-}
-
 /// An expiry of a record, set after it.
 pub(super) fn expiry(record: &Record) -> Expiry {
     let stamp = Stamp::at(1_700_000_000_005);
     Expiry::seal(BUCKET, &KEY, &record.head.version, 1_700_000_090_000, stamp)
-}
-
-/// A request of these operations.
-pub(super) fn request(operations: Vec<Operation>) -> Request {
-    Request {
-        cluster: CLUSTER,
-        epoch: 7,
-        budget_ms: 5_000,
-        operations,
-    }
 }
 
 /// A read with all that can be said in one.
@@ -66,17 +38,6 @@ pub(super) fn read_anywhere() -> Read {
         hinted: true,
         ..Read::new(BUCKET, KEY)
     }
-}
-
-/// A write of this record.
-pub(super) fn write(source: Source, record: Record) -> Operation {
-    Operation::Write(Write {
-        bucket: BUCKET,
-        key: KEY,
-        source,
-        record,
-        gone: false,
-    })
 }
 
 /// The head of a record whose value nobody has any more.
@@ -159,22 +120,6 @@ pub(super) fn page_key(absent: Option<u64>) -> PageKey {
     PageKey { key: KEY, absent }
 }
 
-/// A reply of these answers.
-pub(super) fn reply(results: Vec<Answer>) -> Reply {
-    Reply {
-        cluster: CLUSTER,
-        node: NodeId(0x0102_0304_0506_0708),
-        epoch: 8,
-        time_ms: 1_700_000_000_002,
-        load: Load {
-            in_flight: 2,
-            service_us: 150,
-        },
-        results,
-        read_only: Vec::new(),
-    }
-}
-
 /// A failure with all that can be said in one.
 pub(super) fn failure() -> Failure {
     Failure {
@@ -211,27 +156,6 @@ pub(super) fn hello() -> Hello {
         safe_ms: None,
         repair_lag: None,
         recovering: false,
-    }
-}
-
-/// A report with one hint of each sort.
-pub(super) fn report() -> HintsReport {
-    HintsReport {
-        node: NodeId(9),
-        bytes: 500,
-        bytes_max: 1_000,
-        waiting: vec![HintsWaiting {
-            owner: NodeId(2),
-            count: 3,
-        }],
-        aside: 1,
-        aside_listed: vec![HintAside {
-            bucket: BUCKET,
-            key: KEY,
-            version: record(Some("value"), None).head.version,
-            owners: vec![NodeId(3)],
-            since_ms: 1_700_000_000_002,
-        }],
     }
 }
 

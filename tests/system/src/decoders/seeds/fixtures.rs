@@ -1,0 +1,1 @@
+../../../../../crates/protocol/tests/golden/fixtures.rs
