@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import http.client
 import json
-import socket
 import ssl
 import subprocess
-import sys
 from collections.abc import Iterable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import PATIENCE, Build, execute, running
+from harness import PATIENCE, Build, execute, reserve_port, running
 
 # The machine's disk may be small or nearly full.
 SMALL_DISK = {"disk_ballast_bytes": 0, "disk_reserve_bytes": 16 << 20, "disk_soft_percent": 100}
@@ -51,14 +49,7 @@ class Engine:
         self._resources.close()
 
     def _reserve(self) -> str:
-        holder = self._resources.enter_context(socket.socket())
-        holder.bind(("127.0.0.1", 0))
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        address = f"127.0.0.1:{holder.getsockname()[1]}"
-        # Linux lets the node bind beside this socket, which reserves the port while it is down.
-        if sys.platform != "linux":
-            holder.close()
-        return address
+        return f"127.0.0.1:{reserve_port(self._resources)}"
 
     def translate(self, container: Container, text: str) -> str:
         """Replaces the addresses and paths in a text with those of this machine."""

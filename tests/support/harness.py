@@ -65,6 +65,18 @@ def wait_for(what: str, probe: Callable[[], T | None]) -> T:
     return found
 
 
+def reserve_port(stack: ExitStack) -> int:
+    """Returns a free loopback port. On Linux it stays reserved until `stack` closes."""
+    holder = stack.enter_context(socket.socket())
+    holder.bind(("127.0.0.1", 0))
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    port: int = holder.getsockname()[1]
+    # Only Linux lets a server bind beside this socket.
+    if sys.platform != "linux":
+        holder.close()
+    return port
+
+
 @contextmanager
 def running(
     command: list[str], log: Path, env: dict[str, str] | None = None
@@ -152,7 +164,12 @@ class Build:
 
 
 def execute(
-    command: list[str], env: dict[str, str] | None = None, code: int | None = 0
+    command: list[str],
+    env: dict[str, str] | None = None,
+    code: int | None = 0,
+    *,
+    cwd: Path | None = None,
+    timeout: float = 2 * PATIENCE,
 ) -> subprocess.CompletedProcess[str]:
     done = subprocess.run(
         command,
@@ -160,7 +177,8 @@ def execute(
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=2 * PATIENCE,
+        cwd=cwd,
+        timeout=timeout,
     )
     assert code in (None, done.returncode), (
         f"{' '.join(command)} exited with {done.returncode}, not {code}\n{done.stdout}{done.stderr}"
@@ -221,13 +239,7 @@ class Cluster:
         """Gives a node a certificate and a free port, and returns its address."""
         certs = self.root / "certs"
         self.build.run("cert", "peer", f"node-{node}", "--host", "127.0.0.1", "--dir", certs)
-        holder = self._resources.enter_context(socket.socket())
-        holder.bind(("127.0.0.1", 0))
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.addresses[node] = f"127.0.0.1:{holder.getsockname()[1]}"
-        # Linux lets the node bind beside this socket, which reserves the port while it is down.
-        if sys.platform != "linux":
-            holder.close()
+        self.addresses[node] = f"127.0.0.1:{reserve_port(self._resources)}"
         return self.addresses[node]
 
     def config(self, node: int) -> Path:

@@ -16,10 +16,10 @@ from compare.processes import (
     COMMAND_SECONDS,
     BenchError,
     await_ready,
-    reserve_port,
     run,
     start_server,
 )
+from harness import reserve_port
 from nodes import Nodes
 
 

@@ -24,7 +24,6 @@ from compare.processes import (
     BenchError,
     await_ready,
     progress,
-    reserve_port,
     run,
     run_main,
     start_server,
@@ -33,7 +32,7 @@ from compare.results import Spread
 from compare.rows import DataSet, Row
 from compare.stores import Annulet, find_build
 from compare.tables import number, span, table
-from harness import ROOT
+from harness import ROOT, reserve_port
 
 Measurement = dict[str, Any]
 

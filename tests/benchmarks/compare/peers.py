@@ -18,14 +18,13 @@ from compare.processes import (
     COMMAND_SECONDS,
     BenchError,
     await_ready,
-    reserve_port,
     run,
     start_server,
 )
 from compare.results import Tuning
 from compare.rows import DataSet, Row
 from compare.stores import LOAD_SECONDS_MAX, WARMUP_MS, Report, Store, Watch, parse_report
-from harness import ROOT, Build
+from harness import ROOT, Build, reserve_port
 
 HOST = "127.0.0.1"
 NODES = 3

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -103,14 +102,6 @@ def await_ready(what: str, is_ready: Callable[[], object], logs: Path) -> None:
         time.sleep(WATCH_SECONDS)
     ends = [f"{log.name}: {tail(log.read_text())}" for log in sorted(logs.glob("*.log"))]
     raise BenchError("\n".join([f"{what} did not start in {START_SECONDS} s: {reason}", *ends]))
-
-
-def reserve_port(stack: ExitStack) -> int:
-    """A free loopback port. Linux lets a server bind beside the socket that reserves it."""
-    holder = stack.enter_context(socket.socket())
-    holder.bind(("127.0.0.1", 0))
-    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    return int(holder.getsockname()[1])
 
 
 def tail(text: str) -> str:

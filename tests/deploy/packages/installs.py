@@ -6,8 +6,6 @@ import json
 import os
 import re
 import shutil
-import socket
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -15,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import ROOT, Build
+from harness import ROOT, Build, execute, reserve_port
 
 DIST = Path(os.environ.get("ANNULET_DIST") or ROOT / "dist").resolve()
 VERSION: str = json.loads((ROOT / "package.json").read_text())["version"]
@@ -139,17 +137,8 @@ class Project:
         (self.path / name).write_text(text)
 
     def run(self, *command: object) -> str:
-        done = subprocess.run(
-            [str(word) for word in command],
-            cwd=self.path,
-            env=self.env,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=TIMEOUT_SECONDS,
-        )
-        assert done.returncode == 0, f"{command} failed:\n{done.stdout}{done.stderr}"
-        return done.stdout
+        words = [str(word) for word in command]
+        return execute(words, self.env, cwd=self.path, timeout=TIMEOUT_SECONDS).stdout
 
     def shell(self, script: str) -> str:
         return self.run("bash", "-euo", "pipefail", "-c", script)
@@ -167,22 +156,9 @@ class Project:
 
 
 @contextmanager
-def free_ports(count: int) -> Iterator[list[int]]:
-    """Reserves ports. Linux lets a server bind beside the sockets that hold them."""
-    with ExitStack() as holders:
-        ports = []
-        for _ in range(count):
-            holder = holders.enter_context(socket.socket())
-            holder.bind(("127.0.0.1", 0))
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            ports.append(holder.getsockname()[1])
-        yield ports
-
-
-@contextmanager
 def single_node(project: Project, annulet: Path) -> Iterator[Path]:
     """Runs `annulet init` for one node with the default data directory, and yields its bundle."""
-    with free_ports(1) as (port,):
-        project.run(annulet, "init", f"127.0.0.1:{port}")
+    with ExitStack() as stack:
+        project.run(annulet, "init", f"127.0.0.1:{reserve_port(stack)}")
         (bundle,) = project.path.glob("cluster/servers/*")
         yield bundle

@@ -5,8 +5,8 @@ import shutil
 from contextlib import ExitStack, contextmanager
 
 import test_ui
-from harness import PATIENCE, await_output, running
-from installs import Project, documented, free_ports
+from harness import PATIENCE, await_output, reserve_port, running
+from installs import Project, documented
 
 # The browser's fixtures.
 playwright, browser = test_ui.playwright, test_ui.browser
@@ -61,7 +61,7 @@ with annulet.sync.connect() as client:
 def cluster(user, size):
     """Creates a cluster and waits for it. Afterwards destroys it, with its data and its CA."""
     with ExitStack() as stack:
-        hosts = [f"localhost:{port}" for port in stack.enter_context(free_ports(size))]
+        hosts = [f"localhost:{reserve_port(stack)}" for _ in range(size)]
         user.run("annulet", "init", "--data", "data", *hosts)
         for config in user.path.glob("cluster/servers/*/server.toml"):
             serve = ["annulet", "serve", "--config", str(config)]
