@@ -34,6 +34,9 @@ case $arch in
     aarch64) flags="-march=armv8-a+crc+aes+crypto" ;;
     *) flags="" ;;
 esac
+# On macOS, fsync leaves data in the drive's cache. RocksDB uses F_FULLFSYNC only with this macro,
+# which librocksdb-sys does not define.
+[[ $(uname -s) != Darwin ]] || flags+=" -DHAVE_FULLFSYNC"
 
 hash=$(printf '%s\n' "$(uname -s)" "$arch" "$flags" | cksum | awk '{ printf "%08x", $1 }')
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
