@@ -48,8 +48,10 @@ copy_licenses() { # crate directory
 
 # Packs a directory of $work as NAME.tar.gz, owned by root instead of the user who built it.
 pack_tarball() { # name
-    COPYFILE_DISABLE=1 tar -C "$work" --owner=0 --group=0 --numeric-owner \
-        -czf "$dist/$1.tar.gz" "$1"
+    local owner=(--owner=0 --group=0)
+    # Older versions of bsdtar, the tar of macOS, lack those options.
+    [[ $(tar --version) != bsdtar* ]] || owner=(--uid 0 --gid 0)
+    COPYFILE_DISABLE=1 tar -C "$work" "${owner[@]}" --numeric-owner -czf "$dist/$1.tar.gz" "$1"
 }
 
 # Writes the manifest of an npm package into its directory, and packs it.
