@@ -13,6 +13,7 @@ use annulet_protocol::members::{
 use annulet_protocol::metadata::number_of;
 use annulet_protocol::view::Member;
 use bytes::Bytes;
+use std::time::Duration;
 
 /// Changes to a node's settings. The default value changes nothing.
 ///
@@ -168,5 +169,12 @@ impl Client {
             tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
         }
         Ok(member)
+    }
+
+    /// Whether the node at this address passes its readiness check in time. Not a stable API.
+    #[doc(hidden)]
+    pub async fn is_node_ready(&self, address: &str, timeout: Duration) -> bool {
+        let answer = self.ask_any(address, "/readyz", timeout).await;
+        answer.is_ok_and(|(status, _)| status.is_success())
     }
 }

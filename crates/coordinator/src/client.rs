@@ -77,6 +77,8 @@ pub struct OpContext {
     pub timeout_ms: u64,
     /// When the caller stops waiting, in monotonic milliseconds.
     pub deadline_ms: u64,
+    /// A get fails with [`Error::is_over_read_limit`] instead of fetching a longer value.
+    pub read_bytes_max: Option<u32>,
     /// The monotonic time at which `op` got its cluster time.
     began_ms: u64,
     #[cfg(feature = "faults")]
@@ -560,6 +562,7 @@ impl Core {
             home: self.home.region_of(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
+            read_bytes_max: None,
             began_ms: now.mono_ms,
             place,
             key: Bytes::new(),

@@ -233,6 +233,17 @@ impl Error {
         Self::new(ErrorKind::Closed, "the operation was cancelled")
     }
 
+    /// Its kind is `Conflict` because the cluster has answered, and a repeat would end the same.
+    pub(crate) fn over_read_limit() -> Self {
+        Self::new(ErrorKind::Conflict, OVER_READ_LIMIT)
+    }
+
+    /// Whether a get with a size limit found a longer value.
+    #[doc(hidden)]
+    pub fn is_over_read_limit(&self) -> bool {
+        self.message == OVER_READ_LIMIT
+    }
+
     /// Returns this error with the id of its write attached.
     #[must_use]
     pub(crate) fn with_op_id(mut self, op_id: OpId) -> Self {
@@ -370,6 +381,8 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+const OVER_READ_LIMIT: &str = "the value is longer than this read's size limit";
 
 #[cfg(test)]
 mod tests {

@@ -183,7 +183,7 @@ impl<S: Replies> Reading<S> {
                     core,
                     now,
                     start: &self.start,
-                    whole: self.asked_whole.contains(&node),
+                    whole: self.asked_whole.contains(&node) && self.start.read_bytes_max.is_none(),
                     fetched: self.phase == Phase::Fetch,
                 };
                 if let Err(why) = self.seen.take(asked, node, answer) {
@@ -560,6 +560,10 @@ impl<S: Replies> Coordinator for Reading<S> {
                 let newer = self.owners.refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
                 self.failed(node);
+            }
+            Ok(answer) if self.is_over_limit(core, now, node, &answer) => {
+                self.owners.set(node, OwnerState::Done);
+                self.fail(Error::over_read_limit(), &mut effects);
             }
             Ok(answer) => self.take(core, now, node, answer),
             Err(failure) => {

@@ -14,7 +14,7 @@ use crate::attempts::OwnerState;
 use crate::client::{Core, Now};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_protocol::message::Read;
+use annulet_protocol::message::{Answer, Read};
 
 /// Longest value that every owner sends; of a longer one a single owner does.
 pub(crate) const DIGEST_BYTES: u32 = 4_096;
@@ -106,11 +106,35 @@ impl<S: Replies> Reading<S> {
             self.phase == Phase::Fetch || !self.asked_whole.iter().any(|asked| self.counts(*asked));
         if whole {
             self.asked_whole.push(node);
-            return read;
+            return Read {
+                value_bytes_max: self.start.read_bytes_max,
+                ..read
+            };
         }
         Read {
             value_bytes_max: Some(DIGEST_BYTES),
             ..read
+        }
+    }
+
+    /// Whether a replica withheld a value that the read needs, because of the read's size limit.
+    pub(super) fn is_over_limit(
+        &self,
+        core: &Core,
+        now: Now,
+        node: NodeId,
+        answer: &Answer,
+    ) -> bool {
+        if self.start.read_bytes_max.is_none() || !self.asked_whole.contains(&node) {
+            return false;
+        }
+        match answer {
+            // An expired value is fetched only for read repair.
+            Answer::FoundHead(head) => {
+                self.phase == Phase::Fetch || head.is_live(core.judged_ms(now))
+            }
+            Answer::Siblings(found) => found.bare,
+            _ => false,
         }
     }
 

@@ -9,6 +9,7 @@ use annulet_protocol::siblings::message::Minted;
 use annulet_ring::placement::replicas::Nodes;
 
 mod anywhere;
+mod limited;
 mod purged;
 mod read_only;
 mod tails;

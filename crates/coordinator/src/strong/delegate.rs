@@ -12,6 +12,9 @@ use annulet_protocol::ids::NodeId;
 
 impl StrongOperation {
     pub(super) fn begin_delegation(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+        if self.is_over_limit() {
+            return self.fail(Error::over_read_limit(), effects);
+        }
         self.phase = Phase::Delegate;
         self.owners.restart(self.order.iter().copied());
         self.delegate_further(now, effects);

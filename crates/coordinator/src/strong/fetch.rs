@@ -13,6 +13,9 @@ use annulet_ring::placement::replicas::Nodes;
 impl StrongOperation {
     /// Asks those who showed that they accepted it, one at a time.
     pub(super) fn begin_fetch(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
+        if self.is_over_limit() {
+            return self.fail(Error::over_read_limit(), effects);
+        }
         self.phase = Phase::Fetch;
         let holders = self.votes.holders();
         let ranked = self.order.iter().filter(|node| holders.contains(node));

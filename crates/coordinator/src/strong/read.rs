@@ -209,7 +209,17 @@ impl StrongOperation {
         match (self.phase, waits || self.owners.iter().any(asked)) {
             (Phase::Look, _) if !self.wants_value() => Some(0),
             (Phase::Look, true) if !self.is_stale_read() => Some(SHIPPED_BYTES_MAX as u32),
-            (_, _) => None,
+            (_, _) => self.start.read_bytes_max,
         }
+    }
+
+    /// Whether the newest value that the replicas reported exceeds the read's size limit.
+    pub(super) fn is_over_limit(&self) -> bool {
+        let exceeds = |most| {
+            self.votes
+                .highest()
+                .is_some_and(|shown| shown.head.length > most)
+        };
+        self.start.read_bytes_max.is_some_and(exceeds)
     }
 }

@@ -135,7 +135,7 @@ const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 /// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
 /// why.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
-    ("Bucket", &["name", "put_json"]),
+    ("Bucket", &["get_limited", "name", "put_json", "version_of"]),
     ("Entry", &["siblings_with_expiry", "text", "json"]),
     ("ScanEntry", &["siblings_with_expiry", "text", "json"]),
     (
@@ -150,6 +150,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "feature_status",
             "find_bucket",
             "hints",
+            "is_node_ready",
             "members",
             "newest_view",
             "node_metrics",
