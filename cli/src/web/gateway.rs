@@ -2,19 +2,26 @@
 //!
 //! - `credentials`: TLS files and tokens
 //! - `access`: who may send a request; `url`, `conditions`: what a request asks for
-//! - `api`: the operations; `capacity`: their memory
+//! - `api`: the operations; `metrics`, `readiness`: what monitoring asks for
+//! - `budget`: the memory for values; `reads`: reads within it. Neither depends on HTTP.
 
 mod access;
 mod api;
-mod capacity;
+mod budget;
 mod conditions;
 mod credentials;
+mod metrics;
+mod readiness;
+mod reads;
 mod url;
 
 use self::access::Rights;
 use self::api::Api;
-use self::capacity::Capacity;
+use self::budget::Budget;
 use self::credentials::Sources;
+use self::metrics::Metrics;
+use self::readiness::Readiness;
+use self::reads::Reads;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
@@ -64,6 +71,10 @@ pub(crate) struct GatewayArgs {
     /// During an outage, let each request wait for its timeout instead of failing at once
     #[arg(long)]
     no_circuit_breaker: bool,
+    /// Answer 201 instead of 204 to a PUT with `If-None-Match: *`, and 403 instead of 502 to a
+    /// request outside the scope of the gateway's certificate
+    #[arg(long)]
+    precise_statuses: bool,
 }
 
 const HELP: &str = "\
@@ -99,6 +110,7 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
     } else {
         output::line(&format!("listening url={url}")).map_err(Failure::cut_off)?;
     }
+    let budget = Budget::new(args.body_memory);
     let api = Api {
         client: client.clone(),
         credentials,
@@ -106,7 +118,11 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
             buckets: args.buckets,
             read_only: args.read_only,
         },
-        capacity: Capacity::new(args.body_memory, args.request_timeout),
+        reads: Reads::new(client.clone(), budget.clone(), args.request_timeout),
+        budget,
+        metrics: Metrics::default(),
+        readiness: Readiness::default(),
+        precise_statuses: args.precise_statuses,
         request_timeout: args.request_timeout,
         timeout: args.timeout,
     };

@@ -89,6 +89,17 @@ impl Refusal {
         self
     }
 
+    /// Turns a 502 into 403 if the cluster accepts the certificate, but not for this request. Both
+    /// cases have one error kind, so only the node's message distinguishes them.
+    pub(crate) fn forbidden_if_out_of_scope(mut self) -> Self {
+        let reasons = ["does not permit access to bucket", "permits only reading"];
+        let is_out_of_scope = reasons.iter().any(|reason| self.message.contains(reason));
+        if self.status == StatusCode::BAD_GATEWAY && is_out_of_scope {
+            self.status = StatusCode::FORBIDDEN;
+        }
+        self
+    }
+
     pub(crate) fn to_json(&self) -> serde_json::Value {
         json!({ "error": {
             "kind": self.kind,

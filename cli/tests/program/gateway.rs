@@ -1,6 +1,7 @@
 //! `annulet gateway` in front of a real cluster.
 
 pub(crate) mod caller;
+mod memory;
 
 use self::caller::Gateway;
 use crate::support::{Dev, Place, listens, signal, wait_until};
@@ -10,13 +11,18 @@ use std::collections::BTreeSet;
 /// The first operations of a busy test machine can be slow.
 const PATIENT: &str = "--timeout 30s";
 
-#[test]
-fn the_gateway_serves_every_bucket_mode() {
+fn dev_with_every_mode() -> Dev {
     let dev = Dev::start();
     for mode in ["strong", "siblings"] {
         dev.run(&["bucket", "create", mode, "--mode", mode])
             .expect(0);
     }
+    dev
+}
+
+#[test]
+fn the_gateway_serves_every_bucket_mode() {
+    let dev = dev_with_every_mode();
     let gateway = Gateway::start(&dev, PATIENT);
     values_are_opaque_bytes(&gateway);
     keys_are_any_bytes(&gateway, &dev);
@@ -25,6 +31,87 @@ fn the_gateway_serves_every_bucket_mode() {
     concurrent_increments_are_exact(&gateway);
     siblings_are_a_conflict(&gateway);
     keys_are_listed_by_prefix(&gateway);
+    the_etag_changes_when_a_sibling_expires(&gateway, &dev);
+    a_ttl_in_months_gets_a_warning(&gateway);
+    other_transfer_codings_are_refused_and_counted(&gateway);
+    memory::values_on_both_sides_of_each_read_limit_arrive_whole(&gateway);
+    memory::chunked_uploads_are_charged_as_they_grow(&gateway);
+}
+
+fn the_etag_changes_when_a_sibling_expires(gateway: &Gateway, dev: &Dev) {
+    let create = "bucket create latest --mode siblings --merge lww";
+    dev.run(&create.split(' ').collect::<Vec<_>>()).expect(0);
+    // A slow machine may need a longer TTL to see both siblings.
+    let attempt = |ttl: u32| {
+        let path = format!("/v1/kv/latest/{ttl}");
+        let put = format!("PUT {path}?level=all");
+        gateway.call(&put, &[], "lasting").expect(204);
+        let written = gateway.call(&format!("{put}&ttl={ttl}"), &[], "brief");
+        let read = gateway.get(&path).expect(200);
+        (read.body == b"brief").then_some((path, written, read))
+    };
+    let (path, written, before) = [1, 4, 16].into_iter().find_map(attempt).unwrap();
+    assert_eq!(written.header("etag"), before.header("etag"));
+    let revalidate = |reply: &caller::Reply| {
+        let condition = format!("If-None-Match: {}", reply.header("etag").unwrap());
+        gateway.call(&format!("GET {path}"), &[&condition], "")
+    };
+    wait_until(|| gateway.get(&path).body == b"lasting");
+    let after = revalidate(&before).expect(200);
+    revalidate(&after).expect(304);
+}
+
+fn a_ttl_in_months_gets_a_warning(gateway: &Gateway) {
+    for (ttl, warns) in [("30M", true), ("30m", false), ("30months", false)] {
+        let put = format!("PUT /v1/kv/default/ttl?ttl={ttl}");
+        let reply = gateway.call(&put, &[], "").expect(204);
+        assert_eq!(reply.header("annulet-warning").is_some(), warns, "{ttl}");
+    }
+}
+
+fn other_transfer_codings_are_refused_and_counted(gateway: &Gateway) {
+    let refused = || gateway.metric("responses_total{status=\"501\"}");
+    assert_eq!(refused(), 0);
+    for headers in [
+        &["Transfer-Encoding: gzip, chunked"][..],
+        &["Transfer-Encoding: gzip", "Transfer-Encoding: chunked"],
+    ] {
+        let mut caller = gateway.connect();
+        caller.send_head("PUT /v1/kv/default/coded", headers);
+        caller.send("1\r\nv\r\n0\r\n\r\n");
+        caller.reply().expect(501);
+    }
+    assert_eq!(refused(), 2);
+    gateway.get("/v1/kv/default/coded").expect(404);
+}
+
+#[test]
+fn the_gateway_uses_201_and_403_only_with_precise_statuses() {
+    let dev = Dev::start_with(&[], Place::new());
+    let run = |line: &str| dev.run(&line.split(' ').collect::<Vec<_>>()).expect(0);
+    for bucket in ["jobs", "hidden"] {
+        run(&format!("bucket create {bucket} --mode strong"));
+    }
+    let issue = "cert client web --read default --write jobs --dir .annulet/certs";
+    run(&format!("{issue} --seed {}", dev.servers[0].1));
+    for (flag, created, denied) in [("", 204, 502), ("--precise-statuses", 201, 403)] {
+        let flags = format!("{PATIENT} --profile .annulet/certs/web.toml {flag}");
+        let gateway = Gateway::start(&dev, &flags);
+        let put = format!("PUT /v1/kv/jobs/{created}");
+        gateway
+            .call(&put, &["If-None-Match: *"], "")
+            .expect(created);
+        gateway.call(&put, &["If-Match: *"], "").expect(204);
+        for request in [
+            "PUT /v1/kv/default/k",
+            "PUT /v1/kv/hidden/k",
+            "GET /v1/kv/hidden/k",
+            "GET /v1/kv/hidden",
+        ] {
+            gateway.call(request, &[], "").expect(denied);
+        }
+        wait_until(|| gateway.get("/readyz").status == 200);
+    }
 }
 
 fn values_are_opaque_bytes(gateway: &Gateway) {
@@ -271,11 +358,13 @@ fn the_gateway_tells_unknown_outcomes_from_unavailability() {
     wait_until(|| put().status == 204);
     paused().for_each(|pid| signal(pid, "STOP"));
     let (write, read) = (put(), gateway.get("/v1/kv/default/k"));
-    let health = gateway.get("/healthz");
+    let (health, ready) = (gateway.get("/healthz"), gateway.get("/readyz"));
     paused().for_each(|pid| signal(pid, "CONT"));
     assert_eq!(write.expect(504).json()["error"]["outcome"], "unknown");
     assert_eq!(read.expect(503).header("retry-after"), Some("1"));
     health.expect(200);
+    ready.expect(503);
+    wait_until(|| gateway.get("/readyz").status == 200);
     wait_until(|| put().status == 204);
 }
 
@@ -340,6 +429,9 @@ fn the_gateway_checks_tokens_and_rights_and_reloads_its_credentials() {
         call(request, &[first]).expect(403);
     }
     call("GET /healthz", &[]).expect(200);
+    wait_until(|| call("GET /readyz", &[]).status == 200);
+    call("GET /metrics", &[]).expect(401);
+    call("GET /metrics", &[first]).expect(200);
     assert!(call("GET /v1/openapi.json", &[]).json()["paths"].is_object());
 
     // An unusable token file must not switch authentication off.

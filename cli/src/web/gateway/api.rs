@@ -4,8 +4,11 @@ mod read;
 mod write;
 
 use super::access::{self, Rights};
-use super::capacity::Capacity;
+use super::budget::Budget;
 use super::credentials::Credentials;
+use super::metrics::{self, Metrics};
+use super::readiness::Readiness;
+use super::reads::Reads;
 use super::url::Route;
 use crate::output;
 use crate::web::connections::Handler;
@@ -26,7 +29,11 @@ pub(super) struct Api {
     pub(super) client: Client,
     pub(super) credentials: watch::Receiver<Credentials>,
     pub(super) rights: Rights,
-    pub(super) capacity: Capacity,
+    pub(super) budget: Budget,
+    pub(super) reads: Reads,
+    pub(super) metrics: Metrics,
+    pub(super) readiness: Readiness,
+    pub(super) precise_statuses: bool,
     /// Time that a caller has to send a body, and that a listing has to fill a page.
     pub(super) request_timeout: Duration,
     /// Timeout of a cluster operation; `None`: the profile's.
@@ -36,11 +43,18 @@ pub(super) struct Api {
 impl Handler for Api {
     async fn handle(&self, request: Request<Incoming>) -> Response {
         let (request, body) = request.into_parts();
-        match self.route(&request, body).await {
-            Ok(response) => response,
-            Err(refusal) if is_write(&request) => refusal.of_write().into_response(),
-            Err(refusal) => refusal.into_response(),
-        }
+        let routed = self.route(&request, body).await;
+        let response = routed.unwrap_or_else(|mut refusal| {
+            if is_write(&request) {
+                refusal = refusal.of_write();
+            }
+            if self.precise_statuses {
+                refusal = refusal.forbidden_if_out_of_scope();
+            }
+            refusal.into_response()
+        });
+        self.metrics.count(response.status());
+        response
     }
 
     fn tls(&self) -> Option<Arc<ServerConfig>> {
@@ -55,6 +69,15 @@ impl Api {
         let document = |text: &'static str| reply::with_body(StatusCode::OK, JSON, text.into());
         match route {
             Route::Health if is_read => Ok(document(r#"{"status":"ok"}"#)),
+            Route::Ready if is_read => {
+                self.readiness.check(&self.client).await?;
+                Ok(document(r#"{"status":"ok"}"#))
+            }
+            Route::Metrics if is_read => {
+                access::authenticate(request, &self.credentials.borrow().tokens)?;
+                let text = self.metrics.render(&self.budget).into();
+                Ok(reply::with_body(StatusCode::OK, metrics::MEDIA_TYPE, text))
+            }
             Route::OpenApi if is_read => Ok(document(include_str!("openapi.json"))),
             Route::Bucket(name) if is_read => {
                 self.list(&self.bucket(&name, request).await?, request)
@@ -76,7 +99,7 @@ impl Api {
                 }
             }
             Route::Key(..) => Ok(reply::method_not_allowed("GET, HEAD, PUT, DELETE")),
-            Route::Health | Route::OpenApi | Route::Bucket(_) => {
+            Route::Health | Route::Ready | Route::Metrics | Route::OpenApi | Route::Bucket(_) => {
                 Ok(reply::method_not_allowed("GET, HEAD"))
             }
         }
@@ -99,8 +122,17 @@ fn is_write(request: &Parts) -> bool {
     matches!(request.method, Method::PUT | Method::DELETE)
 }
 
-fn set_version(response: &mut Response, version: &str) {
-    reply::set(response, ETAG, format_args!("\"{version}\""));
+/// A sibling expires without a change of version. Under one version the live siblings can only
+/// become fewer, so their number identifies them.
+fn entity_tag(version: &str, live_siblings: usize) -> String {
+    match live_siblings {
+        0 | 1 => version.to_owned(),
+        several => format!("{version}-{several}"),
+    }
+}
+
+fn set_tag(response: &mut Response, tag: &str) {
+    reply::set(response, ETAG, format_args!("\"{tag}\""));
 }
 
 fn json_bytes(value: &serde_json::Value) -> Bytes {

@@ -1,4 +1,4 @@
-//! `If-Match` and `If-None-Match`, as in RFC 9110. A value's entity tag is its version in quotes.
+//! `If-Match` and `If-None-Match`, as in RFC 9110.
 
 use crate::web::reply::Refusal;
 use annulet_protocol::ballot::Ballot;

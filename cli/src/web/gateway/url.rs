@@ -8,6 +8,8 @@ use http::StatusCode;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Route {
     Health,
+    Ready,
+    Metrics,
     OpenApi,
     Bucket(String),
     Key(String, Bytes),
@@ -19,6 +21,8 @@ impl Route {
         let bucket = |name| text("the bucket name", decode(name)?);
         match (path, path.strip_prefix("/v1/kv/")) {
             ("/healthz", _) => Ok(Self::Health),
+            ("/readyz", _) => Ok(Self::Ready),
+            ("/metrics", _) => Ok(Self::Metrics),
             ("/v1/openapi.json", _) => Ok(Self::OpenApi),
             (_, Some(rest)) => match rest.split_once('/') {
                 Some((name, key)) => Ok(Self::Key(bucket(name)?, decode(key)?.into())),

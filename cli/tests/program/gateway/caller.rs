@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
 pub(crate) struct Gateway {
@@ -16,9 +17,17 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     pub(crate) fn start(dev: &Dev, flags: &str) -> Self {
+        Self::run(Self::command(dev, flags))
+    }
+
+    pub(crate) fn command(dev: &Dev, flags: &str) -> Command {
         let args = format!("gateway --listen 127.0.0.1:0 {flags}");
         let args: Vec<&str> = args.split_whitespace().collect();
-        let running = Running::start(dev.place.command(&args));
+        dev.place.command(&args)
+    }
+
+    pub(crate) fn run(command: Command) -> Self {
+        let running = Running::start(command);
         let line = running.line().expect("it starts");
         let address = line.split_once("://").unwrap().1.to_owned();
         Self { running, address }
@@ -65,6 +74,13 @@ impl Gateway {
         self.connect().call(request, headers, body)
     }
 
+    pub(crate) fn metric(&self, series: &str) -> usize {
+        let text = String::from_utf8(self.get("/metrics").expect(200).body).unwrap();
+        let start = format!("annulet_gateway_{series} ");
+        let value = text.lines().find_map(|line| line.strip_prefix(&start));
+        value.unwrap().parse().unwrap()
+    }
+
     pub(crate) fn get(&self, path: &str) -> Reply {
         self.call(&format!("GET {path}"), &[], "")
     }
@@ -98,6 +114,11 @@ impl<S: Read + Write> Caller<S> {
 
     pub(crate) fn reply(&mut self) -> Reply {
         self.read(true)
+    }
+
+    /// Leaves the body unread.
+    pub(crate) fn head(&mut self) -> Reply {
+        self.read(false)
     }
 
     fn read(&mut self, has_body: bool) -> Reply {

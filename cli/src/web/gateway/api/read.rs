@@ -1,8 +1,7 @@
 //! `GET` and `HEAD`: one value, or a page of keys.
 
-use super::{Api, CONTEXT, json_bytes, set_version};
+use super::{Api, CONTEXT, entity_tag, json_bytes, set_tag};
 use crate::output;
-use crate::web::gateway::capacity::Read;
 use crate::web::gateway::conditions::Conditions;
 use crate::web::query::Query;
 use crate::web::reply::{self, JSON, Refusal, Response};
@@ -30,24 +29,24 @@ impl Api {
             timeout: self.timeout,
         };
         let conditions = Conditions::parse(&request.headers)?;
-        let _admitted = self.capacity.admit(Read::Value).await?;
-        let Some(entry) = bucket.get_with(key, &options).await? else {
+        let Some((entry, memory)) = self.reads.get(bucket, key, &options).await? else {
             let why = "the key has no value";
             return Err(Refusal::new(StatusCode::NOT_FOUND, "NotFound", why));
         };
-        let current = Some(entry.version.as_str());
+        let tag = entity_tag(&entry.version, entry.siblings.len());
+        let current = Some(tag.as_str());
         let mut response = if !entry.is_merged {
-            let body = self.capacity.hold(siblings(&entry)).await?;
+            let body = memory.attach(siblings(&entry));
             reply::with_body(StatusCode::CONFLICT, JSON, body)
         } else if !conditions.match_holds(current) {
             return Err(Refusal::precondition_failed());
         } else if !conditions.none_match_holds(current) {
             reply::empty(StatusCode::NOT_MODIFIED)
         } else {
-            let body = self.capacity.hold(entry.value).await?;
+            let body = memory.attach(entry.value);
             reply::with_body(StatusCode::OK, "application/octet-stream", body)
         };
-        set_version(&mut response, &entry.version);
+        set_tag(&mut response, &tag);
         if let Some(at_ms) = entry.expires_at_ms {
             reply::set(&mut response, EXPIRES_AT_MS, at_ms);
         }
@@ -70,7 +69,7 @@ impl Api {
             level: query.parsed("level", str::parse)?,
             timeout: self.timeout,
         };
-        let _admitted = self.capacity.admit(Read::Listing).await?;
+        let _admitted = self.reads.admit_listing().await?;
         let start = options.cursor.clone();
         let mut scan = bucket.scan(options)?;
         let page = tokio::time::timeout(self.request_timeout, scan.next_page()).await;
@@ -85,7 +84,7 @@ impl Api {
         };
         let entries: Vec<Value> = page.entries.iter().map(listed).collect();
         let body = json_bytes(&json!({ "entries": entries, "cursor": page.cursor }));
-        let body = self.capacity.hold(body).await?;
+        let body = self.reads.reserve(body.len()).await?.attach(body);
         Ok(reply::with_body(StatusCode::OK, JSON, body))
     }
 }

@@ -1,18 +1,19 @@
 //! `PUT` and `DELETE`, with or without conditions.
 
-use super::{Api, CONTEXT, set_version};
-use crate::units;
-use crate::web::gateway::capacity::Read;
+use super::{Api, CONTEXT, entity_tag, set_tag};
+use crate::web::gateway::budget::Reservation;
 use crate::web::gateway::conditions::{Conditions, Expected};
 use crate::web::query::Query;
 use crate::web::reply::{self, Refusal, Response};
+use crate::{output, units};
 use annulet::{Bucket, Error, ErrorKind, Mode, Outcome, ReadOptions, WriteOptions, Written};
 use bytes::Bytes;
 use http::StatusCode;
-use http::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName};
+use http::header::{CONTENT_ENCODING, CONTENT_RANGE, HeaderName, TRANSFER_ENCODING};
 use http::request::Parts;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
+use std::sync::Once;
 
 impl Api {
     /// Everything that can refuse the request is checked before its body is read.
@@ -26,21 +27,26 @@ impl Api {
         let write = self.write(bucket, key, request, &["level", "ttl"]).await?;
         refuse_transformed(request)?;
         let limit = self.client.view().value_bytes_max as usize;
-        let declared = body.size_hint().exact();
-        let length = declared.map_or(limit, |length| length.try_into().unwrap_or(usize::MAX));
+        // Zero for a chunked body.
+        let length = body.size_hint().lower().try_into().unwrap_or(usize::MAX);
         if length > limit {
             return Err(too_large(limit));
         }
-        let _reserved = self.capacity.reserve(length).await?;
-        let value = tokio::time::timeout(self.request_timeout, receive(body, limit)).await;
-        let value = value.map_err(|_| {
-            let why = "the body did not arrive within the gateway's --request-timeout";
-            Refusal::new(StatusCode::REQUEST_TIMEOUT, "Timeout", why)
-        })??;
+        let mut memory = self.budget.reserve(length, self.request_timeout).await?;
+        let value = self.receive(body, length, limit, &mut memory).await?;
         let written = write.run(Some(value)).await?;
         let mut response = acknowledge(&written);
+        if self.precise_statuses && write.conditions.expected() == Some(Expected::Absent) {
+            *response.status_mut() = StatusCode::CREATED;
+        }
         if !written.superseded {
-            set_version(&mut response, &written.version);
+            set_tag(
+                &mut response,
+                &entity_tag(&written.version, written.siblings),
+            );
+        }
+        if write.has_ttl_in_months {
+            warn_of_months(&mut response);
         }
         Ok(response)
     }
@@ -53,6 +59,45 @@ impl Api {
     ) -> Result<Response, Refusal> {
         let write = self.write(bucket, key, request, &["level"]).await?;
         Ok(acknowledge(&write.run(None).await?))
+    }
+
+    /// Copies each frame, so that many small frames do not keep their read buffers alive.
+    async fn receive(
+        &self,
+        mut body: Incoming,
+        declared: usize,
+        limit: usize,
+        memory: &mut Reservation,
+    ) -> Result<Bytes, Refusal> {
+        let (mut value, mut awaits_memory) = (Vec::with_capacity(declared), false);
+        let frames = async {
+            while let Some(frame) = body.frame().await {
+                let broken = |error| Refusal::invalid(format!("the body is incomplete: {error}"));
+                let data = frame.map_err(broken)?.into_data().unwrap_or_default();
+                let length = value.len() + data.len();
+                if length > limit {
+                    return Err(too_large(limit));
+                }
+                if length > value.capacity() {
+                    let capacity = length.next_power_of_two().min(limit);
+                    awaits_memory = true;
+                    memory.grow(capacity, limit).await;
+                    awaits_memory = false;
+                    value.reserve_exact(capacity - value.len());
+                }
+                value.extend_from_slice(&data);
+            }
+            Ok(())
+        };
+        let received = tokio::time::timeout(self.request_timeout, frames).await;
+        match received {
+            Ok(received) => received.map(|()| value.into()),
+            Err(_) if awaits_memory => Err(self.budget.refuse().into()),
+            Err(_) => {
+                let why = "the body did not arrive within the gateway's --request-timeout";
+                Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, "Timeout", why))
+            }
+        }
     }
 
     async fn write<'a>(
@@ -81,6 +126,8 @@ impl Api {
             key,
             conditions,
             options,
+            // No other valid unit has a capital letter.
+            has_ttl_in_months: query.bytes("ttl").is_some_and(|ttl| ttl.contains(&b'M')),
         })
     }
 
@@ -111,6 +158,7 @@ struct Write<'a> {
     key: &'a [u8],
     conditions: Conditions,
     options: WriteOptions,
+    has_ttl_in_months: bool,
 }
 
 impl Write<'_> {
@@ -147,9 +195,8 @@ impl Write<'_> {
             timeout: self.options.timeout,
             ..ReadOptions::default()
         };
-        let _admitted = self.api.capacity.admit(Read::Condition).await?;
-        let entry = self.bucket.get_with(self.key, &options).await?;
-        let version = entry.map(|entry| entry.version);
+        let reads = &self.api.reads;
+        let version = reads.version(self.bucket, self.key, &options).await?;
         let current = version.as_deref();
         if !self.conditions.match_holds(current) || !self.conditions.none_match_holds(current) {
             return Err(Refusal::precondition_failed());
@@ -195,6 +242,17 @@ fn refuse_transformed(request: &Parts) -> Result<(), Refusal> {
             "Content-Range is not supported: send the whole value",
         ));
     }
+    // hyper removes the final `chunked`, and ignores any coding before it.
+    let lines = request.headers.get_all(TRANSFER_ENCODING).iter();
+    let codings = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    if codings.filter(|name| !name.trim_ascii().is_empty()).count() > 1 {
+        let why = "the only supported Transfer-Encoding is `chunked`";
+        return Err(Refusal::new(
+            StatusCode::NOT_IMPLEMENTED,
+            "InvalidInput",
+            why,
+        ));
+    }
     let mut encodings = request.headers.get_all(CONTENT_ENCODING).iter();
     if encodings.any(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         let why = "values are stored as they are sent: omit Content-Encoding";
@@ -207,18 +265,12 @@ fn refuse_transformed(request: &Parts) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Copies each frame, so that many small frames do not keep their read buffers alive.
-async fn receive(mut body: Incoming, limit: usize) -> Result<Bytes, Refusal> {
-    let mut value = Vec::with_capacity(body.size_hint().lower().try_into().unwrap_or(0));
-    while let Some(frame) = body.frame().await {
-        let broken = |error| Refusal::invalid(format!("the body is incomplete: {error}"));
-        let data = frame.map_err(broken)?.into_data().unwrap_or_default();
-        if value.len() + data.len() > limit {
-            return Err(too_large(limit));
-        }
-        value.extend_from_slice(&data);
-    }
-    Ok(value.into())
+/// Few callers read response headers, so the operator is warned too, once.
+fn warn_of_months(response: &mut Response) {
+    static LOGGED: Once = Once::new();
+    let warning = "the unit M in a request's ttl means months; write m for minutes";
+    LOGGED.call_once(|| output::note(&format!("warning: {warning}")));
+    reply::set(response, WARNING, warning);
 }
 
 fn too_large(limit: usize) -> Refusal {
@@ -237,6 +289,7 @@ fn acknowledge(written: &Written) -> Response {
     response
 }
 
+const WARNING: HeaderName = HeaderName::from_static("annulet-warning");
 const SUPERSEDED: HeaderName = HeaderName::from_static("annulet-superseded");
 /// Reads and writes of a conditional request before it gives way to other writers.
 const ATTEMPTS_MAX: usize = 8;

@@ -1,0 +1,219 @@
+//! The memory for values in transit. It is reserved before a value arrives, from either side.
+
+use annulet::{Error, ErrorKind, Result};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// The connection limit bounds values up to this size, so they never wait behind large ones.
+pub(super) const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
+
+/// Waiters are not served in order: a reservation that fits passes a larger one that does not.
+#[derive(Clone)]
+pub(super) struct Budget(Arc<Account>);
+
+#[derive(Default)]
+struct Account {
+    limit: usize,
+    used: AtomicUsize,
+    refusals: AtomicU64,
+    /// Notified when an attached value has been sent or dropped.
+    delivered: Notify,
+    released: Notify,
+}
+
+impl Budget {
+    pub(super) fn new(limit_bytes: usize) -> Self {
+        Self(Arc::new(Account {
+            limit: limit_bytes.max(1),
+            ..Account::default()
+        }))
+    }
+
+    /// Waits for memory. A value that is larger than the whole budget takes all of it.
+    pub(super) async fn reserve(&self, bytes: usize, wait: Duration) -> Result<Reservation> {
+        let mut reservation = Reservation {
+            account: Arc::clone(&self.0),
+            bytes: 0,
+        };
+        let grown = timeout(wait, reservation.grow(bytes, bytes)).await;
+        grown.map(|()| reservation).map_err(|_| self.refuse())
+    }
+
+    /// Like [`Self::reserve`], but gives up early if no value is delivered for `stall`. A burst
+    /// then drains, while requests behind slow callers do not pile up.
+    pub(super) async fn reserve_unless_stalled(
+        &self,
+        bytes: usize,
+        wait: Duration,
+        stall: Duration,
+    ) -> Result<Reservation> {
+        let stalled = async { while timeout(stall, self.0.delivered.notified()).await.is_ok() {} };
+        tokio::select! {
+            biased;
+            reserved = self.reserve(bytes, wait) => reserved,
+            () = stalled => Err(self.refuse()),
+        }
+    }
+
+    /// Counts a request that has waited too long for memory, and returns its error.
+    pub(super) fn refuse(&self) -> Error {
+        self.0.refusals.fetch_add(1, SeqCst);
+        let why = "the gateway's memory for large values is in use: retry later, or raise \
+                   --body-memory";
+        Error::new(ErrorKind::Overloaded, why)
+    }
+
+    pub(super) fn limit_bytes(&self) -> usize {
+        self.0.limit
+    }
+
+    pub(super) fn used_bytes(&self) -> usize {
+        self.0.used.load(SeqCst)
+    }
+
+    pub(super) fn refusals(&self) -> u64 {
+        self.0.refusals.load(SeqCst)
+    }
+}
+
+/// A part of the budget, which is released when this is dropped.
+pub(super) struct Reservation {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Grows to `bytes`, for a value that may reach `final_bytes_max`. It waits until that final
+    /// size would fit. The value that grew last can therefore always be completed, and growing
+    /// values cannot deadlock.
+    pub(super) async fn grow(&mut self, bytes: usize, final_bytes_max: usize) {
+        let (account, held, wanted) = (&self.account, self.bytes, self.charge(bytes));
+        if wanted <= held {
+            return;
+        }
+        let others_max = account.limit - self.charge(final_bytes_max.max(bytes));
+        let take = |used: usize| (used - held <= others_max).then(|| used - held + wanted);
+        loop {
+            // Created first, so that a release during the attempt is not missed.
+            let released = account.released.notified();
+            if account.used.fetch_update(SeqCst, SeqCst, take).is_ok() {
+                break;
+            }
+            released.await;
+        }
+        self.bytes = wanted;
+    }
+
+    /// Charges the size of `value` until its last clone is dropped. The value is in memory already,
+    /// so this overdraws the budget if an encoding has made it longer than the reservation.
+    pub(super) fn attach(mut self, value: Bytes) -> Bytes {
+        self.set(self.charge(value.len()));
+        if self.bytes == 0 {
+            // A slice could keep a much larger reply in memory.
+            return Bytes::copy_from_slice(&value);
+        }
+        Bytes::from_owner(Charged {
+            value,
+            reservation: self,
+        })
+    }
+
+    fn charge(&self, bytes: usize) -> usize {
+        if bytes <= UNCOUNTED_BYTES_MAX {
+            return 0;
+        }
+        bytes.min(self.account.limit)
+    }
+
+    fn set(&mut self, bytes: usize) {
+        let held = std::mem::replace(&mut self.bytes, bytes);
+        if bytes < held {
+            self.account.used.fetch_sub(held - bytes, SeqCst);
+            self.account.released.notify_waiters();
+        } else {
+            self.account.used.fetch_add(bytes - held, SeqCst);
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+struct Charged {
+    value: Bytes,
+    reservation: Reservation,
+}
+
+impl Drop for Charged {
+    fn drop(&mut self) {
+        self.reservation.account.delivered.notify_waiters();
+    }
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.value
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::{FutureExt, join_all};
+    use std::pin::pin;
+
+    const MIB: usize = 1 << 20;
+    const STALL: Duration = Duration::from_millis(50);
+
+    #[tokio::test]
+    async fn a_value_is_charged_by_its_size_until_it_is_dropped() {
+        let budget = Budget::new(4 * MIB);
+        let reserve = |bytes| budget.reserve(bytes, Duration::ZERO);
+        let everything = reserve(16 * MIB).await.unwrap();
+        assert!(reserve(UNCOUNTED_BYTES_MAX).await.is_ok());
+        assert!(reserve(UNCOUNTED_BYTES_MAX + 1).await.is_err());
+        let rest = everything.attach(vec![0; MIB].into()).slice(1..);
+        assert_eq!((budget.used_bytes(), budget.refusals()), (MIB, 1));
+        drop(rest);
+        assert_eq!(budget.used_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_reservation_keeps_waiting_only_while_values_are_delivered() {
+        let (budget, wait) = (Budget::new(2 * MIB), Duration::from_secs(600));
+        let _stuck = budget.reserve(MIB, wait).await.unwrap();
+        let mut waiting = pin!(budget.reserve_unless_stalled(2 * MIB, wait, STALL));
+        for _ in 0..3 {
+            assert!(waiting.as_mut().now_or_never().is_none());
+            let memory = budget.reserve(MIB, wait).await.unwrap();
+            drop(memory.attach(vec![0; MIB].into()));
+            tokio::time::sleep(STALL).await;
+        }
+        assert!(timeout(wait / 10, waiting).await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn growing_values_stay_within_the_budget_and_all_finish() {
+        let budget = &Budget::new(8 * MIB);
+        let upload = |_| async move {
+            let mut memory = budget.reserve(0, Duration::ZERO).await.unwrap();
+            for size in 1..=4 {
+                memory.grow(size * MIB, 4 * MIB).await;
+                assert!(budget.used_bytes() <= 8 * MIB);
+                tokio::task::yield_now().await;
+            }
+        };
+        let all = join_all((0..20).map(upload));
+        let finished = timeout(Duration::from_secs(60), all).await;
+        assert!(finished.is_ok(), "deadlock");
+        assert_eq!(budget.used_bytes(), 0);
+    }
+}

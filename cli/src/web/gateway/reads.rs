@@ -1,0 +1,89 @@
+//! Reads that stay within the [`Budget`].
+//!
+//! A value's size is unknown before it is read. A get therefore starts with a size limit that needs
+//! no reservation. If the replicas withhold the value, it reserves more memory and reads again.
+
+use super::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
+use annulet::{Bucket, Client, Entry, Error, ErrorKind, ReadOptions, Result};
+use annulet_protocol::codec::merged_bytes_max;
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+pub(super) struct Reads {
+    client: Client,
+    budget: Budget,
+    small: Semaphore,
+    listings: Semaphore,
+    wait: Duration,
+}
+
+impl Reads {
+    pub(super) fn new(client: Client, budget: Budget, wait: Duration) -> Self {
+        Self {
+            client,
+            budget,
+            small: Semaphore::new(SMALL_READS_MAX),
+            listings: Semaphore::new(LISTINGS_MAX),
+            wait,
+        }
+    }
+
+    /// A key's entry with the memory that covers it. A get holds no memory while it waits.
+    pub(super) async fn get(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<(Entry, Reservation)>> {
+        let longest = self.client.view().value_bytes_max as usize;
+        let mut admitted = Some(self.admit(&self.small).await?);
+        for limit in [UNCOUNTED_BYTES_MAX, MEDIUM_BYTES_MAX.min(longest), longest] {
+            let memory = self.reserve(limit).await?;
+            match bucket.get_limited(key, limit as u32, options).await {
+                Err(error) if error.is_over_read_limit() => drop(admitted.take()),
+                read => return Ok(read?.map(|entry| (entry, memory))),
+            }
+        }
+        // Siblings together can be longer than any one value.
+        let memory = self.reserve(merged_bytes_max(longest)).await?;
+        let entry = Box::pin(bucket.get_with(key, options)).await?;
+        Ok(entry.map(|entry| (entry, memory)))
+    }
+
+    /// Needs no memory, so a write can call it while it holds its own reservation.
+    pub(super) async fn version(
+        &self,
+        bucket: &Bucket,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<String>> {
+        let _admitted = self.admit(&self.small).await?;
+        bucket.version_of(key, options).await
+    }
+
+    /// A page's size is unknown until it is in memory, so the number of listings is limited.
+    pub(super) async fn admit_listing(&self) -> Result<SemaphorePermit<'_>> {
+        self.admit(&self.listings).await
+    }
+
+    pub(super) async fn reserve(&self, bytes: usize) -> Result<Reservation> {
+        self.budget
+            .reserve_unless_stalled(bytes, self.wait, STALL_MAX)
+            .await
+    }
+
+    async fn admit<'a>(&self, permits: &'a Semaphore) -> Result<SemaphorePermit<'a>> {
+        let Ok(Ok(permit)) = tokio::time::timeout(self.wait, permits.acquire()).await else {
+            let why = "the gateway is busy with other reads: retry later";
+            return Err(Error::new(ErrorKind::Overloaded, why));
+        };
+        Ok(permit)
+    }
+}
+
+/// Without this step, a read of 100 KiB would have to reserve the maximum value size.
+const MEDIUM_BYTES_MAX: usize = 1 << 20;
+/// How long a read waits for memory while no large response finishes.
+const STALL_MAX: Duration = Duration::from_secs(5);
+const SMALL_READS_MAX: usize = 64;
+const LISTINGS_MAX: usize = 8;
