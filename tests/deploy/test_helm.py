@@ -17,7 +17,9 @@ from harness import ROOT, execute, wait_for
 
 CHART = str(ROOT / "deploy/helm/annulet")
 DOMAIN = "annulet.shop.svc.cluster.local"
+DNS_CACHE_SECONDS = 30
 EVERY_VALUE = {
+    "readinessDelaySeconds": 65,
     "replicas": 70,
     "image": {"repository": "registry.example.net/annulet", "tag": "1"},
     "imagePullSecrets": [{"name": "registry"}],
@@ -68,6 +70,10 @@ def pod_spec(manifests):
     return manifests["StatefulSet"]["spec"]["template"]["spec"]
 
 
+def readiness_delay(manifests):
+    return pod_spec(manifests)["containers"][0]["readinessProbe"].get("initialDelaySeconds", 0)
+
+
 def test_the_manifests_are_valid_and_no_pod_waits_for_another(render, current):
     manifests = render({})
     stateful, service = manifests["StatefulSet"]["spec"], manifests["Service"]
@@ -90,9 +96,28 @@ def test_every_value_renders(render):
     assert env["ANNULET_SERVER_ZONE"] == 'a "b"'
     assert env["ANNULET_SERVER_LIMITS_STREAMS"] == "5"
     assert len(manifests["ConfigMap"]["data"]["ANNULET_SERVER_PEERS"].split(",")) == 64
+    assert readiness_delay(manifests) == 65
 
 
-@pytest.mark.parametrize("value", ["settings.bootstrap=true", "replicas=0"])
+def test_values_of_an_older_chart_get_the_default_readiness_delay(render):
+    assert readiness_delay(render({"readinessDelaySeconds": None})) == readiness_delay(render({}))
+
+
+def test_a_larger_volume_changes_only_the_claim_template(render):
+    """The recreated StatefulSet of the manual's procedure then adopts the pods as they are."""
+    before, after = render({}), render({"storage": {"size": "50Gi"}})
+    (claim,) = before["StatefulSet"]["spec"]["volumeClaimTemplates"]
+    claim["spec"]["resources"]["requests"]["storage"] = "50Gi"
+    assert after == before
+    page = (ROOT / "docs/operations/kubernetes.md").read_text()
+    name = after["StatefulSet"]["metadata"]["name"]
+    assert f"pvc {claim['metadata']['name']}-{name}-" in page
+    assert f"delete statefulset {name} --cascade=orphan" in page
+
+
+@pytest.mark.parametrize(
+    "value", ["settings.bootstrap=true", "replicas=0", "readinessDelaySeconds=0"]
+)
 def test_an_unsafe_value_is_refused(tool, value):
     done = execute([tool("helm"), "template", "annulet", CHART, "--set", value], code=1)
     assert "schema" in done.stderr
@@ -207,6 +232,29 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
     assert (len(replaced), len(replaced & grown)) == (5, 4)
     for key in ["k", *(f"missed-by-{number}" for number in range(3))]:
         assert kubelet.exec("get", key, "--level", "all") == "v"
+
+
+def test_successive_evictions_keep_the_quorum_for_a_client_with_a_dns_cache(kubelet):
+    """Each pod is evicted as soon as the previous one is ready. The delays are simulated."""
+    engine = kubelet.engine
+    # The cluster forms while no pod is ready yet.
+    kubelet.start(0, 1, 2)
+    kubelet.exec(*wait_arguments(3))
+    former_address = engine.local[kubelet.pod(4).address]
+    grace_seconds = pod_spec(kubelet.manifests)["terminationGracePeriodSeconds"]
+    now, cached_until = 0, {}
+    for number in [2, 1, 0]:
+        engine.stop(kubelet.pod(number), grace_seconds)
+        client = kubelet.pod((number + 2) % 3)
+        stale = [f"{name}={former_address}" for name, end in cached_until.items() if end >= now]
+        if stale:
+            client.env["ANNULET_ADDRESS_MAP"] = ",".join(stale)
+        engine.exec(client, "put", "k", str(number), "--level", "quorum", "--timeout", "20s")
+        kubelet.start(number)
+        cached_until[kubelet.pod(number).address] = now + DNS_CACHE_SECONDS
+        now += readiness_delay(kubelet.manifests)
+        kubelet.await_ready(number)
+    assert kubelet.exec("get", "k", "--timeout", "20s") == "0"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="sets the CPU affinity")

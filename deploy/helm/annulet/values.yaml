@@ -20,17 +20,20 @@ port: 7400
 listenHost: 0.0.0.0
 
 storage:
+  # `helm upgrade` alone cannot change this. See docs/operations/kubernetes.md#enlarge-the-volumes.
   size: 20Gi
   # The default is the cluster's default class.
   className: ""
 
 # Server settings, named as in server.toml. Give an array of tables as TOML text.
+# The chart sets the addresses, the paths and `peers` itself.
 #   settings:
 #     cache_bytes: 1073741824
 #     blob_compression: zstd
 #     limits:
 #       connections: 4096
 settings: {}
+# Further variables, such as ANNULET_SERVER_ZONE from a label of the pod.
 extraEnv: []
 
 resources:
@@ -48,8 +51,11 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# How long a restarted node must be ready before the next one restarts. It receives the writes that
-# it missed in this time.
+# How long a started pod counts as not ready, which delays the next restart or eviction. Keep it
+# 5 seconds above the time for which DNS answers are cached, usually 30 seconds.
+readinessDelaySeconds: 35
+# A further pause in a rolling update, in which a node receives the writes that it missed.
+# Kubernetes before 1.34 ignores it for this StatefulSet.
 minReadySeconds: 15
 # Keep this at least 5 seconds above limits.stop_ms.
 terminationGracePeriodSeconds: 30

@@ -103,6 +103,7 @@ spec:
             {{- end }}
           # /healthz answers before the node opens its store, and does not depend on its peers. So
           # no startup probe has to guess how long a migration or a wait for peers can take.
+          # /readyz here would kill a waiting node, and a TCP probe counts as a failed TLS handshake.
           livenessProbe:
             httpGet:
               scheme: HTTPS
@@ -116,6 +117,10 @@ spec:
               scheme: HTTPS
               port: https
               path: /readyz
+            # Peers and clients keep a replaced pod's old address until their DNS caches expire.
+            # The wait is part of readiness, because evictions ignore minReadySeconds.
+            {{- /* The default is for `helm upgrade --reuse-values` from a chart without the value. */}}
+            initialDelaySeconds: {{ .Values.readinessDelaySeconds | default 35 }}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
