@@ -27,7 +27,8 @@ mod values;
 mod watch;
 
 /// The module; the package around it is what users import.
-#[pyo3::pymodule]
+// No test runs on a free-threaded interpreter, so importing the module turns the GIL on.
+#[pyo3::pymodule(gil_used = true)]
 mod _annulet {
     use pyo3::prelude::*;
 
