@@ -1,6 +1,7 @@
 //! How one server is set up: the file of `annulet serve --config FILE`.
 
 pub mod environment;
+pub mod size;
 
 use crate::access::{IDENTITIES_MAX, Identity};
 use crate::disk::Bounds;
@@ -63,7 +64,7 @@ pub struct Config {
     pub region: String,
     /// Longest value in bytes that the cluster takes which this server founds by `peers` or
     /// `bootstrap`, up to 64 MiB. It never changes. `None`: 16 MiB.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "size::optional")]
     pub value_bytes_max: Option<u32>,
     /// Certificate of the cluster's authority, PEM.
     pub ca: PathBuf,
@@ -80,11 +81,12 @@ pub struct Config {
     /// Memory for what was read or written lately, from 1 MiB. More memory, fewer reads from disk;
     /// it fills as data is used. `None`: an eighth of the memory of the machine, or of the
     /// container, and at least 64 MiB.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "size::optional")]
     pub cache_bytes: Option<usize>,
     /// Memory for writes that are not yet in sorted files, from 4 MiB. More memory, fewer and
     /// larger files, longer recovery.
     #[serde(default = "default_write_buffer_bytes")]
+    #[serde(deserialize_with = "size::bytes")]
     pub write_buffer_bytes: usize,
     /// How values over 4 KiB are compressed on disk. Existing files stay readable after a change.
     #[serde(default)]
@@ -129,9 +131,11 @@ pub struct Limits {
     /// bursts, and let latency grow longer before clients are told.
     pub operations_queued: usize,
     /// Bytes of keys and values queued for the writer, from 1 MiB.
+    #[serde(deserialize_with = "size::bytes")]
     pub write_bytes_queued: usize,
     /// Bytes of requests and replies in memory, from twice the longest request. Those of one
     /// connection have two thirds at most.
+    #[serde(deserialize_with = "size::bytes")]
     pub message_bytes: usize,
     /// Threads that read from disk, 1 to 64, and as many for pages of scans and copies. What is in
     /// memory is read without them.
@@ -162,16 +166,20 @@ pub struct Limits {
     pub hello_ms: u64,
     /// Room on disk below which no new values are taken, in bytes. What the store has taken already
     /// is written out and compacted in it, so it should be several times `write_buffer_bytes`.
+    #[serde(deserialize_with = "size::bytes")]
     pub disk_reserve_bytes: u64,
     /// Part of the disk in use from which the server says that it is filling up, in percent.
     pub disk_soft_percent: u32,
     /// Bytes of a file that is given up where the disk is full at the start, so that the store can
     /// open; 0: none.
+    #[serde(deserialize_with = "size::bytes")]
     pub disk_ballast_bytes: u64,
     /// Bytes on disk that records kept for servers that are away may take.
+    #[serde(deserialize_with = "size::bytes")]
     pub hint_bytes: u64,
     /// Bytes a second that copies to and from this server may move at whatever clients notice, from
     /// 1,000,000. Above that they move as fast as clients hardly notice.
+    #[serde(deserialize_with = "size::bytes")]
     pub copy_bytes_per_second_min: u64,
     /// How often what is kept for others is looked at, in milliseconds.
     pub deliver_ms: u64,
@@ -342,10 +350,21 @@ impl Config {
     /// # Errors
     /// Names the file and the invalid setting.
     pub fn read_with(path: &Path, environment: &Environment) -> Result<Self, String> {
+        Self::read_overridden(path, environment, |config| config)
+    }
+
+    /// Like [`Config::read_with`], but applies `flags` before it validates the settings.
+    ///
+    /// # Errors
+    /// Names the file and the invalid setting.
+    pub fn read_overridden(
+        path: &Path,
+        environment: &Environment,
+        flags: impl FnOnce(Self) -> Self,
+    ) -> Result<Self, String> {
         let named = |why: String| format!("configuration file `{}`: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
         let mut config = environment.over_text(&text).map_err(named)?;
-        config.validate().map_err(named)?;
         let folder = path.parent().unwrap_or(Path::new(""));
         let Self {
             data,
@@ -362,6 +381,8 @@ impl Config {
                 *file = folder.join(&file);
             }
         }
+        let config = flags(config);
+        config.validate().map_err(named)?;
         Ok(config)
     }
 
@@ -574,8 +595,25 @@ mod tests {
     }
 
     #[test]
+    fn every_byte_setting_takes_a_unit() {
+        let founder = LEAST.replace("cluster = \"cluster.toml\"", "bootstrap = true");
+        let limits = toml::Table::try_from(Limits::default()).unwrap();
+        let limits = limits.keys().filter(|name| name.contains("bytes"));
+        let limits = limits.map(|name| format!("limits.{name}"));
+        let others = ["cache_bytes", "write_buffer_bytes", "value_bytes_max"];
+        for name in limits.chain(others.map(str::to_owned)) {
+            let with = |value: &str| Config::parse(&format!("{founder}\n{name} = {value}"));
+            assert_eq!(with("'32MiB'").unwrap(), with("33554432").unwrap());
+            for bad in ["'1.5GiB'", "-1", "true"] {
+                assert!(with(bad).unwrap_err().contains("a size such as"), "{name}");
+            }
+        }
+    }
+
+    #[test]
     fn what_cannot_be_is_named() {
         for (line, expected) in [
+            ("value_bytes_max = '4GiB'", "too large"),
             ("cache = 5", "unknown field `cache`"),
             ("blob_compression = 'gzip'", "one of `none`, `lz4`, `zstd`"),
             (

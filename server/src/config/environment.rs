@@ -51,6 +51,11 @@ impl Environment {
         &self.unknown
     }
 
+    /// Lets the file omit this required setting, because the caller sets it afterwards.
+    pub fn waive(&mut self, setting: &str) {
+        self.settings.insert(setting.to_owned(), "".into());
+    }
+
     /// These settings over the defaults, not yet validated. A required setting that has no variable
     /// is empty.
     ///
@@ -196,6 +201,9 @@ mod tests {
             (&*read.zone, &*read.region, read.capacity),
             ("1", "true", 2)
         );
+        for size in ["1MiB", "1048576", "1_048_576"] {
+            assert_eq!(config(&[("CACHE_BYTES", size)]).cache_bytes, Some(1 << 20));
+        }
         for list in ["[::1]:1,b:2", "[::1]:1, b:2,\n", r#"["[::1]:1", "b:2"]"#] {
             assert_eq!(config(&[("PEERS", list)]).peers, ["[::1]:1", "b:2"]);
         }
