@@ -188,6 +188,10 @@ impl Owners {
     /// Why the operation cannot go on: `what` was not reached, and the last reason for it.
     pub fn failure(&mut self, what: &str) -> Error {
         match self.error.take() {
+            // The missing quorum is only a symptom of the missing permission.
+            Some(error) if error.kind() == ErrorKind::Unauthorized => {
+                Error::new(error.kind(), error.message())
+            }
             Some(error) => Error::new(error.kind(), format!("{what}: {}", error.message())),
             None => Error::new(
                 ErrorKind::Unavailable,
@@ -574,6 +578,9 @@ pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
         | RefusalKind::Unsupported
         | RefusalKind::Other => ErrorKind::Internal,
     };
+    if kind == ErrorKind::Unauthorized {
+        return Error::new(kind, format!("{}; refused by node {node}", refusal.message));
+    }
     Error::new(kind, format!("node {node}: {}", refusal.message))
 }
 
