@@ -25,7 +25,10 @@ use crate::transfer::import::ImportArgs;
 use crate::transfer::restore::RestoreArgs;
 use crate::web::gateway::GatewayArgs;
 use crate::web::ui::UiArgs;
-use clap::{Parser, Subcommand};
+use crate::{output, units};
+use annulet::Ttl;
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use std::time::Duration;
 
 /// A distributed key-value store: thin servers, smart clients
 #[derive(Parser, Debug)]
@@ -41,7 +44,7 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Start a local development cluster, with certificates and a profile
     Dev(DevArgs),
-    /// Write a new cluster's CA, one bundle per server and an admin profile
+    /// Write a new cluster's CA, one bundle per node and an admin profile
     Init(InitArgs),
     /// Run a node
     Serve(ServeArgs),
@@ -105,6 +108,46 @@ pub(crate) enum Command {
     /// Generate shell completions or man pages
     #[command(subcommand)]
     Generate(GenerateCommand),
+}
+
+impl Cli {
+    /// Parses the arguments, and warns of likely mistakes in them.
+    pub(crate) fn from_command_line() -> Result<Self, clap::Error> {
+        let matches = Self::command().try_get_matches()?;
+        let cli = Self::from_arg_matches(&matches)?;
+        if !cli.common.json {
+            warn_of_months(&matches);
+        }
+        Ok(cli)
+    }
+}
+
+impl Command {
+    /// Whether a closed standard output stops the command: it prints without end, or it fails with
+    /// `Failure::cut_off`.
+    pub(crate) fn stops_with_reader(&self) -> bool {
+        match self {
+            Self::Dev(_) | Self::Serve(_) | Self::Gateway(_) | Self::Ui(_) => true,
+            Self::Watch(_) | Self::Scan(_) | Self::Mget(_) | Self::Mput(_) => true,
+            Self::Check(_) | Self::Node(NodeCommand::SafeToStop { .. }) => true,
+            Self::Cluster(command) => command.stops_with_reader(),
+            _ => false,
+        }
+    }
+}
+
+fn warn_of_months(matches: &ArgMatches) {
+    let ids = matches.ids().map(clap::Id::as_str);
+    let durations = ids.filter(|id| {
+        matches.try_get_one::<Ttl>(id).is_ok() || matches.try_get_one::<Duration>(id).is_ok()
+    });
+    let values = durations.filter_map(|id| matches.get_raw(id)).flatten();
+    for warning in values.filter_map(|text| units::months_warning(text.to_str()?)) {
+        output::warning(&warning);
+    }
+    if let Some((_, matches)) = matches.subcommand() {
+        warn_of_months(matches);
+    }
 }
 
 const AFTER_HELP: &str = "To get started, run `annulet dev` in one terminal. In a second terminal \

@@ -194,8 +194,8 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
         }
         ErrorKind::Overloaded => "retry later with lower concurrency",
         ErrorKind::Unauthorized => {
-            "use a profile whose certificate has the required role; `annulet cert` issues \
-             certificates"
+            "use a profile whose certificate has the required role and bucket access; `annulet \
+             cert` issues certificates"
         }
         ErrorKind::Internal => "this is a bug in Annulet; please report it",
         _ => return None,

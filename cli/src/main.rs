@@ -36,7 +36,6 @@ use crate::args::Common;
 use crate::command_line::{Cli, Command};
 use crate::commands::serve::{self, ServeArgs, Supervisor};
 use crate::failure::{Exit, Failure};
-use clap::Parser;
 use std::io::IsTerminal;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
@@ -51,7 +50,7 @@ const STORE_LEFT_MAX: Duration = Duration::from_secs(10);
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::from_command_line() {
         Ok(cli) => cli,
         Err(error) => return refused(&error),
     };
@@ -67,6 +66,9 @@ fn main() -> ExitCode {
 
 fn run(cli: Cli) -> Result<Exit, Failure> {
     let Cli { common, command } = cli;
+    if !command.stops_with_reader() {
+        output::outlive_reader();
+    }
     let threads = threads(&command);
     let command = match command {
         Command::Init(args) => return commands::init::run(&args, &common),

@@ -1,22 +1,41 @@
 //! Writing results to standard output.
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
 use serde_json::Value;
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// From now on, lines are discarded if standard output is closed, so that the command finishes and
+/// exits with its own code.
+pub(crate) fn outlive_reader() {
+    OUTLIVES_READER.store(true, Ordering::Relaxed);
+}
+
+/// Treats a closed standard output as success.
+pub(crate) fn ignore_closed(result: Result<(), Failure>) -> Result<(), Failure> {
+    match result {
+        Err(failure) if failure.exit() == Exit::Done => Ok(()),
+        other => other,
+    }
+}
 
 /// One line of text.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     // Flushed at once: whoever waits for a line, like the parent of a server, must get it.
-    writeln!(out, "{text}")
+    let written = writeln!(out, "{text}")
         .and_then(|()| out.flush())
-        .map_err(|error| Failure::output(&error))
+        .map_err(|error| Failure::output(&error));
+    if OUTLIVES_READER.load(Ordering::Relaxed) {
+        return ignore_closed(written);
+    }
+    written
 }
 
-/// Bytes as they are.
+/// Raw bytes. This always fails on a closed output, so that a stream of data stops.
 pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes)
@@ -34,6 +53,11 @@ pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
 /// A remark for the person at the terminal, on standard error; if that is gone, nobody is there.
 pub(crate) fn note(text: &str) {
     writeln!(std::io::stderr().lock(), "{text}").ok();
+}
+
+/// Warns of a likely mistake. Not for `--json`, where scripts parse standard error.
+pub(crate) fn warning(text: &str) {
+    note(&format!("warning: {text}"));
 }
 
 /// Reports a failure on standard error.
@@ -95,6 +119,8 @@ pub(crate) fn key_json(key: &[u8]) -> (Value, Value) {
         Err(_) => (Value::Null, BASE64.encode(key).into()),
     }
 }
+
+static OUTLIVES_READER: AtomicBool = AtomicBool::new(false);
 
 const BRIEF_CHARACTERS: usize = 100;
 

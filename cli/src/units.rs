@@ -3,6 +3,8 @@
 use annulet::Ttl;
 use std::time::Duration;
 
+pub(crate) use annulet_server::config::size::parse as size;
+
 /// `500ms`, `90s`, `1h`, `1h 30m`; a bare number is seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let parsed = match text.parse::<f64>() {
@@ -28,27 +30,27 @@ pub(crate) fn ttl(text: &str) -> Result<Ttl, String> {
     }
 }
 
-/// `4096`, `64KiB`, `512MB`, `2G`: bytes, with units of 1024.
-pub(crate) fn size(text: &str) -> Result<usize, String> {
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit())
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(0),
-        "k" | "kb" | "kib" => Some(10),
-        "m" | "mb" | "mib" => Some(20),
-        "g" | "gb" | "gib" => Some(30),
-        "t" | "tb" | "tib" => Some(40),
-        _ => None,
-    };
-    let bytes = shift.and_then(|shift| {
-        number
-            .parse::<usize>()
-            .ok()?
-            .checked_mul(1_usize.checked_shl(shift)?)
-    });
-    bytes.ok_or_else(|| "expected a size such as 4096, 64KiB, 512MiB or 2GiB".to_owned())
+/// A warning if a valid duration has the unit `M`, which is easily mistaken for minutes.
+pub(crate) fn months_warning(text: &str) -> Option<String> {
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    let length = duration(text)
+        .ok()
+        .filter(|_| units.any(|unit| unit == "M"))?;
+    Some(format!(
+        "`{text}` is {} days, because `M` means months; write `m` for minutes, or `months`",
+        length.as_secs() / 86_400
+    ))
+}
+
+/// A duration as flags accept it, such as `7d` or `1h 30m`. The largest unit is the day.
+pub(crate) fn format_duration(duration: Duration) -> String {
+    let days = duration.as_secs() / 86_400;
+    let rest = duration - Duration::from_secs(days * 86_400);
+    match days {
+        0 => humantime::format_duration(rest).to_string(),
+        _ if rest.is_zero() => format!("{days}d"),
+        _ => format!("{days}d {}", humantime::format_duration(rest)),
+    }
 }
 
 #[cfg(test)]
@@ -78,6 +80,13 @@ mod tests {
             "1e300",
         ] {
             assert!(duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_are_printed_as_flags_accept_them() {
+        for text in ["500ms", "1h 30m", "7d", "365d", "1d 1s"] {
+            assert_eq!(format_duration(duration(text).unwrap()), text);
         }
     }
 

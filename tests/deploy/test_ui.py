@@ -144,7 +144,7 @@ def test_a_node_is_killed_and_another_joins(current, tmp_path, page, expect):
             cluster.start(4)
             expect(tile(page, "Nodes up")).to_have_text("3 of 4")
             expect(page.locator("#rebalance")).to_contain_text("partition copies left")
-            expect(problems).to_contain_text("moves need server")
+            expect(problems).to_contain_text("moves need node")
             page.get_by_label("Theme").select_option("dark")
             page.get_by_label("Ring layout").select_option("partitions")
             expect(page.locator("#ring path.zone")).to_have_count(0)

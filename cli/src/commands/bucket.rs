@@ -109,6 +109,9 @@ pub(crate) struct SetArgs {
     /// Default consistency level for writes
     #[arg(long, value_name = "LEVEL")]
     write: Option<Level>,
+    // Parsed only to explain why they are refused.
+    #[arg(long = "mode", aliases = ["replicas", "merge", "durability"], hide = true)]
+    immutable: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -127,6 +130,12 @@ struct EvictionArgs {
 struct MaxBytes(Option<u64>);
 
 pub(crate) async fn run(command: BucketCommand, common: &Common) -> Result<Exit, Failure> {
+    if matches!(&command, BucketCommand::Set(args) if !args.immutable.is_empty()) {
+        let why = "a bucket's mode, replicas, merge and durability cannot be changed";
+        return Err(Failure::usage(why).advise(
+            "create another bucket, and copy the data with `annulet export` and `annulet import`",
+        ));
+    }
     let client = connect::client(common).await?;
     let result = match command {
         BucketCommand::Create(args) => create(&client, args, common).await,

@@ -11,6 +11,7 @@ use crate::pki::{self, Authority, Issued, Request, Role};
 use crate::seeds;
 use annulet_protocol::ids::ClusterId;
 use annulet_server::access::Scope;
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -36,9 +37,10 @@ pub(crate) enum CertCommand {
 /// Where the files go.
 #[derive(Args, Debug)]
 struct Files {
-    /// Directory of the CA and the certificates that it issues
-    #[arg(long, default_value = "certs", value_name = "DIR")]
-    dir: PathBuf,
+    /// Directory of the CA and the certificates that it issues. Defaults to `certs`. If that has no
+    /// CA, certificates are issued in `cluster/certs`, which `annulet init` writes
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
     /// Overwrite existing files
     #[arg(long)]
     force: bool,
@@ -84,6 +86,9 @@ pub(crate) struct UserArgs {
     /// file `seeds` in --dir. Without seeds, no profile is written
     #[arg(long = "seed", value_name = "HOST:PORT", value_parser = profile::seed)]
     seeds: Vec<String>,
+    /// Region of the client, for the profile. Level local_quorum needs it
+    #[arg(long, value_name = "REGION", value_parser = NonEmptyStringValueParser::new())]
+    region: Option<String>,
 }
 
 #[derive(Args, Debug)]
@@ -104,8 +109,8 @@ struct Holder<'a> {
     role: Role,
     hosts: &'a [String],
     scope: Option<Scope>,
-    /// The seeds on the command line; `None` for a node, which has no profile.
-    seeds: Option<&'a [String]>,
+    /// `None` for a node, which has no profile.
+    user: Option<&'a UserArgs>,
 }
 
 pub(crate) async fn run(command: &CertCommand, common: &Common) -> Result<Exit, Failure> {
@@ -116,23 +121,54 @@ pub(crate) async fn run(command: &CertCommand, common: &Common) -> Result<Exit, 
                 role: Role::Peer,
                 hosts: &args.hosts,
                 scope: None,
-                seeds: None,
+                user: None,
             };
             leaf(&args.leaf, &holder, common)
         }
         CertCommand::Admin(args) => user(args, Role::Admin, None, common),
-        CertCommand::Client(ClientArgs {
-            user: args,
-            read,
-            write,
-        }) => {
-            let is_limited = !(read.is_empty() && write.is_empty());
-            let scope = is_limited.then(|| Scope::new(read, write)).transpose();
-            user(args, Role::Client, scope.map_err(Failure::usage)?, common)
-        }
+        CertCommand::Client(args) => client(args, common),
         CertCommand::Revoke(args) => revoke::revoke(args, common).await,
         CertCommand::Revoked => revoke::list(common).await,
     }
+}
+
+fn client(args: &ClientArgs, common: &Common) -> Result<Exit, Failure> {
+    let ClientArgs { read, write, .. } = args;
+    let is_limited = !(read.is_empty() && write.is_empty());
+    let scope = is_limited.then(|| Scope::new(read, write)).transpose();
+    let exit = user(
+        &args.user,
+        Role::Client,
+        scope.map_err(Failure::usage)?,
+        common,
+    )?;
+    if common.json {
+        return Ok(exit);
+    }
+    if !is_limited {
+        show_grant("read and write", "*")?;
+    }
+    for (access, buckets) in [("read", read), ("read and write", write)] {
+        buckets
+            .iter()
+            .try_for_each(|name| show_grant(access, name))?;
+    }
+    Ok(exit)
+}
+
+fn show_grant(access: &str, bucket: &str) -> Result<(), Failure> {
+    if bucket == "*" {
+        return output::line(&format!("scope: {access} every bucket"));
+    }
+    let name = output::readable(bucket.as_bytes());
+    // A bucket name can contain these characters, so they are not an error.
+    if bucket.contains([',', '*', '?', ' ']) {
+        output::warning(&format!(
+            "`{name}` is the name of one bucket, not a list or a pattern; repeat --read or --write \
+             for each bucket"
+        ));
+    }
+    output::line(&format!("scope: {access} bucket `{name}`"))
 }
 
 fn user(
@@ -145,7 +181,7 @@ fn user(
         role,
         hosts: &[],
         scope,
-        seeds: Some(&args.seeds),
+        user: Some(args),
     };
     leaf(&args.leaf, &holder, common)
 }
@@ -156,6 +192,7 @@ fn authority(args: &CaArgs, common: &Common) -> Result<Exit, Failure> {
         None => ClusterId(seeds::draw()?),
     };
     let Files { dir, force } = &args.files;
+    let dir = dir.as_deref().unwrap_or(Path::new(DIR));
     if !force {
         files::refuse_existing(&[&dir.join("ca.pem"), &dir.join("ca.key")])
             .map_err(|failure| failure.advise(AUTHORITY_THERE))?;
@@ -167,6 +204,9 @@ fn authority(args: &CaArgs, common: &Common) -> Result<Exit, Failure> {
 
 fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, Failure> {
     let Files { dir, force } = &args.files;
+    let usual = [DIR, INIT_DIR].map(Path::new);
+    let found = usual.into_iter().find(|dir| dir.join("ca.pem").exists());
+    let dir = dir.as_deref().or(found).unwrap_or(Path::new(DIR));
     if args.name == "ca" {
         return Err(Failure::usage(
             "the name `ca` is reserved for the CA; choose another",
@@ -185,15 +225,12 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
         let why = format!("{} is limited to some buckets", old.display());
         return Err(Failure::usage(why).advise(KEEP_SCOPE));
     }
-    let seeds = holder.seeds.map(|given| profile::seeds(dir, given));
-    let seeds = seeds.transpose()?.filter(|seeds| !seeds.is_empty());
-    if seeds.is_some() && !force {
-        files::refuse_existing(&[&profile::path(dir, &args.name)])?;
-    }
+    let profile = match holder.user {
+        Some(user) => profile::prepare(user, dir)?,
+        None => None,
+    };
     let written = write_pair(dir, &args.name, &issued, *force)?;
-    let are_given = holder.seeds.is_some_and(|given| !given.is_empty());
-    let profile = seeds.map(|seeds| profile::write((dir, &args.name), seeds, are_given));
-    let profile = profile.transpose()?;
+    let profile = profile.map(profile::Prepared::write).transpose()?;
     let role = match holder.scope {
         Some(_) => "scoped".into(),
         None => holder.role.to_string(),
@@ -268,8 +305,12 @@ fn report(
         }
         output::json(&object)?;
     } else {
+        let what = match role {
+            "ca" => "created the CA".to_owned(),
+            _ => format!("issued certificate {name} with role {role}"),
+        };
         output::line(&format!(
-            "{role} of cluster {cluster}: {} and {}",
+            "{what} for cluster {cluster}: {} and {}",
             written.certificate.display(),
             written.key.display()
         ))?;
@@ -280,6 +321,8 @@ fn report(
     Ok(Exit::Done)
 }
 
+const DIR: &str = "certs";
+const INIT_DIR: &str = "cluster/certs";
 /// Not to replace it: that cannot be undone.
 const AUTHORITY_THERE: &str = "use the existing CA, or choose another --dir; with --force its key \
     is lost, and it can issue no more certificates for its cluster";

@@ -6,7 +6,7 @@ use crate::confirm::confirm_deletion;
 use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::output;
-use annulet::Outcome;
+use annulet::{ErrorKind, Outcome};
 use clap::Args;
 use serde_json::json;
 use std::ffi::OsString;
@@ -78,6 +78,9 @@ async fn delete(prefix: Option<&[u8]>, session: &Session, asks: bool) -> Result<
         None => session.bucket.clear_with(&options).await,
     };
     deleted.map_err(|error| match error.outcome() {
+        _ if error.kind() == ErrorKind::Unauthorized => Failure::from(error).advise(
+            "use a certificate with write access: `annulet cert client NAME --write BUCKET`",
+        ),
         Some(Outcome::Unknown) => Failure::from(error)
             .advise("some keys may be deleted already: run the command again to delete the rest"),
         _ => error.into(),

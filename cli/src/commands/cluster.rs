@@ -44,6 +44,22 @@ pub(crate) enum ClusterCommand {
     TrustClocks(trust_clocks::TrustClocksArgs),
 }
 
+impl ClusterCommand {
+    /// Whether a closed standard output stops the command.
+    pub(crate) fn stops_with_reader(&self) -> bool {
+        self.makes_changes() || matches!(self, Self::Status(args) if args.watch.is_some())
+    }
+
+    fn makes_changes(&self) -> bool {
+        match self {
+            Self::Apply(_) | Self::Set(_) | Self::Repair(_) | Self::Recover(_) => true,
+            Self::Hints(args) => args.has_action(),
+            // `trust-clocks` prints only after its change is complete.
+            Self::Status(_) | Self::Plan(_) | Self::TrustClocks(_) => false,
+        }
+    }
+}
+
 pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit, Failure> {
     if let ClusterCommand::Apply(args) = &command {
         args.check()?;
@@ -53,13 +69,7 @@ pub(crate) async fn run(command: ClusterCommand, common: &Common) -> Result<Exit
     {
         return wait::run(args, common).await;
     }
-    let changes = matches!(
-        command,
-        ClusterCommand::Apply(_)
-            | ClusterCommand::Set(_)
-            | ClusterCommand::Repair(_)
-            | ClusterCommand::Recover(_)
-    );
+    let changes = command.makes_changes();
     let client = connect::client(common).await?;
     let result = match command {
         ClusterCommand::Status(args) => status::run(&client, &args, common.json).await,

@@ -1,4 +1,4 @@
-//! `annulet init`: the CA, one bundle per server and an admin profile.
+//! `annulet init`: the CA, one bundle per node and an admin profile.
 
 mod host;
 
@@ -20,34 +20,36 @@ use toml::Value;
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct InitArgs {
-    /// Address at which clients and other servers reach a server: `host`, or `host:port` if the
+    /// Address at which clients and other nodes reach a node: `host`, or `host:port` if the
     /// port is not 7400
     #[arg(required = true, value_name = "HOST")]
     hosts: Vec<Host>,
     /// Directory to write to
     #[arg(long, default_value = "cluster", value_name = "DIR")]
     dir: PathBuf,
-    /// Data directory on each server. A relative path starts at the server's bundle
-    #[arg(long, default_value = "/var/lib/annulet", value_name = "DIR")]
-    data: String,
-    /// Write the bundles of additional servers for the cluster in --dir
+    /// Data directory on each node. A relative path starts at the node's bundle. Defaults to that
+    /// of the earlier bundles, then /var/lib/annulet; several loopback nodes each get their own
+    #[arg(long, value_name = "DIR")]
+    data: Option<String>,
+    /// Write the bundles of additional nodes for the cluster in --dir
     #[arg(long)]
     add: bool,
-    /// Zone (failure domain, such as a rack) of a server; can be repeated
+    /// Zone (failure domain, such as a rack) of a node; can be repeated
     #[arg(long, value_name = "HOST=ZONE", value_parser = assignment::<String>)]
     zone: Vec<(Host, String)>,
-    /// Region (site, such as a datacentre) of a server; set it for all servers or for none
+    /// Region (site, such as a datacentre) of a node; set it for all nodes or for none
     #[arg(long, value_name = "HOST=REGION", value_parser = assignment::<String>)]
     region: Vec<(Host, String)>,
-    /// A server's share of the data, relative to the others; can be repeated [default: 1]
+    /// A node's share of the data, relative to the others; can be repeated [default: 1]
     #[arg(long, value_name = "HOST=N", value_parser = assignment::<NonZeroU32>)]
     capacity: Vec<(Host, NonZeroU32)>,
 }
 
-/// The files of one server.
+/// The files of one node.
 struct Bundle {
     address: String,
     directory: PathBuf,
+    data: String,
     config: String,
     issued: Issued,
 }
@@ -66,13 +68,24 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
     let mut peers = known.clone();
     let added = args.hosts.iter().map(Host::to_string);
     peers.extend(added.filter(|address| !known.contains(address)));
-    // A server that is not in the list can still join through it.
+    // The list of seeds is limited, and bundles may have been moved, so either can be incomplete.
+    let written = args
+        .dir
+        .join("servers")
+        .read_dir()
+        .map_or(0, Iterator::count);
+    let nodes = match known.len() {
+        PEERS_MAX.. => peers.len().max(written + args.hosts.len()),
+        _ => peers.len(),
+    };
+    // A node that is not in the list can still join through it.
     peers.truncate(PEERS_MAX);
+    let earlier = earlier_data(&args.dir, &known);
     // Nothing is written until all input has proved valid.
-    let bundles = args
-        .hosts
-        .iter()
-        .map(|host| bundle(args, host, &peers, &authority));
+    let bundles = args.hosts.iter().map(|host| {
+        let data = args.data_of(host, earlier.as_deref(), &peers);
+        bundle(args, host, data, &peers, &authority)
+    });
     let bundles = bundles.collect::<Result<Vec<_>, _>>()?;
     if let Some(ca) = &new_ca {
         write_pair(&certs, "ca", ca, false)?;
@@ -92,17 +105,31 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
         Access::Public,
         true,
     )?;
-    report(args, authority.cluster(), &bundles, &updated, common.json)?;
+    if common.json {
+        report_json(args, authority.cluster(), &bundles)?;
+    } else {
+        report(args, &bundles, &peers, nodes, &updated)?;
+    }
     Ok(Exit::Done)
 }
 
 impl InitArgs {
+    fn data_of(&self, host: &Host, earlier: Option<&str>, peers: &[String]) -> String {
+        let usual = earlier.unwrap_or(DATA);
+        let is_shared = Path::new(usual).is_absolute() && host.shares_machine(peers);
+        match &self.data {
+            Some(given) => given.clone(),
+            None if is_shared && host.is_loopback() => "data".to_owned(),
+            None => usual.to_owned(),
+        }
+    }
+
     fn check(&self) -> Result<(), Failure> {
         if self.hosts.len() > PEERS_MAX {
-            let why = format!("at most {PEERS_MAX} servers can be given at once");
+            let why = format!("at most {PEERS_MAX} nodes can be given at once");
             return Err(Failure::usage(why).advise("add the others with `annulet init --add`"));
         }
-        if self.data.is_empty() {
+        if self.data.as_deref() == Some("") {
             return Err(Failure::usage("--data is empty"));
         }
         for (at, host) in self.hosts.iter().enumerate() {
@@ -117,7 +144,7 @@ impl InitArgs {
         let mut named = named.chain(self.capacity.iter().map(|(host, _)| host));
         if let Some(host) = named.find(|host| !self.hosts.contains(host)) {
             return Err(Failure::usage(format!(
-                "--zone, --region or --capacity names `{host}`, which is not one of the servers"
+                "--zone, --region or --capacity names `{host}`, which is not one of the nodes"
             )));
         }
         match self
@@ -127,7 +154,7 @@ impl InitArgs {
         {
             Some(host) if !self.region.is_empty() => {
                 Err(Failure::usage(format!("`{host}` has no region"))
-                    .advise("set --region for all servers or for none"))
+                    .advise("set --region for all nodes or for none"))
             }
             _ => Ok(()),
         }
@@ -154,7 +181,7 @@ fn refuse_existing_cluster(dir: &Path) -> Result<(), Failure> {
     match paths.iter().find(|path| path.exists()) {
         None => Ok(()),
         Some(path) => Err(Failure::usage(format!("{} already exists", path.display()))
-            .advise("add servers to that cluster with --add, or choose another --dir")),
+            .advise("add nodes to that cluster with --add, or choose another --dir")),
     }
 }
 
@@ -166,15 +193,26 @@ fn read_seeds(certs: &Path) -> Result<Vec<String>, Failure> {
     let hosts = lines.map(|line| line.parse::<Host>().map(|host| host.to_string()));
     let invalid = |why: String| Failure::usage(format!("{}: {why}", path.display()));
     match hosts.collect::<Result<Vec<_>, _>>().map_err(invalid)? {
-        // The added servers would found a cluster of their own.
-        none if none.is_empty() => Err(invalid("the file lists no server".into())),
+        // The added nodes would found a cluster of their own.
+        none if none.is_empty() => Err(invalid("the file lists no node".into())),
         hosts => Ok(hosts),
     }
+}
+
+/// The data directory of the newest bundle that has not been moved away.
+fn earlier_data(dir: &Path, known: &[String]) -> Option<String> {
+    known.iter().rev().find_map(|address| {
+        let name = address.parse::<Host>().ok()?.name();
+        let text = files::read_text(&dir.join("servers").join(name).join(CONFIG)).ok()?;
+        let settings: toml::Table = text.parse().ok()?;
+        Some(settings.get("data")?.as_str()?.to_owned())
+    })
 }
 
 fn bundle(
     args: &InitArgs,
     host: &Host,
+    data: String,
     peers: &[String],
     authority: &Authority,
 ) -> Result<Bundle, Failure> {
@@ -189,7 +227,7 @@ fn bundle(
     let text = |text: &String| Value::from(text.as_str());
     let capacity = value_for(&args.capacity, host);
     let settings = [
-        ("data", Some(text(&args.data))),
+        ("data", Some(text(&data))),
         ("listen", Some(host.listen().into())),
         ("advertise", Some(host.to_string().into())),
         ("peers", Some(peers.to_vec().into())),
@@ -204,7 +242,7 @@ fn bundle(
         .into_iter()
         .filter_map(|(key, value)| Some(line(key, value?)));
     let config: String = lines.collect();
-    Config::parse(&config).map_err(|why| Failure::usage(format!("server `{host}`: {why}")))?;
+    Config::parse(&config).map_err(|why| Failure::usage(format!("node `{host}`: {why}")))?;
     name.truncate(COMMON_NAME_BYTES_MAX);
     let issued = authority.issue(&Request {
         role: Role::Peer,
@@ -215,6 +253,7 @@ fn bundle(
     Ok(Bundle {
         address: host.to_string(),
         directory,
+        data,
         config,
         issued,
     })
@@ -251,7 +290,7 @@ fn update_peers(dir: &Path, known: &[String], peers: &[String]) -> Result<Vec<Pa
         .filter_map(|address| address.parse::<Host>().ok())
     {
         let path = dir.join("servers").join(host.name()).join(CONFIG);
-        // The operator may have moved the bundle to its server.
+        // The operator may have moved the bundle to its node.
         let text = files::read_text(&path).unwrap_or_default();
         let changed = text.replacen(old.trim_end(), new.trim_end(), 1);
         if changed != text {
@@ -262,56 +301,77 @@ fn update_peers(dir: &Path, known: &[String], peers: &[String]) -> Result<Vec<Pa
     Ok(updated)
 }
 
+fn report_json(args: &InitArgs, cluster: ClusterId, bundles: &[Bundle]) -> Result<(), Failure> {
+    let servers = bundles.iter().map(|bundle| {
+        let config = bundle.directory.join(CONFIG);
+        json!({ "address": bundle.address, "config": config.to_string_lossy() })
+    });
+    output::json(&json!({
+        "cluster": cluster,
+        "profile": args.dir.join(PROFILE).to_string_lossy(),
+        "servers": servers.collect::<Vec<_>>(),
+    }))
+}
+
 fn report(
     args: &InitArgs,
-    cluster: ClusterId,
     bundles: &[Bundle],
+    peers: &[String],
+    nodes: usize,
     updated: &[PathBuf],
-    json: bool,
 ) -> Result<(), Failure> {
-    let profile = args.dir.join(PROFILE);
-    if json {
-        let servers = bundles.iter().map(|bundle| {
-            let config = bundle.directory.join(CONFIG);
-            json!({ "address": bundle.address, "config": config.to_string_lossy() })
-        });
-        return output::json(&json!({
-            "cluster": cluster,
-            "profile": profile.to_string_lossy(),
-            "servers": servers.collect::<Vec<_>>(),
-        }));
-    }
-    let mut rows = vec![vec!["SERVER".to_owned(), "BUNDLE".to_owned()]];
-    let row = |one: &Bundle| vec![one.address.clone(), one.directory.display().to_string()];
-    rows.extend(bundles.iter().map(row));
+    let mut rows = vec![
+        ["NODE", "BUNDLE", "DATA DIRECTORY"]
+            .map(str::to_owned)
+            .to_vec(),
+    ];
+    rows.extend(bundles.iter().map(|one| {
+        vec![
+            one.address.clone(),
+            one.directory.display().to_string(),
+            one.data.clone(),
+        ]
+    }));
     output::table(&rows)?;
+    let is_local = |host: &Host| host.is_loopback() && host.shares_machine(peers);
+    let (start, bundle) = if args.hosts.iter().all(is_local) {
+        ("Start", "BUNDLE")
+    } else {
+        (
+            "Copy each bundle to /etc/annulet on its node, and start",
+            "/etc/annulet",
+        )
+    };
+    let caveat = if args.add {
+        " (lower --nodes by any that have left)"
+    } else {
+        ""
+    };
     output::line(&format!(
-        "\nCopy each bundle to /etc/annulet on its server, and start the servers in any order:\n  \
-         annulet serve --config /etc/annulet/{CONFIG}\nThen wait for the cluster:\n  \
-         annulet --profile {} cluster status --wait\nKeep {} private, and back it up.",
-        profile.display(),
+        "\n{start} the nodes in any order:\n  annulet serve --config {bundle}/{CONFIG}\nThen wait \
+         for the cluster{caveat}:\n  annulet --profile {} cluster status --wait --nodes \
+         {nodes}\nKeep {} private, and back it up.",
+        args.dir.join(PROFILE).display(),
         args.dir.join("certs/ca.key").display(),
     ))?;
     if !updated.is_empty() {
         output::line(&format!(
-            "The earlier bundles now list the new servers in `peers`. Copy their {CONFIG} too, so \
-             that those servers\ncannot found a second cluster if all of them lose their data. No \
+            "The earlier bundles now list the new nodes in `peers`. Copy their {CONFIG} too, so \
+             that those nodes\ncannot found a second cluster if all of them lose their data. No \
              restart is needed."
         ))?;
     }
-    let shares_host = |(at, host): (usize, &Host)| {
-        let mut earlier = args.hosts[..at].iter();
-        earlier.any(|other| other.without_port() == host.without_port())
-    };
-    if Path::new(&args.data).is_absolute() && args.hosts.iter().enumerate().any(shares_host) {
+    let mut pairs = args.hosts.iter().zip(bundles);
+    if pairs.any(|(host, one)| Path::new(&one.data).is_absolute() && host.shares_machine(peers)) {
         output::note(
-            "note: servers on one host need separate data directories: change `data` in their \
+            "note: nodes on one host need separate data directories: change `data` in their \
              bundles, or use a relative path such as `--data data`",
         );
     }
     Ok(())
 }
 
+const DATA: &str = "/var/lib/annulet";
 const CONFIG: &str = "server.toml";
 const PROFILE: &str = "admin.toml";
 const SEEDS: &str = "seeds";

@@ -46,9 +46,10 @@ const MPUT_HELP: &str = "Each JSON line has the form {\"key\": \"k\", \"value\":
 
 pub(crate) async fn get(args: MgetArgs, common: &Common) -> Result<Exit, Failure> {
     let session = connect::session_in(common, &args.target).await?;
-    let result = get_all(args.keys, &session, common.json).await;
+    let mut exit = Exit::Done;
+    let result = get_all(args.keys, &mut exit, &session, common.json).await;
     let kept = session.close().await;
-    let exit = result?;
+    output::ignore_closed(result)?;
     kept.map(|()| exit)
 }
 
@@ -61,14 +62,19 @@ pub(crate) async fn put(args: MputArgs, common: &Common) -> Result<Exit, Failure
     kept.map(|()| exit)
 }
 
-async fn get_all(keys: Vec<OsString>, session: &Session, json: bool) -> Result<Exit, Failure> {
-    let mut worst = Exit::Done;
+/// Keeps the exit code of the keys read so far in `worst`, because a closed output stops it early.
+async fn get_all(
+    keys: Vec<OsString>,
+    worst: &mut Exit,
+    session: &Session,
+    json: bool,
+) -> Result<(), Failure> {
     if !is_dash(&keys) {
         for chunk in keys.chunks(GET_CHUNK) {
             let chunk = chunk.iter().cloned().map(bytes_of).collect();
-            worst = worst.max(get_chunk(chunk, session, json).await?);
+            get_chunk(chunk, worst, session, json).await?;
         }
-        return Ok(worst);
+        return Ok(());
     }
     let mut lines = Lines::of_standard_input(KEY_BYTES_MAX);
     loop {
@@ -79,28 +85,33 @@ async fn get_all(keys: Vec<OsString>, session: &Session, json: bool) -> Result<E
             chunk.push(line.into());
         }
         if chunk.is_empty() {
-            return Ok(worst);
+            return Ok(());
         }
-        worst = worst.max(get_chunk(chunk, session, json).await?);
+        get_chunk(chunk, worst, session, json).await?;
     }
 }
 
-async fn get_chunk(keys: Vec<Bytes>, session: &Session, json: bool) -> Result<Exit, Failure> {
+async fn get_chunk(
+    keys: Vec<Bytes>,
+    worst: &mut Exit,
+    session: &Session,
+    json: bool,
+) -> Result<(), Failure> {
     let results = session
         .bucket
         .multi_get_with(keys.clone(), &session.reading())
         .await;
-    let mut worst = Exit::Done;
+    let mut printed = Ok(());
     for (key, result) in keys.iter().zip(results) {
         let result = result.map_err(Failure::from);
-        worst = worst.max(match &result {
+        *worst = (*worst).max(match &result {
             Ok(Some(entry)) if entry.is_merged => Exit::Done,
             Ok(_) => Exit::NotFound,
             Err(failure) => failure.exit(),
         });
-        print_got(key, result, json)?;
+        printed = printed.and_then(|()| print_got(key, result, json));
     }
-    Ok(worst)
+    printed
 }
 
 fn print_got(

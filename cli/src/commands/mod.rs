@@ -13,6 +13,7 @@ pub(crate) mod init;
 pub(crate) mod many;
 mod membership;
 pub(crate) mod node;
+mod redundancy;
 pub(crate) mod scan;
 pub(crate) mod serve;
 pub(crate) mod top;

@@ -5,13 +5,14 @@ mod safe_to_stop;
 
 use super::cluster::status;
 use super::membership::{find, refused};
+use super::redundancy::RedundancyArgs;
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output};
 use annulet::Client;
 use annulet::admin::{Member, MemberChanges, MemberState, MemberStatus, NodeId, Progress, View};
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
@@ -69,6 +70,8 @@ pub(crate) struct LeaveArgs {
     /// Wait until the node has left the cluster and can be stopped
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    redundancy: RedundancyArgs,
 }
 
 #[derive(Args, Debug)]
@@ -80,6 +83,8 @@ pub(crate) struct ReplaceArgs {
     /// Wait until the old node has left the cluster and can be stopped
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    redundancy: RedundancyArgs,
 }
 
 /// Time between two looks whether a server is gone.
@@ -153,6 +158,7 @@ async fn replace(client: &Client, args: &ReplaceArgs, common: &Common) -> Result
     let leave = LeaveArgs {
         node: args.old.clone(),
         wait: args.wait,
+        redundancy: args.redundancy,
     };
     self::leave(client, &leave, common).await
 }
@@ -161,13 +167,22 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     let view = newest(client).await?;
     let member = find(&view, &args.node)?;
     let id = member.id;
+    let warnings = args.redundancy.check(&[id], &view, common.json)?;
+    let report = |member: Option<&Member>, result: &str, text: &str| {
+        if !common.json {
+            return show(member, id, text, common);
+        }
+        let mut object = to_json(member, id, result);
+        object["warnings"] = json!(warnings);
+        output::json(&object)
+    };
     let member = match member.state.is_to_go() {
         // The command is given again, as after a lost connection: what is left is to wait.
         true => Some(member.clone()),
         false => client.remove_member(id).await.map_err(refused)?,
     };
     if !args.wait {
-        show(member.as_ref(), id, "leaves", common)?;
+        report(member.as_ref(), "leaves", "is leaving")?;
         return Ok(Exit::Done);
     }
     if !common.json {
@@ -176,7 +191,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     while newest(client).await?.member(id).is_some() {
         tokio::time::sleep(LOOK).await;
     }
-    show(None, id, "has left", common)?;
+    report(None, "has left", "has left")?;
     Ok(Exit::Done)
 }
 
@@ -237,18 +252,19 @@ async fn newest(client: &Client) -> Result<std::sync::Arc<View>, Failure> {
 
 fn show(member: Option<&Member>, id: NodeId, what: &str, common: &Common) -> Result<(), Failure> {
     if common.json {
-        return output::json(&json!({
-            "id": id.to_string(),
-            "address": member.map(|member| &member.address),
-            "capacity": member.map(|member| member.capacity),
-            "result": what,
-        }));
+        return output::json(&to_json(member, id, what));
     }
     let address = member.map(|member| format!(" at {}", member.address));
-    output::line(&format!(
-        "server {id}{} {what}",
-        address.unwrap_or_default()
-    ))
+    output::line(&format!("node {id}{} {what}", address.unwrap_or_default()))
+}
+
+fn to_json(member: Option<&Member>, id: NodeId, result: &str) -> Value {
+    json!({
+        "id": id.to_string(),
+        "address": member.map(|member| &member.address),
+        "capacity": member.map(|member| member.capacity),
+        "result": result,
+    })
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ pub(crate) async fn run(args: ScanArgs, common: &Common) -> Result<Exit, Failure
     let session = connect::session_in(common, &args.target).await?;
     let result = print(&args, &session, common.json).await;
     let kept = session.close().await;
-    result?;
+    output::ignore_closed(result)?;
     kept.map(|()| Exit::Done)
 }
 
@@ -87,7 +87,7 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
         ));
     }
     if let Some(cursor) = pages.cursor() {
-        say(&format!("more: go on with --cursor {cursor}"));
+        say(&format!("more: continue with --cursor {cursor}"));
     }
     Ok(())
 }

@@ -21,8 +21,8 @@ use tracing_subscriber::EnvFilter;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ServeArgs {
-    /// Read the settings from a TOML file instead of flags
-    #[arg(long, value_name = "FILE", conflicts_with_all = SETTINGS)]
+    /// Read the settings from a TOML file
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory of this node
     #[arg(long, value_name = "DIR")]
@@ -139,26 +139,47 @@ fn announce(line: String) -> Result<(), Failure> {
 }
 
 fn config(args: ServeArgs) -> Result<Config, Failure> {
-    let environment = Environment::of(std::env::vars_os()).map_err(Failure::usage)?;
+    let mut environment = Environment::of(std::env::vars_os()).map_err(Failure::usage)?;
     for variable in environment.unknown() {
         tracing::warn!(
             variable,
             "ignoring an environment variable that names no setting"
         );
     }
-    if let Some(path) = &args.config {
-        return Config::read_with(path, &environment).map_err(Failure::usage);
+    if let Some(path) = args.config.clone() {
+        for (setting, is_given) in [
+            ("data", args.data.is_some()),
+            ("listen", args.listen.is_some()),
+            ("ca", args.ca.is_some()),
+            ("cert", args.cert.is_some()),
+            ("key", args.key.is_some()),
+        ] {
+            if is_given {
+                environment.waive(setting);
+            }
+        }
+        let read = Config::read_overridden(&path, &environment, |base| with_flags(args, base));
+        return read.map_err(Failure::usage);
     }
-    let base = environment.over_defaults().map_err(Failure::usage)?;
-    let list = |flag: Vec<String>, base| if flag.is_empty() { base } else { flag };
-    let config = Config {
+    let config = with_flags(args, environment.over_defaults().map_err(Failure::usage)?);
+    check_required(&config)?;
+    config.validate().map_err(Failure::usage)?;
+    Ok(config)
+}
+
+fn with_flags(args: ServeArgs, mut base: Config) -> Config {
+    // These four exclude each other, so a flag for one overrides them all.
+    let has_seeds = !(args.peers.is_empty() && args.join.is_empty());
+    if has_seeds || args.bootstrap || args.cluster.is_some() {
+        base.cluster = args.cluster;
+        base.peers = args.peers;
+        base.join = args.join;
+        base.bootstrap = args.bootstrap;
+    }
+    Config {
         data: args.data.unwrap_or(base.data),
         listen: args.listen.unwrap_or(base.listen),
         advertise: args.advertise.or(base.advertise),
-        cluster: args.cluster.or(base.cluster),
-        peers: list(args.peers, base.peers),
-        join: list(args.join, base.join),
-        bootstrap: args.bootstrap || base.bootstrap,
         replace: args.replace.or(base.replace),
         capacity: args.capacity.unwrap_or(base.capacity),
         zone: args.zone.unwrap_or(base.zone),
@@ -168,10 +189,7 @@ fn config(args: ServeArgs) -> Result<Config, Failure> {
         cert: args.cert.unwrap_or(base.cert),
         key: args.key.unwrap_or(base.key),
         ..base
-    };
-    check_required(&config)?;
-    config.validate().map_err(Failure::usage)?;
-    Ok(config)
+    }
 }
 
 fn check_required(config: &Config) -> Result<(), Failure> {
@@ -227,22 +245,4 @@ fn refused(error: &ServerError) -> Failure {
 
 const HELP: &str = "Every setting of the configuration file can also come from the environment, as \
     ANNULET_SERVER_<SETTING> or ANNULET_SERVER_LIMITS_<NAME>. Variables override the file, and \
-    flags override variables.";
-
-const SETTINGS: [&str; 15] = [
-    "data",
-    "listen",
-    "advertise",
-    "cluster",
-    "peers",
-    "join",
-    "bootstrap",
-    "replace",
-    "capacity",
-    "zone",
-    "region",
-    "cache",
-    "ca",
-    "cert",
-    "key",
-];
+    flags override both.";

@@ -332,7 +332,7 @@ fn the_cluster_its_buckets_and_a_benchmark_are_shown() {
         assert!((member["share"].as_f64().unwrap() - 1.0 / 3.0).abs() < 0.01);
     }
     let text = dev.run(&["cluster", "status"]).expect(0);
-    assert!(text.text().contains("3 of 3 servers up"), "{text:?}");
+    assert!(text.text().contains("3 of 3 nodes up"), "{text:?}");
 
     let hints = dev.run(&["cluster", "hints", "--json"]).expect(0).object();
     let members = hints["members"].as_array().unwrap();
@@ -412,7 +412,7 @@ fn buckets_change(dev: &Dev) {
     let set = "bucket set carts --ttl never --write all --grace 10s";
     let set: Vec<&str> = set.split_whitespace().collect();
     let set = dev.run(&set).expect(0);
-    assert!(set.text().contains("never ends"), "{set:?}");
+    assert!(set.text().contains("TTL           none"), "{set:?}");
     assert!(set.text().ends_with(" 10s"), "{set:?}");
     dev.run(&["bucket", "set", "carts"]).expect(2);
     dev.run(&["bucket", "set", "nowhere", "--ttl", "1h"])
@@ -612,7 +612,7 @@ fn a_cluster_goes_on_without_a_server_and_takes_it_back() {
     );
     assert_eq!(error["outcome"], "unknown", "two of three servers have it");
     let status = dev.run(&["cluster", "status"]).expect(0);
-    assert!(status.text().contains("2 of 3 servers up"), "{status:?}");
+    assert!(status.text().contains("2 of 3 nodes up"), "{status:?}");
     dev.run(&["put", "away", "v", "--level", "available"])
         .expect(0);
     let waits = format!(" for {address}");
@@ -669,7 +669,7 @@ fn a_folder_keeps_its_cluster_and_its_data() {
     assert_eq!(dev.servers.len(), 1);
     assert!(dev.profile.ends_with("here/profile.toml"));
     let status = dev.run(&["cluster", "status"]).expect(0);
-    let lacks = "under-replicated: bucket default asks for 3 replicas, the cluster has 1 server\n";
+    let lacks = "under-replicated: bucket default asks for 3 replicas, the cluster has 1 node\n";
     assert!(status.text().contains(lacks), "{status:?}");
     dev.run(&["put", "k", "v"]).expect(0);
     let second = dev.run(&["dev", "--dir", "here", "--port", "0"]).expect(3);
@@ -726,7 +726,7 @@ fn a_full_server_is_shown_and_the_advice_is_to_make_room() {
         let status = dev.run(&["cluster", "status"]).expect(0);
         status
             .text()
-            .contains("0 of 1 servers up, 1 with a full disk")
+            .contains("0 of 1 nodes up, 1 with a full disk")
     });
     let refused = dev.run(&["put", "k", "w"]).expect(3);
     assert!(refused.stderr.contains("add disk space"), "{refused:?}");

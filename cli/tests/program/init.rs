@@ -189,7 +189,7 @@ fn init_writes_nothing_if_its_input_is_invalid() {
         (&["a", "A:7400"][..], "given twice"),
         (&["a", "../b"], "not a host name"),
         (&["a", "0.0.0.0"], "cannot connect to `0.0.0.0:7400`"),
-        (&["a", "--zone", "b=z"], "not one of the servers"),
+        (&["a", "--zone", "b=z"], "not one of the nodes"),
         (&["a", "b", "--region", "a=eu"], "`b:7400` has no region"),
         (&["a", "--capacity", "a=0"], "--capacity"),
         (&["a", "--add"], "that `annulet init` wrote"),
@@ -253,6 +253,44 @@ fn a_server_runs_from_the_environment_alone() {
         (&member["zone"], &member["region"]),
         (&"flag".into(), &"7".into())
     );
+}
+
+#[test]
+fn flags_complete_and_override_the_file_and_the_environment() {
+    let mut servers = Servers::new(1);
+    let address = servers.addresses[0].clone();
+    // Without the flags, this lacks `data`, and its addresses are invalid.
+    let text = "listen = '0.0.0.0:0'\njoin = ['no-port']\ncapacity = 2\nregion = 'file'\n\
+                ca = 'ca.pem'\ncert = 'node.pem'\nkey = 'node.key'\ncache_bytes = '64MiB'";
+    servers.place.write(&servers.configs[0], text);
+    let mut command = servers.command(0);
+    command.args(["--data", "here", "--listen", &address, "--peers", &address]);
+    command
+        .args(["--capacity", "4"])
+        .env("ANNULET_SERVER_CAPACITY", "3");
+    servers.running[0] = Some(Running::start(command));
+    servers.await_healthy();
+    let status = servers.run(&["cluster", "status", "--json"]).object();
+    assert_eq!(status["members"][0]["capacity"], 4);
+    assert_eq!(status["members"][0]["region"], "file");
+    assert!(servers.place.path("here/identity.toml").exists());
+}
+
+#[test]
+fn waiting_for_nodes_that_are_stopped_or_starting_is_not_reported_as_an_error() {
+    let mut servers = Servers::new(2);
+    let expected = format!("waiting for {} to start", servers.addresses.join(", "));
+    let check = |servers: &Servers| {
+        let notes = servers.place.path("notes");
+        let mut command = servers.place.command(&["cluster", "status", "--wait"]);
+        command.stderr(File::create(&notes).unwrap());
+        let _waiting = Running::start(command);
+        wait_until(|| std::fs::read_to_string(&notes).unwrap().contains(&expected));
+    };
+    check(&servers);
+    servers.start(&[1]);
+    servers.await_log(1, "is unreachable");
+    check(&servers);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod gateway;
 mod generate;
 mod init;
 mod members;
+mod operators;
 mod plan;
 mod primitives;
 mod saved_files;

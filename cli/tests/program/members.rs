@@ -110,7 +110,7 @@ fn servers_that_are_started_by_flags_join_are_replaced_and_leave() {
     let replaced = node(&["replace", &second.address, &third.address, "--wait"]);
     assert_eq!(replaced["result"], "has left");
     let left = place.run(&["node", "leave", &third.id, "--wait"]).expect(0);
-    assert_eq!(left.text(), format!("server {} has left", third.id));
+    assert_eq!(left.text(), format!("node {} has left", third.id));
     assert!(left.stderr.contains("the rebalance progress"), "{left:?}");
     assert_eq!(members(&place).len(), 1);
     for (server, address) in [(second, addresses[1]), (third, addresses[3])] {

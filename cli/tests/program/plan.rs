@@ -43,7 +43,7 @@ fn a_plan_says_what_would_move_and_moves_nothing() {
     let text = dev.run(&["cluster", "plan", "--leave", gone]).expect(0);
     let first = "192 of 768 partition copies move (25.0 %), about ";
     assert!(text.text().starts_with(first), "{text:?}");
-    assert!(text.text().contains("leaves"), "{text:?}");
+    assert!(text.text().contains("leaving"), "{text:?}");
 
     let larger = format!("{}=9", dev.servers[0].1);
     let both = plan(&[
@@ -98,7 +98,7 @@ fn changes_are_made_one_after_the_other_and_a_second_time_nothing_is_left_to_do(
     assert_eq!(results(&made), done.map(|(a, b)| (json!(a), json!(b))));
     assert!(made["plan"]["moving"].as_u64().unwrap() >= 192, "{made}");
     let leaves = dev.run(&["node", "leave", &gone]).expect(0);
-    assert!(leaves.text().ends_with(" leaves"), "{leaves:?}");
+    assert!(leaves.text().ends_with(" is leaving"), "{leaves:?}");
 
     // While it moves, it is told how far it is.
     let seen = std::cell::RefCell::new(Value::Null);

@@ -48,7 +48,7 @@ fn a_scan_gives_every_key_once_and_ends_where_it_is_told() {
         let part = dev.run(&args).expect(0);
         let left = in_order.len() - parts.len();
         parts.extend(part.text().lines().map(|l| l.replace('\t', "=")));
-        let more = part.stderr.strip_prefix("more: go on with --cursor ");
+        let more = part.stderr.strip_prefix("more: continue with --cursor ");
         cursor = more.map(|cursor| cursor.trim_end().to_owned());
         let limit: usize = limit.parse().unwrap();
         assert_eq!(parts.len(), in_order.len() - left + limit.min(left));

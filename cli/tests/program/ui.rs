@@ -137,6 +137,7 @@ fn the_status_follows_the_nodes(ui: &Ui, dev: &Dev) {
         let nodes = status["nodes"].as_array().unwrap();
         let is_measured =
             |node: &Value| node["rates"].is_object() && node["disk_total_bytes"].as_u64() > Some(0);
+        assert!(nodes.iter().all(|node| node["capacity"] == 1));
         nodes.len() == 3 && nodes.iter().all(is_measured)
     });
     ui.wait_for("/api/buckets", |buckets| buckets[0]["name"] == "default");

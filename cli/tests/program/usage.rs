@@ -210,8 +210,8 @@ const REFUSED: &[(&[&str], &str)] = &[
     ),
     (&["serve"], "--data"),
     (
-        &["serve", "--config", "f", "--data", "d"],
-        "cannot be used with",
+        &["bucket", "set", "b", "--mode", "lww", "--replicas", "1"],
+        "cannot be changed",
     ),
     (&["serve", "--config", "missing.toml"], "missing.toml"),
     (&["dev", "--nodes", "0"], "--nodes"),

@@ -1,6 +1,6 @@
 //! A bucket's settings and usage, as tables and as JSON.
 
-use crate::output;
+use crate::{output, units};
 use annulet::admin::{BucketSize, SizeLimit, View};
 use annulet::{BucketPolicy, Merge};
 use indicatif::BinaryBytes;
@@ -95,7 +95,7 @@ pub(super) fn settings_rows(bucket: &BucketPolicy, view: &View) -> Rows {
         ("durability", bucket.durability.to_string()),
         ("merge", bucket.merge.map_or("-", Merge::as_str).to_owned()),
         ("size limit", size_limit(view.size_limit(bucket.number))),
-        ("time to live", ttl(bucket)),
+        ("TTL", ttl(bucket)),
         ("grace period", duration(view.grace_ms(bucket.number))),
     ])
 }
@@ -113,7 +113,7 @@ pub(super) fn usage_rows(limit: SizeLimit, size: Option<&BucketSize>) -> Rows {
 }
 
 pub(super) fn duration(ms: u64) -> String {
-    humantime::format_duration(Duration::from_millis(ms)).to_string()
+    units::format_duration(Duration::from_millis(ms))
 }
 
 /// The share of the limit in use, the evictions and the hit ratio; `-` where one does not apply.
@@ -138,9 +138,7 @@ fn size_limit(limit: Option<SizeLimit>) -> String {
 }
 
 fn ttl(bucket: &BucketPolicy) -> String {
-    bucket
-        .ttl_ms
-        .map_or_else(|| "never ends".to_owned(), duration)
+    bucket.ttl_ms.map_or_else(|| "none".to_owned(), duration)
 }
 
 fn known(figure: Option<impl ToString>) -> String {

@@ -3,6 +3,7 @@
 use super::plan::{self, PlanArgs};
 use super::status;
 use crate::commands::membership;
+use crate::commands::redundancy::RedundancyArgs;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use annulet::Client;
@@ -18,6 +19,8 @@ pub(crate) struct ApplyArgs {
     /// Wait until the rebalance has finished
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    redundancy: RedundancyArgs,
 }
 
 /// Time between two looks how far it is.
@@ -58,7 +61,11 @@ impl ApplyArgs {
             list_length: Some(length),
             ..PlanArgs::default()
         };
-        Self { plan, wait }
+        Self {
+            plan,
+            wait,
+            redundancy: RedundancyArgs::default(),
+        }
     }
 
     /// Refuses what cannot be done from here, before anybody is asked.
@@ -93,6 +100,12 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
     if !json {
         plan::text(&view, &forecast, &plan::troubles(client).await)?;
     }
+    let leaving = steps.iter().filter_map(|step| match step.action {
+        Action::Leave(id) => Some(id),
+        Action::ListLength(_) | Action::Set(..) | Action::Gone => None,
+    });
+    let leaving: Vec<_> = leaving.collect();
+    let warnings = args.redundancy.check(&leaving, &view, json)?;
     let failed = make(client, &mut steps, json).await;
     // An id is that of a server that has left. An address may be another name of one that is there
     // and still owns its share: whoever is told that it has left stops it.
@@ -108,6 +121,7 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
             "changes": steps.iter().map(to_json).collect::<Vec<_>>(),
             "done": failed.is_none() && !in_doubt,
             "still": still,
+            "warnings": warnings,
         }))?;
     }
     waited?;
@@ -253,9 +267,9 @@ fn described(step: &Step) -> String {
 fn became(step: &Step) -> String {
     match (&step.state, &step.action) {
         (State::Already, Action::Gone) => {
-            "there is no such server: it has already left, or the name is wrong".into()
+            "there is no such node: it has already left, or the name is wrong".into()
         }
-        (State::Already, _) => "so already".into(),
+        (State::Already, _) => "already applied".into(),
         (State::Done, _) => "done".into(),
         (State::NotTried, _) => "NOT tried".into(),
         (State::Refused(why), _) => format!("REFUSED: {why}"),
@@ -296,7 +310,7 @@ async fn wait(client: &Client, json: bool) -> Result<(), Failure> {
         if is_over(&client.view(), &progress) {
             return match json {
                 true => Ok(()),
-                false => output::line("nothing moves any more"),
+                false => output::line("the rebalance has finished"),
             };
         }
         let now = status::still_to_do(&progress);

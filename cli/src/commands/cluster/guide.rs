@@ -1,9 +1,6 @@
 //! What `docs/operations` shows of the output. Its examples are real ones, and stay so.
 
-const GUIDE: &str = concat!(
-    include_str!("../../../../docs/operations/scaling.md"),
-    include_str!("../../../../docs/operations/troubleshooting.md"),
-);
+use std::path::Path;
 
 /// Fails unless the guide shows this line. The cells of a table are two spaces apart here; there
 /// they may have more room.
@@ -14,8 +11,19 @@ pub(super) fn expect_shown(printed: &str) {
         let cells: Vec<_> = cells.filter(|cell| !cell.is_empty()).collect();
         cells.join("  ")
     };
+    let guide = pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations"));
     assert!(
-        GUIDE.lines().any(|line| narrow(line) == printed),
+        guide.lines().any(|line| narrow(line) == printed),
         "docs/operations shows no line `{printed}`"
     );
+}
+
+fn pages(path: &Path) -> String {
+    match path.read_dir() {
+        Ok(entries) => entries
+            .flatten()
+            .map(|entry| pages(&entry.path()))
+            .collect(),
+        Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
+    }
 }

@@ -24,9 +24,7 @@ struct Member {
 
 pub(super) async fn run(client: &Client, args: &HintsArgs, json: bool) -> Result<Exit, Failure> {
     if args.has_action() {
-        return resolve::run(client, args, json)
-            .await
-            .map_err(Failure::cut_off);
+        return resolve::run(client, args, json).await;
     }
     let members = client.hints().await.into_iter().map(|member| Member {
         id: member.id,
@@ -100,7 +98,7 @@ fn aside_json(view: &View, aside: &HintAside) -> Value {
 }
 
 fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
-    let heading = ["SERVER", "KEEPS", "AT MOST", "QUARANTINED", "WAITING"];
+    let heading = ["NODE", "SIZE", "LIMIT", "QUARANTINED", "WAITING"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(|member| match &member.report {
         Ok(report) => {
@@ -120,7 +118,7 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
                 },
             ]
         }
-        Err(_) => vec![member.address.clone(), String::from("does not say")],
+        Err(_) => vec![member.address.clone(), String::from("unknown")],
     }));
     rows
 }
@@ -182,7 +180,7 @@ fn described(view: &View, record: &HintAside) -> String {
 fn place(view: &View, id: NodeId) -> String {
     match view.member(id) {
         Some(member) => member.address.clone(),
-        None => format!("server {id}"),
+        None => format!("node {id}"),
     }
 }
 
@@ -197,7 +195,7 @@ fn date(since_epoch_ms: u64) -> String {
 /// Years of five digits cannot be written as a date.
 const YEAR_10_000_MS: u64 = 253_402_300_800_000;
 
-pub(super) const HELP: &str = "KEEPS is the size of a node's hints, and AT MOST is its limit. \
+pub(super) const HELP: &str = "SIZE is the disk space of a node's hints, at most LIMIT. \
     QUARANTINED counts the hints that a replica rejected as corrupt or too old. WAITING counts \
     pending hints by target node. An interrupted --export, --apply or --discard leaves the \
     remaining hints on their nodes: run it again.";

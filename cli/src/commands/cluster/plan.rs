@@ -146,11 +146,19 @@ pub(super) async fn troubles(client: &Client) -> BTreeMap<NodeId, String> {
 /// A server's address, or which of those to come it is.
 fn place(view: &View, holder: PlanNode) -> String {
     match holder {
-        PlanNode::Newcomer(number) => format!("new server {}", number + 1),
+        PlanNode::Newcomer(number) => format!("new node {}", number + 1),
         PlanNode::Member(id) => match view.member(id) {
             Some(member) => member.address.clone(),
             None => id.to_string(),
         },
+    }
+}
+
+/// Like [`place`], but scripts may compare these strings, so they must not change.
+fn json_name(view: &View, holder: PlanNode) -> String {
+    match holder {
+        PlanNode::Newcomer(number) => format!("new server {}", number + 1),
+        PlanNode::Member(_) => place(view, holder),
     }
 }
 
@@ -165,9 +173,9 @@ fn id(holder: PlanNode) -> Option<String> {
 pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
     let transfers = forecast.transfers.iter().map(|one| {
         json!({
-            "from": one.from.map(|from| place(view, from)),
+            "from": one.from.map(|from| json_name(view, from)),
             "from_id": one.from.and_then(id),
-            "to": place(view, one.to),
+            "to": json_name(view, one.to),
             "to_id": id(one.to),
             "partitions": one.replicas,
             "bytes": one.bytes,
@@ -176,7 +184,7 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
     let members = forecast.members.iter().map(|member| {
         json!({
             "id": id(member.holder),
-            "server": place(view, member.holder),
+            "server": json_name(view, member.holder),
             "capacity_before": member.capacity_before,
             "capacity": member.capacity,
             "zone": member.zone,
@@ -189,7 +197,7 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
     });
     let idle = forecast.idle.iter().map(|idle| {
         json!({
-            "server": place(view, idle.holder),
+            "server": json_name(view, idle.holder),
             "part": f64::from(idle.ppm) / 1e6,
             "why": why_idle(idle.cause),
         })
@@ -322,7 +330,7 @@ fn summary(forecast: &RebalancePlan) -> Vec<String> {
 }
 
 fn transfers(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
-    let heading = ["FROM", "TO", "PARTITIONS", "ABOUT"];
+    let heading = ["FROM", "TO", "PARTITIONS", "DATA"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(forecast.transfers.iter().map(|one| {
         vec![
@@ -339,13 +347,13 @@ fn transfers(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
 }
 
 fn members(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
-    let heading = ["SERVER", "CAPACITY", "ZONE", "SHARE NOW", "THEN"];
+    let heading = ["NODE", "CAPACITY", "ZONE", "SHARE NOW", "SHARE AFTER"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(forecast.members.iter().map(|member| {
         let capacity = match (member.capacity_before, member.capacity) {
             (Some(before), Some(then)) if before != then => format!("{before}, then {then}"),
             (_, Some(then)) => then.to_string(),
-            (_, None) => "leaves".into(),
+            (_, None) => "leaving".into(),
         };
         let zone = match member.zone.as_str() {
             "" => "-".into(),
@@ -375,14 +383,6 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
         .members
         .iter()
         .any(|member| !member.zone.is_empty());
-    let idle = forecast.idle.iter().map(|idle| {
-        format!(
-            "unused: {:.1} % of the capacity of {}: {}",
-            f64::from(idle.ppm) / 1e4,
-            place(view, idle.holder),
-            describe_idle(idle.cause)
-        )
-    });
     let zones = forecast.zones.iter().map(move |zones| {
         let region = match zones.region.as_str() {
             "" => String::new(),
@@ -400,8 +400,33 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             ),
         }
     });
-    idle.chain(zones).collect()
+    unused(view, forecast).into_iter().chain(zones).collect()
 }
+
+/// The first few nodes whose capacity the current membership cannot use, for the status.
+pub(super) fn unused_now(view: &View) -> Vec<String> {
+    let plan = RebalancePlan::of(view, &[], &BTreeMap::new());
+    let mut lines = plan.map(|plan| unused(view, &plan)).unwrap_or_default();
+    if lines.len() > UNUSED_LISTED {
+        let more = lines.split_off(UNUSED_LISTED).len();
+        lines.push(format!("and {more} more; `annulet cluster plan` lists all"));
+    }
+    lines
+}
+
+fn unused(view: &View, forecast: &RebalancePlan) -> Vec<String> {
+    let idle = forecast.idle.iter().map(|idle| {
+        format!(
+            "unused: {:.1} % of the capacity of {}: {}",
+            f64::from(idle.ppm) / 1e4,
+            place(view, idle.holder),
+            describe_idle(idle.cause)
+        )
+    });
+    idle.collect()
+}
+
+const UNUSED_LISTED: usize = 3;
 
 #[cfg(test)]
 mod tests {

@@ -35,7 +35,10 @@ pub(crate) struct StatusArgs {
         default_missing_value = "2",
         value_parser = units::duration
     )]
-    watch: Option<Duration>,
+    pub(super) watch: Option<Duration>,
+    /// Exit with 1 if the cluster is degraded, and with 3 if it has an outage or is unreachable
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
     /// Show totals by zone and the nodes with problems, from a single request. Without --json, this
     /// is the default above 50 nodes
     #[arg(long)]
@@ -61,8 +64,7 @@ const ASKED_TOGETHER_MAX: usize = 170;
 
 pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let Some(pause) = args.watch else {
-        show(client, args, json).await?;
-        return Ok(Exit::Done);
+        return show(client, args, json).await;
     };
     let mut signals = StopSignals::catch()?;
     loop {
@@ -82,18 +84,40 @@ pub(super) async fn run(client: &Client, args: &StatusArgs, json: bool) -> Resul
     }
 }
 
-pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Result<(), Failure> {
+pub(super) async fn show(client: &Client, args: &StatusArgs, json: bool) -> Result<Exit, Failure> {
     let view = client.view();
     let is_large = view.members.len() > NODES_LISTED && view.feature_level() >= SURVEY;
     // Programs rely on the list of members in the JSON output.
-    if args.summary || is_large && !args.all && !json {
-        summary::show(client, json).await
+    let condition = if args.summary || is_large && !args.all && !json {
+        summary::show(client, json).await?
     } else {
-        show_all(client, json).await
+        show_all(client, json).await?
+    };
+    if !args.check {
+        return Ok(Exit::Done);
     }
+    let (label, exit) = match condition {
+        Condition {
+            has_outage: true, ..
+        } => ("outage", Exit::Failed),
+        Condition {
+            is_degraded: true, ..
+        } => ("degraded", Exit::NotFound),
+        Condition { .. } => ("healthy", Exit::Done),
+    };
+    if !json {
+        output::line(&format!("check: {label}"))?;
+    }
+    Ok(exit)
 }
 
-async fn show_all(client: &Client, json: bool) -> Result<(), Failure> {
+/// The result of `--check`, in the dashboard's terms.
+struct Condition {
+    has_outage: bool,
+    is_degraded: bool,
+}
+
+async fn show_all(client: &Client, json: bool) -> Result<Condition, Failure> {
     let ((members, repairs, features), holds) =
         tokio::join!(ask(client), auto_remove::holds(client));
     let view = client.view();
@@ -103,6 +127,12 @@ async fn show_all(client: &Client, json: bool) -> Result<(), Failure> {
     let silent: Vec<_> = silent.map(|member| member.id).collect();
     let unavailable = Unavailable::of(&view, &silent);
     let held_up = HeldUp::of(client, &view, &silent).await?;
+    let is_unwell = |node: &MemberStatus| node.state != UP || !problems::of_node(node).is_empty();
+    let condition = Condition {
+        has_outage: !unavailable.is_empty() || held_up.is_some(),
+        is_degraded: members.iter().any(is_unwell)
+            || !problems::warnings(&view, &members, &repairs, &progress).is_empty(),
+    };
     if json {
         let mut json = to_json(&view, &members, &repairs, &progress, &lacking);
         json["unavailable"] = unavailable.to_json(&view);
@@ -110,16 +140,18 @@ async fn show_all(client: &Client, json: bool) -> Result<(), Failure> {
         json["purge_delays"] = repair::delays_json(&view, &repairs);
         json["features"] = features::to_json(&features);
         json["auto_remove"] = auto_remove::to_json(&view, &holds);
-        return output::json(&json);
+        return output::json(&json).map(|()| condition);
     }
     let (level, lag) = (features.level, repair::summary(&repairs));
     let mut notes = vec![format!("feature level {level}, {lag}")];
     notes.extend(features::holdouts(&features));
     notes.extend(repair::problems(&view, &repairs));
     notes.extend(auto_remove::lines(&view, &holds));
+    notes.extend(super::plan::unused_now(&view));
     text(&view, &members, &notes, &progress, &lacking)?;
     unavailable.show(&view)?;
-    held_up.iter().try_for_each(|held_up| held_up.show(&view))
+    held_up.iter().try_for_each(|held_up| held_up.show(&view))?;
+    Ok(condition)
 }
 
 /// Asks the nodes. A silent node delays questions that are asked together only once.
@@ -165,7 +197,7 @@ impl Lacking<'_> {
             "" => String::from("the cluster"),
             region => format!("region {region}"),
         };
-        let servers = counted(self.servers as u64, "server");
+        let servers = counted(self.servers as u64, "node");
         format!(
             "under-replicated: bucket {name} asks for {replicas} replicas, {place} has {servers}"
         )
@@ -181,7 +213,7 @@ pub(in crate::commands) fn counted(count: u64, what: &str) -> String {
 }
 
 /// The first few names, and how many more there are.
-pub(super) fn listed(names: &[impl Display]) -> String {
+pub(in crate::commands) fn listed(names: &[impl Display]) -> String {
     let first = names.iter().take(NAMES_LISTED).map(ToString::to_string);
     let first = first.collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMES_LISTED) {
@@ -339,7 +371,7 @@ fn heading(view: &View, up: &str) -> String {
 
 fn rows(view: &View, members: &[MemberStatus]) -> Vec<Vec<String>> {
     let heading = [
-        "ID", "ADDRESS", "STATE", "SHARE", "HOLDS", "CAPACITY", "ZONE", "REGION",
+        "ID", "ADDRESS", "STATE", "SHARE", "DATA", "CAPACITY", "ZONE", "REGION",
     ];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     rows.extend(members.iter().map(|member| {
@@ -364,7 +396,7 @@ fn rows(view: &View, members: &[MemberStatus]) -> Vec<Vec<String>> {
     rows
 }
 
-const MOVE_COLUMNS: [&str; 5] = ["PARTITION", "FROM", "TO", "OWNERS DONE", "COPIED"];
+const MOVE_COLUMNS: [&str; 5] = ["PARTITION", "FROM", "TO", "REPLICAS READY", "COPIED"];
 
 /// What moves, and how far it is.
 fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
@@ -424,7 +456,7 @@ fn waiting(id: NodeId, address: &str, moves: usize) -> String {
         more => format!("{more} moves need"),
     };
     format!(
-        "{moves} server {id} ({address}), which is unreachable from this client: if the other \
+        "{moves} node {id} ({address}), which is unreachable from this client: if the other \
          nodes cannot reach it either, restart it; if it is permanently lost, run `annulet node \
          leave {id}`"
     )
@@ -449,7 +481,7 @@ fn unreadable(member: &Member) -> String {
         }
     };
     format!(
-        "DAMAGED: server {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
+        "DAMAGED: node {id} ({address}) has corrupt data that blocks a move. Check its disk. If \
          the move is still blocked in an hour, {to_do}"
     )
 }
@@ -457,7 +489,7 @@ fn unreadable(member: &Member) -> String {
 /// Why a server is still a member that owns nothing any more and does not answer.
 fn not_handed_over(id: NodeId, address: &str) -> String {
     format!(
-        "server {id} ({address}) is being decommissioned and holds no partitions, but is \
+        "node {id} ({address}) is being decommissioned and holds no partitions, but is \
          unreachable from this client: restart it, because it may still have data to hand off; \
          after ten minutes it is removed anyway"
     )
@@ -476,7 +508,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
         }
         parts.push(match progress.seconds_left {
             Some(seconds) => {
-                let left = humantime::format_duration(Duration::from_secs(seconds));
+                let left = units::format_duration(Duration::from_secs(seconds));
                 format!("about {left} left")
             }
             None => String::from("time left unknown"),
@@ -502,7 +534,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
 fn how_many_are_up<'a>(states: impl Iterator<Item = &'a str> + Clone) -> String {
     let all = states.clone().count();
     let count = |state: &str| states.clone().filter(|each| *each == state).count();
-    let up = format!("{} of {all} servers up", count(UP));
+    let up = format!("{} of {all} nodes up", count(UP));
     match count(FULL) {
         0 => up,
         full => format!("{up}, {full} with a full disk"),
@@ -536,7 +568,7 @@ mod tests {
         view.members[2].state = MemberState::Lost;
         let said = under_replicated(&view)[0].text();
         assert!(
-            said.ends_with("asks for 3 replicas, the cluster has 2 servers"),
+            said.ends_with("asks for 3 replicas, the cluster has 2 nodes"),
             "{said}"
         );
     }
@@ -546,12 +578,12 @@ mod tests {
         let check = |states: &[&str], expected: &str| {
             assert_eq!(how_many_are_up(states.iter().copied()), expected);
         };
-        check(&["up", "up", "up"], "3 of 3 servers up");
+        check(&["up", "up", "up"], "3 of 3 nodes up");
         check(
             &["up", "full", "down"],
-            "1 of 3 servers up, 1 with a full disk",
+            "1 of 3 nodes up, 1 with a full disk",
         );
-        check(&["stopping"], "0 of 1 servers up");
+        check(&["stopping"], "0 of 1 nodes up");
     }
 
     #[test]
@@ -577,7 +609,7 @@ mod tests {
 
     #[test]
     fn it_is_said_how_many_moves_need_whom_and_what_to_do() {
-        let advice = "server 0000000000000003 (kv-3:7400), which is unreachable from this client: \
+        let advice = "node 0000000000000003 (kv-3:7400), which is unreachable from this client: \
                       if the other nodes cannot reach it either, restart it; if it is permanently \
                       lost, run `annulet node leave 0000000000000003`";
         for (moves, need) in [(1, "1 move needs"), (12, "12 moves need")] {

@@ -29,7 +29,7 @@ pub(super) async fn run(shown: &StatusArgs, common: &Common) -> Result<Exit, Fai
     let mut why = String::from("no node has answered");
     let limit = args.timeout.unwrap_or(Duration::MAX);
     let Ok(client) = timeout(limit, wait(args, common, &mut why)).await else {
-        let limit = humantime::format_duration(limit);
+        let limit = units::format_duration(limit);
         let why = format!("the cluster is not healthy and balanced after {limit}: {why}");
         return Err(Failure::from(Error::new(ErrorKind::Timeout, why))
             .advise("see `annulet cluster status` and the logs of the nodes, or raise --timeout"));
@@ -37,7 +37,7 @@ pub(super) async fn run(shown: &StatusArgs, common: &Common) -> Result<Exit, Fai
     let client = client?;
     let shown = status::show(&client, shown, common.json).await;
     client.close().await;
-    shown.map(|()| Exit::Done)
+    shown
 }
 
 /// Returns a client of the healthy cluster. Until then, `why` holds the latest reason to wait.
@@ -47,9 +47,10 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
     let mut noted = (String::new(), None);
     let mut note = |reason: String| {
         let is_due = noted.1.is_none_or(|at| clock::now() - at >= NOTE_EVERY);
-        if !common.json && is_due && reason != noted.0 {
-            output::note(&format!("waiting: {reason}"));
-            noted = (reason.clone(), Some(clock::now()));
+        let line = waiting_line(&reason, options.seeds.as_deref().unwrap_or_default());
+        if !common.json && is_due && line != noted.0 {
+            output::note(&line);
+            noted = (line, Some(clock::now()));
         }
         *why = reason;
     };
@@ -70,6 +71,16 @@ async fn wait(args: &WaitArgs, common: &Common, why: &mut String) -> Result<Clie
         }
         pause().await;
     }
+}
+
+/// The errors of a normal start are not shown, unless the wait times out. They have no error kind
+/// of their own.
+fn waiting_line(reason: &str, seeds: &[String]) -> String {
+    let is_starting = reason.contains("node is starting") || reason.contains("Connection refused");
+    if is_starting && reason.starts_with("the cluster cannot be reached") {
+        return format!("waiting for {} to start", listed(seeds));
+    }
+    format!("waiting: {reason}")
 }
 
 /// The message of an error that waiting can cure.

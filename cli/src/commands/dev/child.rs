@@ -2,6 +2,8 @@
 
 use super::layout::Node;
 use crate::failure::Failure;
+use annulet::admin::NodeId;
+use annulet_server::ServerError;
 use annulet_server::config::environment::PREFIX;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -22,6 +24,7 @@ pub(super) struct Server {
     pub(super) address: String,
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
+    id: NodeId,
     /// The pipe; closing it is asking to stop.
     lifeline: Option<ChildStdin>,
     watcher: JoinHandle<()>,
@@ -41,6 +44,7 @@ impl Server {
     pub(super) fn start(node: Node, events: mpsc::Sender<(usize, Event)>) -> Result<Self, Failure> {
         let Node {
             number,
+            id,
             address,
             config,
             log,
@@ -73,6 +77,7 @@ impl Server {
         let watcher = tokio::spawn(watch(child, number, events));
         Ok(Self {
             number,
+            id,
             pid,
             address,
             config,
@@ -95,6 +100,12 @@ impl Server {
             self.watcher.abort();
             (&mut self.watcher).await.ok();
         }
+    }
+
+    /// Whether it exited because it was decommissioned. Its exit code does not tell.
+    pub(super) fn has_left(&self) -> bool {
+        let error = ServerError::Left { node: self.id };
+        self.last_words().contains(&error.to_string())
     }
 
     /// The last lines of its log, to show why it ended.

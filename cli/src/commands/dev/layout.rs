@@ -26,6 +26,7 @@ pub(super) struct Layout {
 pub(super) struct Node {
     /// From 1.
     pub(super) number: usize,
+    pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) config: PathBuf,
     pub(super) log: PathBuf,
@@ -84,6 +85,7 @@ impl Layout {
                 let folder = self.folder.join(format!("node-{number}"));
                 Node {
                     number,
+                    id: member.id,
                     address: member.address.clone(),
                     config: folder.join("server.toml"),
                     log: folder.join("server.log"),

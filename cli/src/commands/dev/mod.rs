@@ -13,6 +13,7 @@ use crate::signals::StopSignals;
 use annulet::{Client, Profile};
 use clap::Args;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -128,11 +129,19 @@ impl Cluster {
             self.servers.push(Server::start(node, sender.clone())?);
         }
         drop(sender);
-        let mut listening = 0;
-        while listening < self.servers.len() {
+        let mut starting: BTreeSet<_> = (1..=self.servers.len()).collect();
+        while !starting.is_empty() {
             let event = timeout(START_MAX, events.recv()).await.ok().flatten();
             match event {
-                Some((_, Event::Listening)) => listening += 1,
+                Some((number, Event::Listening)) => {
+                    starting.remove(&number);
+                }
+                Some((number, Event::Ended(_))) if self.servers[number - 1].has_left() => {
+                    starting.remove(&number);
+                    output::note(&format!(
+                        "skipping node {number}, which has left the cluster"
+                    ));
+                }
                 Some((number, Event::Ended(status))) => {
                     let failure = not_started(&self.servers[number - 1], status);
                     let address = self.servers[number - 1].address.clone();
@@ -154,6 +163,12 @@ impl Cluster {
                 }
             }
         }
+        if self.servers.iter().all(Server::has_left) {
+            return Err(
+                Failure::failed("all nodes in this directory have left their cluster")
+                    .advise("choose another --dir"),
+            );
+        }
         Ok(Started::All(events))
     }
 
@@ -163,7 +178,7 @@ impl Cluster {
             pid,
             address,
             ..
-        } in &self.servers
+        } in self.servers.iter().filter(|server| !server.has_left())
         {
             if common.json {
                 output::json(&json!({ "node": number, "pid": pid, "address": address }))?;
@@ -182,17 +197,16 @@ impl Cluster {
     /// Goes on until it is asked to stop. A server that ends is told, and left: whoever killed it
     /// to see what happens will start it again.
     async fn run(&self, mut events: Events, signals: &mut StopSignals) -> Result<Exit, Failure> {
-        let mut running = self.servers.len();
-        while running > 0 {
+        loop {
             tokio::select! {
                 biased;
                 _ = signals.next() => return Ok(Exit::Done),
                 event = events.recv() => match event {
                     Some((number, Event::Ended(status))) => {
-                        running -= 1;
                         tell_ended(&self.servers[number - 1], status);
                     }
                     Some((_, Event::Listening)) => {}
+                    // The channel closes when the last node has exited.
                     None => break,
                 },
             }
@@ -257,8 +271,11 @@ fn tell_ended(server: &Server, status: Option<ExitStatus>) {
         log,
         ..
     } = server;
+    if server.has_left() {
+        return output::note(&format!("node {number} has left the cluster, and exited"));
+    }
     output::note(&format!(
-        "node {number} pid={pid} ended ({}); its log is {}; start it again with: annulet serve \
+        "node {number} pid={pid} exited ({}); its log is {}; start it again with: annulet serve \
          --config {}",
         ending(status),
         log.display(),

@@ -32,12 +32,24 @@ impl Host {
     /// Where to listen: on all interfaces, because the address may be translated, unless it is a
     /// loopback address.
     pub(super) fn listen(&self) -> String {
-        let is_loopback = self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        match (is_loopback || self.host == "localhost", self.is_ipv6()) {
+        match (self.is_loopback(), self.is_ipv6()) {
             (true, _) => self.to_string(),
             (false, true) => format!("[::]:{}", self.port),
             (false, false) => format!("0.0.0.0:{}", self.port),
         }
+    }
+
+    pub(super) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
+    /// Whether another of these addresses is on the same machine.
+    pub(super) fn shares_machine(&self, addresses: &[String]) -> bool {
+        let hosts = addresses
+            .iter()
+            .filter_map(|address| address.parse::<Self>().ok());
+        let mut others = hosts.filter(|other| other != self);
+        others.any(|other| other.host == self.host || other.is_loopback() && self.is_loopback())
     }
 
     fn is_ipv6(&self) -> bool {

@@ -111,6 +111,7 @@ fn nodes(poll: &Poll, traffic: &Traffic) -> Value {
             "state": member.state,
             "membership": poll.view.member(member.id).map(|member| member.state.as_str()),
             "is_voter": poll.view.tip.keepers.contains(&member.id),
+            "capacity": member.capacity,
             "share": member.share,
             "stored_bytes": member.report.as_ref().map(|report| report.stored_bytes),
             "disk_free_bytes": metrics.map(|metrics| metrics.disk_free_bytes),

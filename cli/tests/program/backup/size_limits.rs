@@ -44,7 +44,7 @@ fn a_limit_and_eviction_are_turned_on_and_off() {
     assert_eq!(object(&dev, "bucket show a")["durability"], "async");
     assert_eq!(object(&dev, "bucket show d")["durability"], "group");
     let noted = run(&dev, "bucket set default --max-bytes 1M --evict").expect(0);
-    assert!(noted.stderr.contains("from 7days to 5m"), "{noted:?}");
+    assert!(noted.stderr.contains("from 7d to 5m"), "{noted:?}");
 
     for (command, why) in [
         ("create x", "--cache SIZE"),

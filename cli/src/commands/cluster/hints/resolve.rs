@@ -49,7 +49,7 @@ pub(crate) struct HintsArgs {
 }
 
 impl HintsArgs {
-    pub(super) fn has_action(&self) -> bool {
+    pub(crate) fn has_action(&self) -> bool {
         self.export.is_some() || self.apply || self.discard
     }
 }

@@ -83,9 +83,9 @@ fn people_see_how_much_waits_for_whom_and_why_a_server_says_nothing() {
     assert_eq!(rows[2][1..3], ["2.00 KiB", "1.00 GiB"]);
     assert_eq!(
         rows[2][3..],
-        ["1002", "7 for server-1:1, 2 for server 0000000000000009"]
+        ["1002", "7 for server-1:1, 2 for node 0000000000000009"]
     );
-    assert_eq!(rows[3], ["server-3:1", "does not say"]);
+    assert_eq!(rows[3], ["server-3:1", "unknown"]);
 }
 
 #[test]
@@ -93,9 +93,9 @@ fn what_was_set_aside_is_told_record_by_record_with_what_to_do() {
     let remarks = remarks(&view(), &members());
     let expected = [
         "quarantined on server-2:1: bucket carts, key user\\n1, since 1970-01-01T00:00:00Z, for \
-         server-2:1, server 0000000000000009",
+         server-2:1, node 0000000000000009",
         "quarantined on server-2:1: bucket number 8 (deleted), key <1 bytes that are not text>, \
-         since 18446744073709551615 ms, for server-2:1, server 0000000000000009",
+         since 18446744073709551615 ms, for server-2:1, node 0000000000000009",
         "quarantined on server-2:1: 1000 more",
         "server-3:1: no answer within 2000 ms",
         QUARANTINE_ADVICE,

@@ -1,6 +1,7 @@
 //! Automatic removal: its settings, its decisions, and the nodes that it has left alone.
 
 use super::{addresses, counted, named};
+use crate::units;
 use annulet::Client;
 use annulet::admin::{Hold, NodeGroup, NodeId, Removal, View};
 use annulet_ring::rebalance::auto_remove::obstacle;
@@ -115,5 +116,5 @@ fn removed(view: &View, removal: &Removal) -> String {
 }
 
 fn duration(ms: u64) -> String {
-    humantime::format_duration(Duration::from_secs(ms / 1_000)).to_string()
+    units::format_duration(Duration::from_secs(ms / 1_000))
 }

@@ -4,6 +4,7 @@
 mod tests;
 
 use super::{counted, listed};
+use crate::units;
 use annulet::admin::{MemberRepair, NodeId, PurgeDelayCause as Cause, RepairStatus, View};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -183,5 +184,5 @@ pub(super) fn address(view: &View, id: NodeId) -> String {
 
 /// A lag, rounded up to whole seconds.
 pub(super) fn duration(ms: u64) -> String {
-    humantime::format_duration(Duration::from_secs(ms.div_ceil(1_000))).to_string()
+    units::format_duration(Duration::from_secs(ms.div_ceil(1_000)))
 }

@@ -2,7 +2,10 @@
 
 use super::held_up::HeldUp;
 use super::unavailable::Unavailable;
-use super::{Lacking, addresses, auto_remove, counted, heading, named, repair, under_replicated};
+use super::{
+    Condition, Lacking, addresses, auto_remove, counted, heading, named, repair, under_replicated,
+};
+use crate::commands::cluster::plan;
 use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
@@ -28,27 +31,34 @@ struct Zone {
 /// By region and name.
 type Zones<'a> = BTreeMap<(&'a str, &'a str), Zone>;
 
-pub(super) async fn show(client: &Client, json: bool) -> Result<(), Failure> {
+pub(super) async fn show(client: &Client, json: bool) -> Result<Condition, Failure> {
     let mut summary = client.summary().await?;
     let view = client.view();
     summary.unreachable.retain(|id| view.member(*id).is_some());
     let progress = Progress::of(&view, &[]);
     let unavailable = Unavailable::of(&view, &summary.unreachable);
     let held_up = HeldUp::of(client, &view, &summary.unreachable).await?;
+    let condition = Condition {
+        has_outage: !unavailable.is_empty() || held_up.is_some(),
+        is_degraded: !summary.unreachable.is_empty()
+            || !summary.problems.is_empty()
+            || !under_replicated(&view).is_empty(),
+    };
     if json {
         let mut json = to_json(&view, &summary, &progress);
         json["unavailable"] = unavailable.to_json(&view);
         json["held_up"] = json!(held_up.as_ref().map(HeldUp::to_json));
-        return output::json(&json);
+        return output::json(&json).map(|()| condition);
     }
     let (nodes, down) = (view.members.len(), summary.unreachable.len());
-    let up = format!("{} of {nodes} servers up", nodes - down);
+    let up = format!("{} of {nodes} nodes up", nodes - down);
     output::line(&heading(&view, &up))?;
     output::table(&rows(&zones(&view, &summary)))?;
     let lines = lines(&view, &summary, &progress);
     lines.iter().try_for_each(|line| output::line(line))?;
     unavailable.show(&view)?;
-    held_up.iter().try_for_each(|held_up| held_up.show(&view))
+    held_up.iter().try_for_each(|held_up| held_up.show(&view))?;
+    Ok(condition)
 }
 
 fn zones<'a>(view: &'a View, summary: &'a ClusterSummary) -> Zones<'a> {
@@ -70,7 +80,7 @@ fn zones<'a>(view: &'a View, summary: &'a ClusterSummary) -> Zones<'a> {
 
 fn rows(zones: &Zones<'_>) -> Vec<Vec<String>> {
     let heading = [
-        "REGION", "ZONE", "NODES", "DOWN", "JOINING", "LEAVING", "HOLDS", "SPARE",
+        "REGION", "ZONE", "NODES", "DOWN", "JOINING", "LEAVING", "DATA", "SPARE",
     ];
     let mut listed: Vec<_> = zones.iter().collect();
     listed.sort_by_key(|(_, zone)| Reverse(zone.down));
@@ -124,6 +134,7 @@ fn lines(view: &View, summary: &ClusterSummary, progress: &Progress) -> Vec<Stri
         lines.push(format!("to move: {copies}, {rate}/s"));
     }
     lines.extend(auto_remove::lines(view, &summary.holds));
+    lines.extend(plan::unused_now(view));
     lines.push("`annulet cluster status --all` asks and lists every node".into());
     lines
 }

@@ -70,6 +70,10 @@ impl<'a> Unavailable<'a> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.buckets.is_empty() && self.keepers.is_empty()
+    }
+
     pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
         let lines = self.lines(view);
         lines.iter().try_for_each(|line| output::line(line))
@@ -79,7 +83,7 @@ impl<'a> Unavailable<'a> {
         let mut lines: Vec<_> = self.buckets.iter().map(|alike| alike.line(view)).collect();
         if !self.keepers.is_empty() {
             lines.push(format!(
-                "UNAVAILABLE: buckets and servers cannot be changed, and rebalancing is paused, \
+                "UNAVAILABLE: buckets and nodes cannot be changed, and rebalancing is paused, \
                  because {} of {} metadata voters are unreachable from this client. Restart them: \
                  {}. Only if they are permanently lost, run `annulet cluster recover`",
                 self.keepers.len(),

@@ -114,6 +114,7 @@ const COLUMNS = [
   { title: 'State', cell: stateCell, order: severity, isDescending: true },
   { title: 'Node', cell: nodeCell, order: (node) => node.address },
   { title: 'Zone', cell: (node) => html('span', { class: 'name' }, zoneOf(node)), order: zoneOf },
+  numberColumn('Capacity', (node) => node.capacity, format.count, 'Weight relative to other nodes'),
   numberColumn('Share', (node) => node.share, format.percent, "Part of its region's data"),
   numberColumn('Data', (node) => node.stored_bytes, format.bytes, 'Approximate size on disk'),
   { title: 'Disk used', cell: diskCell, order: diskUsed, isNumber: true },

@@ -23,6 +23,7 @@ export interface Member {
   state: 'up' | 'full' | 'starting' | 'stopping' | 'down'
   membership: 'joining' | 'active' | 'leaving' | 'lost'
   is_voter: boolean
+  capacity: number
   share: number
   stored_bytes: number | null
   disk_free_bytes: number | null

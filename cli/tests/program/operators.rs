@@ -1,0 +1,200 @@
+//! Warnings, confirmations and exit codes that keep an operator's mistakes from going unnoticed.
+
+use crate::support::{Dev, Done, Place, signal, wait_until};
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+fn run(place: &Place, line: &str) -> Done {
+    place.run(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Runs a command on a terminal, and types the answer.
+fn on_terminal(dev: &Dev, line: &str, answer: &str) -> Done {
+    let line = format!("'{}' {line}", env!("CARGO_BIN_EXE_annulet"));
+    let mut command = Command::new("script");
+    command.args(["-qec", &line, "/dev/null"]);
+    command.env("ANNULET_PROFILE", &dev.profile);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut keyboard = child.stdin.take().unwrap();
+    writeln!(keyboard, "{answer}").unwrap();
+    Done::of(child)
+}
+
+#[test]
+fn a_decommission_below_the_replicas_warns_and_dev_restarts_without_the_nodes() {
+    let dev = Dev::start_with(&[], Place::new());
+    let [first, second, third] = [0, 1, 2].map(|at| dev.servers[at].1.clone());
+    run(&dev.place, "put k v").expect(0);
+    let left = run(&dev.place, &format!("node leave {first} --json")).expect(0);
+    let two = "the cluster will have 2 nodes, fewer than the replicas of 1 bucket (default)";
+    assert_eq!(left.object()["warnings"][0], two);
+    assert_eq!(left.stderr, "");
+    let left = run(&dev.place, &format!("node leave {third}")).expect(0);
+    assert!(left.stderr.contains("one copy remains"), "{left:?}");
+    run(&dev.place, "cluster status --wait --timeout 150").expect(0);
+
+    let dev = Dev::start_with(&[], dev.stop());
+    assert!(dev.servers.iter().any(|(_, address)| *address == second));
+    assert_eq!(run(&dev.place, "get k").expect(0).text(), "v");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs `script` of util-linux")]
+fn a_decommission_below_the_replicas_asks_on_a_terminal() {
+    let dev = Dev::start();
+    let [first, second] = [0, 1].map(|at| &dev.servers[at].1);
+    let leave = format!("node leave {first}");
+    for line in [
+        &leave,
+        &format!("node replace {first} {second}"),
+        &format!("cluster apply --leave {first}"),
+    ] {
+        let refused = on_terminal(&dev, line, "no").expect(2);
+        assert!(refused.text().contains("will have 2 nodes"), "{refused:?}");
+    }
+    let plan = run(&dev.place, "cluster plan").expect(0);
+    assert!(plan.text().starts_with("nothing moves"), "{plan:?}");
+    on_terminal(&dev, &leave, "leave").expect(0);
+    on_terminal(&dev, &format!("node leave {second} --yes"), "no").expect(0);
+}
+
+#[test]
+fn a_closed_output_keeps_the_exit_code_and_stops_endless_commands() {
+    let dev = Dev::start_with(&["--nodes", "1"], Place::new());
+    run(&dev.place, "put k v").expect(0);
+    dev.place.write("rows.csv", "id,name\n1,a\n,b\n");
+    for (line, code) in [
+        ("import rows.csv --key id", 3),
+        ("import rows.csv --key id --json", 3),
+        ("exists missing", 1),
+        ("get missing --json", 1),
+        ("touch missing --ttl 1h --json", 1),
+        ("mget k missing", 1),
+        ("bucket show missing --json", 1),
+        ("cluster status --check", 1),
+        ("get k --session missing/file", 2),
+        ("exists k", 0),
+        ("scan", 0),
+        ("watch k", 0),
+        ("cluster status --watch", 0),
+    ] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = dev.place.command(&line.split(' ').collect::<Vec<_>>());
+        command.stdout(writer.try_clone().unwrap()).stderr(writer);
+        assert_eq!(command.status().unwrap().code(), Some(code), "{line}");
+    }
+}
+
+#[test]
+fn the_status_shows_unused_capacity_and_its_check_tells_degraded_from_outage() {
+    let dev = Dev::start();
+    let check = |code: i32, label: &str| {
+        for line in ["cluster status --check", "cluster status --check --summary"] {
+            wait_until(|| {
+                let done = run(&dev.place, line);
+                done.code == code && done.text().ends_with(label)
+            });
+        }
+        run(&dev.place, "cluster status").expect(0)
+    };
+    assert!(!check(0, "check: healthy").text().contains("unused"));
+    let first = &dev.servers[0].1;
+    run(&dev.place, &format!("node capacity {first} 2")).expect(0);
+    signal(dev.servers[2].0, "KILL");
+    let status = check(1, "check: degraded");
+    let unused = format!("unused: 50.0 % of the capacity of {first}");
+    assert!(status.text().contains(&unused), "{status:?}");
+    signal(dev.servers[1].0, "KILL");
+    check(3, "check: outage");
+}
+
+#[test]
+fn a_capital_m_in_a_duration_gets_a_warning() {
+    let place = Place::new();
+    for (line, warns) in [
+        ("put k v --ttl 30M", true),
+        ("cas k v --if-absent --ttl=30M", true),
+        ("increment k --ttl 30M", true),
+        ("touch k --ttl 30M", true),
+        ("mput k=v --ttl 30M", true),
+        ("import f.jsonl --ttl 30M", true),
+        ("bucket create b --mode lww --ttl 30M", true),
+        ("bucket set b --grace 30M", true),
+        ("put k 30M --ttl 30m", false),
+        ("put k v --ttl 30months", false),
+        ("put k v --ttl 30M --json", false),
+        ("bucket create b --cache 30M", false),
+    ] {
+        let done = run(&place, line);
+        let count = done.stderr.matches("is 913 days, because `M`").count();
+        assert_eq!(count, usize::from(warns), "{line}: {done:?}");
+    }
+}
+
+#[test]
+fn init_chooses_data_directories_that_work_and_counts_the_nodes() {
+    for (first, added, expected) in [
+        ("--data /srv/kv a b", "c", ["/srv/kv"; 2]),
+        ("a b", "c --data other", ["/var/lib/annulet", "other"]),
+        ("127.0.0.11 127.0.0.12", "127.0.0.13", ["data"; 2]),
+        ("a 127.0.0.11", "127.0.0.12", ["/var/lib/annulet", "data"]),
+    ] {
+        let place = Place::new();
+        run(&place, &format!("init {first}")).expect(0);
+        let done = run(&place, &format!("init --add {added}")).expect(0);
+        assert!(done.text().contains("--wait --nodes 3\n"), "{done:?}");
+        let data = [first.rsplit(' ').next(), added.split(' ').next()].map(|host| {
+            let path = place.path(&format!("cluster/servers/{}/server.toml", host.unwrap()));
+            let settings: toml::Table = std::fs::read_to_string(path).unwrap().parse().unwrap();
+            settings["data"].as_str().unwrap().to_owned()
+        });
+        assert_eq!(data, expected, "{first}");
+    }
+}
+
+#[test]
+fn cert_finds_the_ca_of_init_and_prints_the_scope_and_sets_the_region() {
+    let place = Place::new();
+    run(&place, "init a").expect(0);
+    let done = run(&place, "cert client app --write r1,r2 --write r* --read *").expect(0);
+    assert!(done.text().starts_with("issued certificate app "));
+    let scope = "scope: read every bucket\nscope: read and write bucket `r1,r2`\n";
+    assert!(done.text().contains(scope), "{done:?}");
+    assert_eq!(done.stderr.matches("not a list or a pattern").count(), 2);
+    for (flags, region) in [
+        ("--region eu", "eu"),
+        ("--seed b:1", "eu"),
+        ("--region us", "us"),
+    ] {
+        run(&place, &format!("cert client shop --force {flags}")).expect(0);
+        let profile = annulet::Profile::load(&place.path("cluster/certs/shop.toml"));
+        assert_eq!(profile.unwrap().region.as_deref(), Some(region));
+    }
+    // A CA in `certs` takes precedence, and it has no seeds.
+    run(&place, "cert ca").expect(0);
+    let refused = run(&place, "cert client late --region eu").expect(2);
+    assert!(refused.stderr.contains("--seed"), "{refused:?}");
+    assert!(!place.path("certs/late.key").exists());
+}
+
+#[test]
+fn a_refused_write_starts_with_the_missing_permission() {
+    let dev = Dev::start_with(&["--nodes", "1"], Place::new());
+    let issue = "cert client reader --dir .annulet/certs --read * --seed";
+    run(&dev.place, &format!("{issue} {}", dev.servers[0].1)).expect(0);
+    run(&dev.place, "bucket create s --mode strong --replicas 1").expect(0);
+    run(&dev.place, "put k v").expect(0);
+    for (line, advice) in [
+        ("put k v", "bucket access"),
+        ("put k v --bucket s", "bucket access"),
+        ("clear", "write access"),
+    ] {
+        let line = format!("{line} --profile .annulet/certs/reader.toml");
+        let done = run(&dev.place, &line).expect(3);
+        let start = "error: Unauthorized: the certificate permits only reading";
+        assert!(done.stderr.starts_with(start), "{done:?}");
+        assert!(done.stderr.contains(advice), "{done:?}");
+    }
+}
