@@ -1,6 +1,7 @@
 //! Warnings, confirmations and exit codes that keep an operator's mistakes from going unnoticed.
 
 use crate::support::{Dev, Done, Place, signal, wait_until};
+use std::cell::Cell;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -34,9 +35,15 @@ fn a_decommission_below_the_replicas_warns_and_dev_restarts_without_the_nodes() 
     assert!(left.stderr.contains("one copy remains"), "{left:?}");
     run(&dev.place, "cluster status --wait --timeout 150").expect(0);
 
-    let dev = Dev::start_with(&[], dev.stop());
-    assert!(dev.servers.iter().any(|(_, address)| *address == second));
-    assert_eq!(run(&dev.place, "get k").expect(0).text(), "v");
+    // A node that was stopped before it learned of its removal starts once more.
+    let place = Cell::new(Some(dev.stop()));
+    wait_until(|| {
+        let dev = Dev::start_with(&[], place.take().unwrap());
+        assert_eq!(run(&dev.place, "get k").expect(0).text(), "v");
+        let is_alone = matches!(&dev.servers[..], [(_, address)] if *address == second);
+        place.set(Some(dev.stop()));
+        is_alone
+    });
 }
 
 #[test]
