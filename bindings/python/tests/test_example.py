@@ -52,7 +52,7 @@ def test_the_example_site_keeps_sessions_and_limits_searches(profile: str) -> No
 
 
 def test_what_the_readme_shows_runs(profile: str) -> None:
-    text = re.sub(r"(?s)\n## (Frameworks|Testing)\n.*?(?=\n## )", "", README.read_text())
+    text = re.sub(r"(?s)\n## Testing\n.*?(?=\n## )", "", README.read_text())
     shown = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     programs = [part for part in shown if part.startswith("import ")]
     parts = [part for part in shown if not part.startswith("import ")]

@@ -25,7 +25,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import SpanKind
 
 URL = "annulet:///strong?timeout_ms=30000"
-PAGE = Path(__file__).parents[3] / "docs" / "python-tracing.md"
+PAGE = Path(__file__).parents[3] / "docs" / "tracing.md"
 
 both_apis = pytest.mark.parametrize("api", [annulet, annulet.sync], ids=["async", "blocking"])
 

@@ -22,7 +22,7 @@ def test_man_pages_and_completions_install_into_the_home_directory(tarball, proj
 
 
 def test_the_guide_and_the_client_readmes_link_only_to_packed_files(tarball):
-    pages = [*ROOT.glob("docs/*.md"), *ROOT.glob("docs/operations/*.md")]
+    pages = set(ROOT.glob("docs/**/*.md")) - set(ROOT.glob("docs/internals/**/*.md"))
     links = {
         os.path.relpath(page.parent / target, ROOT)
         for page in [*pages, *ROOT.glob("bindings/*/README.md")]

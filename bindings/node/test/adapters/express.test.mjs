@@ -231,10 +231,9 @@ test('the example caches its news in the evicting bucket', async (t) => {
   assert.equal(await client.bucket('cache').deletePrefix('keyv:news:'), 1)
 })
 
-test("the README's adapter examples run", async () => {
-  const readme = readFileSync(new URL('../../README.md', here), 'utf8')
-  const blocks = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
-  const examples = blocks.filter((block) => /from 'annulet\/(?!testing)/.test(block))
+test("the manual's adapter examples run", async () => {
+  const page = readFileSync(new URL('../../../../docs/node-frameworks.md', here), 'utf8')
+  const examples = [...page.matchAll(/```js\n(.*?)```/gs)].map(([, block]) => block)
   assert.equal(examples.length, 3)
   for (const example of examples) {
     const script = `

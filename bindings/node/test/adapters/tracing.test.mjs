@@ -120,7 +120,7 @@ test('turning tracing off restores the original methods', () => {
 })
 
 test("the manual's example prints a span", async () => {
-  const page = readFileSync(new URL('../../../../docs/node-tracing.md', here), 'utf8')
+  const page = readFileSync(new URL('../../../../docs/tracing.md', here), 'utf8')
   const args = ['--input-type=module', '--eval', /```js\n(.*?)```/s.exec(page)[1]]
   const options = { cwd: here, timeout: 60_000 }
   const { stdout } = await promisify(execFile)(process.execPath, args, options)

@@ -48,12 +48,14 @@ fn the_readmes_say_how_to_begin_and_what_to_do_about_errors() {
         lacking.extend(missing.map(|title| format!("{folder}: {}", title.trim())));
         let errors = text.split("\n## Errors\n").nth(1).unwrap_or_default();
         let errors = errors.split("\n## ").next().unwrap_or_default();
-        // Swift's kinds begin with a dot and a small letter.
-        let errors = errors.to_lowercase().replace("`.", "`");
-        for kind in ErrorKind::ALL {
-            if !errors.contains(&format!("\n| `{kind}`").to_lowercase()) {
-                lacking.push(format!("{folder}: what to do about {kind}"));
-            }
+        if !errors.contains("docs/reference/options.md#errors") {
+            lacking.push(format!("{folder}: a link to the kinds of error"));
+        }
+    }
+    let reference = read("docs/reference/options.md");
+    for kind in ErrorKind::ALL {
+        if !reference.contains(&format!("\n| `{kind}` |")) {
+            lacking.push(format!("options.md: what to do about {kind}"));
         }
     }
     assert!(lacking.is_empty(), "{}", lacking.join("\n"));
