@@ -23,9 +23,18 @@ export PYO3_NO_PYTHON := 1
 ##@ Use
 
 .PHONY: demo
-demo: rocksdb ## Start a small cluster on this machine and show what it does
+demo: rocksdb ## Start three local nodes, kill one and show its recovery
 	cargo build --profile $(PROFILE) -p annulet-cli
 	ANNULET=$(BUILT)/annulet examples/demo.sh
+
+# rustdoc gets its own target directory, so that the site has no pages left by `lint-doc`.
+.PHONY: docs
+docs: quick-python ## Build the searchable manual and the API references into target/docs/site
+	$(STAGE) $@-rust cargo doc --target-dir target/docs/rust --no-deps -p annulet \
+	    --features tower-sessions
+	$(STAGE) $@ scripts/docs.sh $(BUILT)/annulet target/docs/rust/doc
+
+##@ Benchmark
 
 # The runner reads its other variables from the environment. Bash would change SECONDS on the way,
 # and its default in this file is that of `make fuzz`.
@@ -46,27 +55,27 @@ bench-programs: rocksdb
 	    cargo build --release -p annulet-bench-peers; fi
 
 .PHONY: bench-tails
-bench-tails: rocksdb ## What one slow or stopped server does to everyone else
+bench-tails: rocksdb ## Tail latency with a slow or stopped node
 	cargo build --release -p annulet-cli
 	cargo bench -p annulet-tests --features cluster --bench tails
 
 .PHONY: bench-overload
-bench-overload: rocksdb ## What is done when four times as much is asked as can be done
+bench-overload: rocksdb ## Useful throughput under overload
 	cargo build --release -p annulet-cli
 	cargo bench -p annulet-tests --features cluster --bench overload
 
 .PHONY: bench-moves
-bench-moves: rocksdb ## What clients notice while the ring changes, and how fast records move
+bench-moves: rocksdb ## The speed of a rebalance and its effect on clients
 	cargo build --release -p annulet-cli
 	cargo bench -p annulet-tests --features cluster --bench moves
 
 .PHONY: bench-contended
-bench-contended: rocksdb ## What becomes of clients that all change one key
+bench-contended: rocksdb ## Contention on one key of a strong bucket
 	cargo build --release -p annulet-cli
 	cargo bench -p annulet-tests --features cluster --bench contended
 
 .PHONY: bench-bindings
-bench-bindings: release-bindings ## What the packages of other languages do, beside clients of Redis
+bench-bindings: release-bindings ## The Python, Node and Swift clients, compared with Redis clients
 	@$(COMPARE).bindings speed $(BENCH_SECONDS)
 
 .PHONY: bench-cache
@@ -88,13 +97,13 @@ bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARG
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
 .PHONY: bench-memory
-bench-memory: release-bindings ## What processes of other languages hold over two million operations
+bench-memory: release-bindings ## Client memory over two million operations
 	@$(COMPARE).bindings memory
 
 # These use the `quick` profile: it keeps the assertions, and the released version that
 # `bench-storage` compares with is built with it.
 MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
-.PHONY: bench-storage bench-backup soak quick-python
+.PHONY: bench-storage bench-backup soak
 bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
 	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
 bench-backup: quick-python ## Time and memory of backup and restore; SIZES="100 1000" in MB
@@ -103,9 +112,6 @@ soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; 
 	scripts/python.sh run pip install --quiet --disable-pip-version-check \
 	    --requirement tests/benchmarks/requirements.txt
 	$(MEASURE) tests/benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
-quick-python: setup rocksdb
-	cargo build --profile $(PROFILE) -p annulet-cli
-	scripts/python.sh install $(PROFILE)
 
 .PHONY: release-bindings
 release-bindings: setup rocksdb
@@ -118,7 +124,7 @@ release-bindings: setup rocksdb
 .PHONY: scale scale-processes
 scale: ## The planner and the simulated control plane with up to 50,000 servers
 	cargo bench -p annulet-ring -p annulet-simulator --bench scale --bench control
-scale-processes: built ## 100 server processes lose ten, heal and restart; at most 30 min and 10 GiB
+scale-processes: built ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB
 	$(STAGE) $@ $(BUILT)/annulet-hundred
 
 .PHONY: bench-setup
@@ -142,7 +148,7 @@ test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
 	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
 	        test test-adapters-python test-adapters-node test-doc test-swift test-semver \
-	        test-openapi test-deploy test-packages lint-doc || \
+	        test-openapi test-deploy test-packages lint-doc docs || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
@@ -249,14 +255,14 @@ TARGET ?=
 .PHONY: fuzz fuzz-merge fuzz-seeds
 fuzz: rocksdb ## Fuzz all decoders for SECONDS together, or TARGET alone
 	$(STAGE) $@ scripts/fuzz.sh run $(SECONDS) $(TARGET)
-fuzz-merge: rocksdb ## Add what the fuzzer found to the corpus, if it reaches new code
+fuzz-merge: rocksdb ## Add new inputs to the corpus if they increase coverage
 	$(STAGE) $@ scripts/fuzz.sh merge $(TARGET)
-fuzz-seeds: rocksdb ## Write the seeds of the corpus, after a change of a format
+fuzz-seeds: rocksdb ## Regenerate the seed corpus after a format change
 	WRITE_SEEDS=1 cargo test --profile $(PROFILE) -p annulet-tests --test hostile_bytes \
 	    the_corpus_holds_every_seed
 
 .PHONY: tidy
-tidy: setup-build ## Only the checks of the tree itself: sizes, links, pure crates, binding parity
+tidy: setup-build ## Repository checks: sizes, links, pure crates, binding parity
 	$(STAGE) $@ cargo test --profile $(PROFILE) -p annulet-repo-checks
 
 ##@ Lint
@@ -278,14 +284,14 @@ lint-shell: setup-lint
 	$(STAGE) $@ scripts/lint.sh shell
 lint-javascript: setup
 	$(STAGE) $@ scripts/lint.sh javascript
-PYTHON := bindings/python examples scripts/packages tests
+PYTHON := bindings/python examples scripts/docs scripts/packages tests
 lint-python: setup-lint
 	$(STAGE) $@ scripts/python.sh run ruff check $(PYTHON)
 	$(STAGE) $@-format scripts/python.sh run ruff format --check $(PYTHON)
 	$(STAGE) $@-types scripts/python.sh run mypy --config-file tests/compat/pyproject.toml
 	$(STAGE) $@-benchmarks scripts/python.sh run mypy --config-file tests/benchmarks/pyproject.toml
 	MYPYPATH=tests/support $(STAGE) $@-packages scripts/python.sh run mypy --strict \
-	    scripts/packages $(PACKAGE_TESTS)/installs.py
+	    scripts/docs scripts/packages $(PACKAGE_TESTS)/installs.py
 lint-deny: setup-lint
 	$(STAGE) $@ cargo deny --all-features check bans licenses sources
 # With private items: a module's text may name its internals, and those links are checked as well.
@@ -307,6 +313,11 @@ packages: setup rocksdb ## Build the packages into dist/, then install and use e
 	$(STAGE) $@-test scripts/python.sh run pytest $(PACKAGE_TESTS) \
 	    $(addprefix --ignore $(PACKAGE_TESTS)/,test_sources.py test_walkthrough.py)
 
+.PHONY: quick-python
+quick-python: setup rocksdb ## Build the CLI, and install the Python client in target/python/venv
+	cargo build --profile $(PROFILE) -p annulet-cli
+	scripts/python.sh install $(PROFILE)
+
 PREFIX ?= /usr/local
 .PHONY: install-swift-lib
 install-swift-lib: setup-build ## The native library of the Swift package, into PREFIX
@@ -317,11 +328,11 @@ rocksdb: setup-build ## Build RocksDB's archive, once per machine
 	@$(STAGE) $@ scripts/rocksdb.sh
 
 .PHONY: fetch
-fetch: ## Download the dependencies; fails when Cargo.lock does not fit the manifests
+fetch: ## Download the dependencies; fails if Cargo.lock is out of date
 	$(STAGE) $@ cargo fetch --locked
 
 .PHONY: setup setup-build setup-rust setup-lint
-setup: ## Install missing system packages; needs root, or says what to install
+setup: ## Install missing system packages as root, or list them
 	@$(STAGE) $@ scripts/setup.sh
 setup-build:
 	@$(STAGE) $@ scripts/setup.sh --build
@@ -334,4 +345,4 @@ setup-lint:
 help: ## List the commands
 	@awk 'BEGIN { FS = ":.*## " } \
 	    /^##@/ { printf "\n%s\n", substr($$0, 5) } \
-	    /^[a-z-]+:.*## / { if (!seen[$$1]++) printf "  make %-17s %s\n", $$1, $$2 }' Makefile
+	    /^[a-z-]+:.*## / { if (!seen[$$1]++) printf "  make %-20s %s\n", $$1, $$2 }' Makefile

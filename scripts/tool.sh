@@ -22,6 +22,7 @@ prometheus | promtool) source=unpacked package=prometheus ;;
 actionlint | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
+mdbook) source=conda package=mdbook=0.5 ;;
 minio) source=conda package=minio-server ;;
 python3.13) source=conda package=python=3.13 ;;
 valkey-server) source=conda package=valkey-server=9.1 ;;
