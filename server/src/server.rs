@@ -206,7 +206,7 @@ impl Server {
             node = %state.node,
             cluster = %state.view().cluster,
             epoch = state.view().epoch,
-            address = ?listener.local_addr().ok(),
+            address = listener.local_addr().ok().map(tracing::field::display),
             "serving"
         );
         let mut tasks = Tasks::start(listener, &state, &tls, connections_max);

@@ -1,6 +1,7 @@
 //! `annulet init`, and how the servers that it configures found, join and rejoin their cluster.
 
 mod lost_disks;
+mod regions;
 
 use crate::support::{Done, Place, Running, free_addresses, wait_until};
 use serde_json::Value;
@@ -274,6 +275,7 @@ fn flags_complete_and_override_the_file_and_the_environment() {
     assert_eq!(status["members"][0]["capacity"], 4);
     assert_eq!(status["members"][0]["region"], "file");
     assert!(servers.place.path("here/identity.toml").exists());
+    servers.await_log(0, &format!(" address={address}"));
 }
 
 #[test]

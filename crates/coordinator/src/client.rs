@@ -67,6 +67,8 @@ pub struct OpContext {
     pub op: OpId,
     /// Index of the client's region in the view's table.
     pub home: Option<usize>,
+    /// The client's region if the view lacks it, for the error message.
+    unknown_region: Option<Box<str>>,
     /// The level.
     pub level: Level,
     /// Whether the caller named the level.
@@ -120,11 +122,26 @@ impl OpContext {
         let owners = self.counted(level, side, owners);
         Quorum::of(level, side, &owners, self.home).map_err(|error| {
             let kind = match error {
-                LevelError::TooFewOwners { .. } | LevelError::NoRegion => ErrorKind::InvalidInput,
+                LevelError::NoRegion => return self.no_region(),
+                LevelError::TooFewOwners { .. } => ErrorKind::InvalidInput,
                 LevelError::NoLocalOwners => ErrorKind::Unavailable,
             };
             Error::new(kind, error.to_string())
         })
+    }
+
+    fn no_region(&self) -> Error {
+        let regions = self.view.table.regions.iter();
+        let regions: Vec<_> = regions.map(|table| format!("`{}`", table.region)).collect();
+        let cause = match &self.unknown_region {
+            Some(region) => format!("the cluster has no region `{region}`"),
+            None => "the client has no region".to_owned(),
+        };
+        let why = format!(
+            "{cause}: for level `local_quorum`, set `region` in the profile to one of {}",
+            regions.join(", ")
+        );
+        Error::new(ErrorKind::InvalidInput, why)
     }
 
     /// A message of this operation to a server.
@@ -249,6 +266,7 @@ impl OpContext {
         };
         self.place = place;
         self.home = home.region_of(view);
+        self.unknown_region = home.unknown_region(view);
         self.view = Arc::clone(view);
         true
     }
@@ -264,6 +282,11 @@ impl Home {
             true => names.position(String::is_empty),
             false => names.position(|name| *name == self.region),
         }
+    }
+
+    fn unknown_region(&self, view: &View) -> Option<Box<str>> {
+        let matters = view.table.regions.len() > 1 && !self.region.is_empty();
+        (matters && self.region_of(view).is_none()).then(|| self.region.as_str().into())
     }
 }
 
@@ -560,6 +583,7 @@ impl Core {
             is_level_named: level.is_some(),
             is_admitted: false,
             home: self.home.region_of(&self.view),
+            unknown_region: self.home.unknown_region(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
             read_bytes_max: None,
@@ -633,7 +657,7 @@ impl Core {
             false => Err(Error::new(
                 ErrorKind::Overloaded,
                 "the replicas are overloaded and the request would miss its deadline: reduce the \
-                 request rate",
+                 request rate or increase the timeout",
             )),
         }
     }
