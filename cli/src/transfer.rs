@@ -7,7 +7,10 @@ pub(crate) mod record;
 pub(crate) mod restore;
 pub(crate) mod state;
 
+use crate::failure::Failure;
+use crate::{confirm, output};
 use clap::ValueEnum;
+use std::io::IsTerminal;
 use std::path::Path;
 
 /// How keys and values are kept outside of a cluster.
@@ -39,6 +42,32 @@ impl Format {
             Self::Folder => "folder",
         }
     }
+}
+
+/// Warns about a command that is probably a mistake, and asks for confirmation on a terminal.
+/// With `--json`, the caller puts the warning in its result instead.
+fn confirm_intent(warning: Option<&str>, json: bool) -> Result<(), Failure> {
+    let Some(warning) = warning.filter(|_| !json) else {
+        return Ok(());
+    };
+    output::note(&format!("warning: {warning}"));
+    let can_ask = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if can_ask && !confirm::confirmed("yes")? {
+        return Err(Failure::usage(
+            "nothing was written because the command was not confirmed",
+        ));
+    }
+    Ok(())
+}
+
+/// A number and a noun with a regular plural.
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Whether a bucket's quota refused a write. Only the message distinguishes this from overload.
+fn is_over_quota(error: &annulet::Error) -> bool {
+    error.message().contains("has reached its quota")
 }
 
 /// Most problems that are told one by one: what is broken all over need not say so a million times.

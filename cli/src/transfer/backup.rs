@@ -1,6 +1,6 @@
 //! `annulet backup` and `annulet backup verify`, and the parts that `annulet restore` shares.
 //!
-//! `docs/operations/backup.md#backup-format` specifies the files. Every later release must read
+//! `docs/operations/backup-format.md` specifies the files. Every later release must read
 //! them.
 
 pub(super) mod chunk;
@@ -18,12 +18,13 @@ use self::store::{Location, Store};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
+use crate::transfer::{confirm_intent, counted};
 use crate::{connect, output, units};
 use annulet::{Level, Mode};
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Args, Debug)]
@@ -53,9 +54,8 @@ enum BackupCommand {
 /// The flags of every command that reads or writes a backup.
 #[derive(Args, Debug)]
 pub(super) struct TransferArgs {
-    /// Only this bucket; repeat the flag for several [default: every bucket]
-    #[arg(long = "bucket", value_name = "NAME", global = true)]
-    pub(super) buckets: Vec<String>,
+    #[command(flatten)]
+    pub(super) selection: Selection,
     /// Number of chunks to work on at a time, 1 to 16; memory use grows with it
     #[arg(
         long,
@@ -67,6 +67,42 @@ pub(super) struct TransferArgs {
     pub(super) parallel: u8,
     #[command(flatten)]
     pub(super) s3: S3Args,
+}
+
+/// The buckets that a command works on.
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// Only this bucket; repeat the flag for several [default: every bucket]
+    #[arg(long = "bucket", value_name = "NAME", global = true)]
+    buckets: Vec<String>,
+    /// Skip this bucket; repeat the flag for several
+    #[arg(long = "exclude-bucket", value_name = "NAME", global = true)]
+    excluded: Vec<String>,
+}
+
+impl Selection {
+    /// The selected items. `unknown` builds the error for a name that no item has.
+    fn apply<'a, T>(
+        &self,
+        items: &'a [T],
+        name_of: fn(&T) -> &String,
+        unknown: fn(&str) -> Failure,
+    ) -> Result<Vec<&'a T>, Failure> {
+        let Self { buckets, excluded } = self;
+        let is_unknown = |name: &&String| !items.iter().any(|item| name_of(item) == *name);
+        if let Some(name) = buckets.iter().chain(excluded).find(is_unknown) {
+            return Err(unknown(&output::readable(name.as_bytes())));
+        }
+        let is_selected = |item: &&T| {
+            let name = name_of(item);
+            (buckets.is_empty() || buckets.contains(name)) && !excluded.contains(name)
+        };
+        let selected: Vec<_> = items.iter().filter(is_selected).collect();
+        if selected.is_empty() && !excluded.is_empty() {
+            return Err(Failure::usage("--exclude-bucket leaves no bucket"));
+        }
+        Ok(selected)
+    }
 }
 
 /// The flags for requests to the cluster.
@@ -102,7 +138,9 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
     } = args;
     match (destination, command) {
         (Some(destination), None) => {
-            let location = Location::parse(&destination, &transfer.s3)?;
+            let location = Location::parse(&destination, &transfer.s3, common.json)?;
+            let mistake = subcommand_warning(&destination);
+            confirm_intent(mistake.as_deref(), common.json)?;
             let client = connect::client(common).await?;
             let saving = save::run(&client, location, &transfer, requests, common.json);
             let saved = until_stopped(saving, Some(RESUME)).await;
@@ -111,20 +149,21 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
                 store,
                 manifest,
                 is_resumed,
-                warnings,
+                mut warnings,
             } = saved?;
             for warning in warnings.iter().filter(|_| !common.json) {
                 output::note(&format!("warning: {warning}"));
             }
+            warnings.extend(mistake);
             let buckets: Vec<_> = manifest.contents.buckets.iter().collect();
             let fields = json!({ "saved": true, "resumed": is_resumed, "warnings": warnings });
             let outcome = ("saved", fields);
             report(&store, &manifest, &buckets, outcome, common.json)
         }
         (None, Some(BackupCommand::Verify { source })) => {
-            let store = Store::open(Location::parse(&source, &transfer.s3)?)?;
+            let store = Store::open(Location::parse(&source, &transfer.s3, common.json)?)?;
             let manifest = Manifest::read(&store).await?;
-            let buckets = manifest.select(&transfer.buckets)?;
+            let buckets = manifest.select(&transfer.selection)?;
             let chunks: Vec<_> = buckets.iter().flat_map(|bucket| bucket.parts()).collect();
             let checking = verify::run(&store, &chunks, transfer.parallel, common.json, |_, _| ());
             until_stopped(checking, None).await?;
@@ -135,6 +174,15 @@ pub(crate) async fn run(args: BackupArgs, common: &Common) -> Result<Exit, Failu
             "expected `annulet backup DEST` or `annulet backup verify SRC`",
         )),
     }
+}
+
+/// A warning if the destination was probably meant as a subcommand.
+fn subcommand_warning(destination: &Path) -> Option<String> {
+    let name = destination.to_str().filter(|name| VERBS.contains(name))?;
+    Some(format!(
+        "`{name}` is not a subcommand, so this writes a backup to the directory ./{name}; to \
+         inspect a backup, run `annulet backup verify SRC`"
+    ))
 }
 
 /// Runs `work` until it finishes or a signal asks the process to stop.
@@ -200,7 +248,8 @@ fn report(
     }));
     output::table(&rows)?;
     output::line(&format!(
-        "{verb} {store}: {keys} keys, {} ({} compressed)\ntaken from {} to {}\nsha256 {}",
+        "{verb} {store}: {}, {} ({} compressed)\ntaken from {} to {}\nsha256 {}",
+        counted(keys, "key"),
         BinaryBytes(bytes),
         BinaryBytes(stored_bytes),
         timestamp(contents.started_at_ms),
@@ -220,5 +269,10 @@ pub(super) fn now_ms() -> u64 {
 }
 
 pub(super) const RESUME: &str = "run the same command to resume";
+/// Subcommands of other backup tools.
+const VERBS: &[&str] = &[
+    "check", "create", "delete", "info", "inspect", "list", "ls", "prune", "remove", "restore",
+    "resume", "rm", "run", "save", "show", "start", "status",
+];
 /// RFC 3339 has no later dates.
 const YEAR_9999_MS: u64 = 253_402_300_799_000;

@@ -15,7 +15,7 @@ use super::backup::{RESUME, RequestArgs, TransferArgs, now_ms, until_stopped, ve
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
-use crate::transfer::PROBLEMS_SHOWN;
+use crate::transfer::{PROBLEMS_SHOWN, counted};
 use crate::{connect, output};
 use annulet::Client;
 use clap::Args;
@@ -40,7 +40,7 @@ pub(crate) struct RestoreArgs {
     /// other keys stay
     #[arg(long)]
     overwrite: bool,
-    /// Leave out and report keys that exceed the cluster's limits, instead of refusing to restore
+    /// Skip and report keys that exceed the cluster's limits, instead of refusing to restore
     #[arg(long)]
     skip_oversized: bool,
     #[command(flatten)]
@@ -57,9 +57,13 @@ A quota is suspended until the restore is complete.
 If a restore is interrupted, run the same command to resume it.";
 
 pub(crate) async fn run(args: RestoreArgs, common: &Common) -> Result<Exit, Failure> {
-    let store = Store::open(Location::parse(&args.source, &args.transfer.s3)?)?;
+    let store = Store::open(Location::parse(
+        &args.source,
+        &args.transfer.s3,
+        common.json,
+    )?)?;
     let manifest = Manifest::read(&store).await?;
-    let buckets = manifest.select(&args.transfer.buckets)?;
+    let buckets = manifest.select(&args.transfer.selection)?;
     if args.rename.is_some() && buckets.len() != 1 {
         let why = "--as applies to a single bucket";
         return Err(Failure::usage(why).advise("select one with --bucket"));
@@ -247,7 +251,7 @@ impl Summary {
             ]
         }));
         output::table(&rows)?;
-        let (keys, bytes) = (total.keys, BinaryBytes(total.bytes));
-        output::line(&format!("restored {store}: {keys} keys, {bytes}"))
+        let (keys, bytes) = (counted(total.keys, "key"), BinaryBytes(total.bytes));
+        output::line(&format!("restored {store}: {keys}, {bytes}"))
     }
 }

@@ -1,9 +1,10 @@
 //! `annulet backup`, `backup verify` and `restore` with directories. `tests/deploy/test_backup.py`
 //! covers S3, interruptions and other cluster sizes.
 
+mod s3;
 mod size_limits;
 
-use crate::support::{Dev, Done, Place};
+use crate::support::{Dev, Done, Place, signal};
 use annulet::admin::Incarnation;
 use annulet::{Client, Counter, Profile, ScanOptions, Set, Ttl, WriteOptions};
 use bytes::Bytes;
@@ -196,6 +197,39 @@ fn a_location_that_cannot_work_is_refused_without_a_cluster() {
         refused(place.run(&args), 2, why);
     }
     assert!(files(&place.path("")).is_empty());
+}
+
+#[test]
+fn a_backup_names_an_unavailable_bucket_and_can_be_completed_without_it() {
+    let dev = Dev::start();
+    run(&dev, "bucket create pages --mode lww --replicas 1").expect(0);
+    run(&dev, "put k v").expect(0);
+    signal(dev.servers[2].0, "KILL");
+    let failed = run(&dev, "--json backup saved").expect(3).error();
+    let advice = failed["advice"].as_str().unwrap();
+    assert!(advice.contains("--exclude-bucket pages"), "{advice}");
+    assert!(!advice.contains("--level"), "{advice}");
+    let saved = run(&dev, "--json backup saved --exclude-bucket pages").expect(0);
+    assert_eq!(saved.object()["resumed"], true);
+
+    let (target, saved) = (one_node(), dev.place.path("saved"));
+    let without = |name| restore(&target, &saved, &format!("--exclude-bucket {name}"));
+    refused(without("default"), 2, "leaves no bucket");
+    refused(without("pages"), 2, "has no bucket pages");
+    assert_eq!(restore(&target, &saved, "").expect(0).object()["keys"], 1);
+}
+
+#[test]
+fn a_likely_mistake_gets_a_warning_unless_the_command_is_explicit() {
+    let dev = one_node();
+    let stderr = |command| run(&dev, command).expect(0).stderr;
+    assert!(stderr("backup list").contains("not a subcommand"));
+    assert!(stderr("import list").contains("`annulet restore list`"));
+    assert!(!stderr("backup ./ls").contains("warning"));
+    assert!(!stderr("import list --format folder").contains("warning"));
+    for command in ["--json backup show", "--json import list"] {
+        assert!(run(&dev, command).expect(0).object()["warnings"][0].is_string());
+    }
 }
 
 fn one_node() -> Dev {

@@ -1,6 +1,10 @@
 //! Files that go to and come from spreadsheets and other tools.
 
-use crate::support::Dev;
+use crate::support::{Dev, Done, Place, wait_until};
+use serde_json::json;
+use std::cell::RefCell;
+use std::io::Write;
+use std::process::Stdio;
 
 #[test]
 fn import_reads_saved_files_and_export_writes_no_formula() {
@@ -43,4 +47,95 @@ fn import_reads_saved_files_and_export_writes_no_formula() {
     dev.run(&["import", "all.csv", "--prefix", "copy:"])
         .expect(0);
     assert_eq!(dev.run(&["get", "copy:@key"]).expect(0).text(), "=1+1");
+}
+
+#[test]
+fn rows_that_do_not_become_keys_of_their_own_are_reported() {
+    let dev = one_node();
+    let import = |flags: &str, input: &str| {
+        let command = format!("import - --format csv --key sku --value item {flags}");
+        run(&dev, &command, input)
+    };
+    let stray = "sku,item\na,\"nut\nb,bolt\nc,3\" nail\nd,pin\n";
+    let summary = import("--json", stray).expect(3).object();
+    assert_eq!(summary["stored"], 1);
+    assert_eq!(summary["problems"][0]["line"], 2);
+    assert_eq!(summary["problems"][0]["last_line"], 4);
+    dev.run(&["get", "a"]).expect(1);
+    let strict = import("--strict", stray).expect(3);
+    assert!(strict.stderr.contains("--no-quoting"), "{strict:?}");
+    let summary = import("--json --no-quoting", stray).expect(0).object();
+    assert_eq!(summary["stored"], 4);
+    assert_eq!(summary["warnings"], json!([]));
+    assert_eq!(dev.run(&["get", "a"]).text(), "\"nut");
+
+    let done = import("--prefix p:", "sku,item\na,1\nsku,item\n b,2\na,3\n").expect(0);
+    for warning in [
+        "(line 3) that repeated the header",
+        "(line 4) with spaces",
+        "(line 5) repeated an earlier key",
+    ] {
+        assert!(done.stderr.contains(warning), "{done:?}");
+    }
+    assert_eq!(dev.run(&["get", "p:a"]).text(), "3");
+    dev.run(&["get", "p:sku"]).expect(1);
+}
+
+#[test]
+fn an_export_can_be_piped_into_an_import() {
+    let dev = one_node();
+    dev.run(&["put", "k", "v"]).expect(0);
+    let exported = dev.run(&["export", "-"]).expect(0);
+    assert!(exported.stderr.contains("exported 1 key ("), "{exported:?}");
+    run(&dev, "import - --prefix copy:", exported.text()).expect(0);
+    assert_eq!(dev.run(&["get", "copy:k"]).text(), "v");
+    assert!(run(&dev, "import -", "").stderr.contains("has no rows"));
+    run(&dev, "import - --resume state", "").expect(2);
+    run(&dev, "import - --format folder", "").expect(2);
+
+    // An import that stops must exit although its input stays open.
+    let mut command = dev.place.command(&["import", "-", "--strict"]);
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let invalid = format!("{:300}\n", 1).repeat(1_030);
+    input.write_all(invalid.as_bytes()).ok();
+    let child = RefCell::new(child);
+    wait_until(|| child.borrow_mut().try_wait().unwrap().is_some());
+    Done::of(child.into_inner()).expect(3);
+}
+
+#[test]
+fn an_import_stops_at_a_quota_and_resumes_when_it_is_raised() {
+    let dev = one_node();
+    let run = |command: &str| run(&dev, command, "");
+    let rows = String::from_iter((0..1_100).map(|key| format!("{{\"id\":{key}}}\n")));
+    dev.place.write("in.jsonl", rows);
+    for mode in ["lww", "siblings", "strong"] {
+        let in_bucket = |command: &str| run(&format!("{command} --bucket {mode}"));
+        run(&format!(
+            "bucket create {mode} --mode {mode} --max-bytes 1K"
+        ))
+        .expect(0);
+        in_bucket(&format!("put large {:02000}", 0)).expect(0);
+        wait_until(|| {
+            in_bucket("delete probe");
+            in_bucket("put probe v").stderr.contains("quota")
+        });
+        let import = || in_bucket("import in.jsonl --key id --resume state");
+        let stopped = import().expect(3);
+        assert!(stopped.text().contains("stopped early"), "{stopped:?}");
+        assert!(stopped.stderr.contains("--max-bytes"), "{stopped:?}");
+        assert!(!stopped.stderr.contains("retrying"), "{stopped:?}");
+        run(&format!("bucket set {mode} --max-bytes none")).expect(0);
+        assert!(import().expect(0).text().starts_with("stored 1100 of 1100"));
+    }
+}
+
+fn one_node() -> Dev {
+    Dev::start_with(&["--ephemeral", "--nodes", "1"], Place::new())
+}
+
+fn run(dev: &Dev, command: &str, input: &str) -> Done {
+    let args: Vec<_> = command.split_whitespace().collect();
+    dev.place.run_with(&args, input.as_bytes())
 }

@@ -1,5 +1,6 @@
 //! The manifest: a backup's buckets, their policies, and the checksums of their chunks.
 
+use super::Selection;
 use super::chunk::Chunk;
 use super::store::Store;
 use crate::failure::Failure;
@@ -13,6 +14,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::HashSet;
 use std::fmt;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
 
 pub(crate) struct Manifest {
     /// The checksum of the contents, which covers the chunks through their checksums.
@@ -96,13 +100,16 @@ impl Manifest {
         Ok(Self { sha256, contents })
     }
 
-    /// The buckets with these names, or all of them if there are no names.
-    pub(crate) fn select(&self, names: &[String]) -> Result<Vec<&SavedBucket>, Failure> {
+    pub(crate) fn select(&self, selection: &Selection) -> Result<Vec<&SavedBucket>, Failure> {
         let buckets = &self.contents.buckets;
-        select(buckets, |bucket| &bucket.policy.name, names).map_err(|name| {
-            Failure::usage(format!("the backup has no bucket {name}"))
-                .advise("run `annulet backup verify` to list its buckets")
-        })
+        selection.apply(
+            buckets,
+            |bucket| &bucket.policy.name,
+            |name| {
+                Failure::usage(format!("the backup has no bucket {name}"))
+                    .advise("run `annulet backup verify` to list its buckets")
+            },
+        )
     }
 }
 
@@ -225,18 +232,15 @@ pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The items with these names, or all of them if there are no names. The error is an unknown name.
-pub(super) fn select<'a, T>(
-    items: &'a [T],
-    name_of: fn(&T) -> &String,
-    names: &[String],
-) -> Result<Vec<&'a T>, String> {
-    let is_unknown = |name: &&String| !items.iter().any(|item| name_of(item) == *name);
-    if let Some(name) = names.iter().find(is_unknown) {
-        return Err(output::readable(name.as_bytes()));
-    }
-    let is_wanted = |item: &&T| names.is_empty() || names.contains(name_of(item));
-    Ok(items.iter().filter(is_wanted).collect())
+/// Whether a directory holds a backup, complete or not.
+pub(crate) fn is_backup(directory: &Path) -> bool {
+    let files = [MANIFEST, STARTED].map(|file| directory.join(file));
+    files.iter().filter(|file| file.is_file()).any(|file| {
+        // The format is the first field.
+        let mut start = [0; 64];
+        let read = File::open(file).and_then(|mut file| file.read_exact(&mut start));
+        read.is_ok() && String::from_utf8_lossy(&start).contains(FORMAT)
+    })
 }
 
 #[derive(Debug, PartialEq)]

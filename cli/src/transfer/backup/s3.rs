@@ -1,11 +1,14 @@
 //! The S3 client, configured by the usual AWS variables and by flags.
 
+pub(super) mod retry;
+
+use self::retry::Retries;
 use crate::failure::Failure;
 use crate::{files, output};
 use clap::Args;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::prefix::PrefixStore;
-use object_store::{Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{Certificate, ClientConfigKey, ClientOptions, ObjectStore};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,13 +28,16 @@ pub(crate) struct S3Args {
 
 pub(crate) struct S3 {
     pub(super) objects: Box<dyn ObjectStore>,
+    /// The same client, but its uploads have the checksum that Object Lock requires.
+    pub(super) checksummed: Box<dyn ObjectStore>,
+    pub(super) retries: Retries,
     pub(super) name: String,
     pub(super) secrets: Secrets,
 }
 
 /// The values that must not appear in output.
 #[derive(Default)]
-pub(super) struct Secrets(Vec<String>);
+pub(crate) struct Secrets(Vec<String>);
 
 /// The `AWS_` variables that are set and not blank.
 type Variables = BTreeMap<String, String>;
@@ -43,7 +49,7 @@ impl S3Args {
 }
 
 /// Builds the client for `BUCKET/PREFIX`, without sending a request.
-pub(super) fn open(location: &str, flags: &S3Args) -> Result<S3, Failure> {
+pub(super) fn open(location: &str, flags: &S3Args, json: bool) -> Result<S3, Failure> {
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let (name, value) = (name.into_string().ok()?, value.into_string().ok()?);
         let value = value.trim().to_owned();
@@ -53,15 +59,22 @@ pub(super) fn open(location: &str, flags: &S3Args) -> Result<S3, Failure> {
     let secrets = Secrets::of(&variables);
     let (bucket, prefix) = split(location)?;
     let builder = configure(&variables, flags)?.with_bucket_name(bucket);
+    let retries = Retries::new(&variables, json)?;
+    let builder = builder.with_retry(retries.within_attempt());
     // reqwest uses the process's default provider. An error means that one is installed already.
     let provider = rustls::crypto::ring::default_provider();
     provider.install_default().ok();
-    let client = builder.build().map_err(|error| {
-        Failure::usage(format!("invalid S3 settings: {}", secrets.describe(&error)))
-            .advise("check the AWS_ variables; AWS_CA_BUNDLE names a file of CA certificates")
-    })?;
+    let build = |builder: AmazonS3Builder| {
+        let client = builder.build().map_err(|error| {
+            Failure::usage(format!("invalid S3 settings: {}", secrets.describe(&error)))
+                .advise("check the AWS_ variables; AWS_CA_BUNDLE names a file of CA certificates")
+        })?;
+        Ok::<_, Failure>(Box::new(PrefixStore::new(client, prefix.clone())))
+    };
     Ok(S3 {
-        objects: Box::new(PrefixStore::new(client, prefix)),
+        objects: build(builder.clone())?,
+        checksummed: build(builder.with_checksum_algorithm(Checksum::SHA256))?,
+        retries,
         name: format!("s3://{location}"),
         secrets,
     })
@@ -122,13 +135,11 @@ fn split(location: &str) -> Result<(&str, object_store::path::Path), Failure> {
 }
 
 fn configure(variables: &Variables, flags: &S3Args) -> Result<AmazonS3Builder, Failure> {
-    let retry = RetryConfig {
-        retry_timeout: RETRY_TIMEOUT,
-        ..RetryConfig::default()
-    };
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(client_options(variables)?)
-        .with_retry(retry);
+    let mut builder = AmazonS3Builder::new().with_client_options(client_options(variables)?);
+    // `object_store` ignores a key unless the encryption type is set. The variables override this.
+    if let Some(key) = variables.get("AWS_SSE_KMS_KEY_ID") {
+        builder = builder.with_sse_kms_encryption(key);
+    }
     for (name, value) in variables {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);
@@ -146,7 +157,8 @@ fn configure(variables: &Variables, flags: &S3Args) -> Result<AmazonS3Builder, F
         return Err(Failure::usage("the S3 region is invalid").advise("use a name like eu-west-1"));
     }
     let Some(endpoint) = value(Key::S3Endpoint).or_else(|| value(Key::Endpoint)) else {
-        return Ok(builder);
+        // Amazon S3 always accepts checksums. Other servers get them only on demand.
+        return Ok(builder.with_checksum_algorithm(Checksum::SHA256));
     };
     let url = reqwest::Url::parse(&endpoint).ok().filter(|url| {
         let is_bare = !url.authority().contains('@') && url.query().or(url.fragment()).is_none();
@@ -176,6 +188,21 @@ fn check_credentials(builder: &AmazonS3Builder, flags: &S3Args) -> Result<(), Fa
         return Err(Failure::usage("no S3 credentials are set").advise(
             "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --s3-instance-credentials \
              to use the role of this instance, container or pod",
+        ));
+    }
+    let has = |key| builder.get_config_value(&key).is_some();
+    let has_other_source = id.is_some()
+        || has(Key::ContainerCredentialsRelativeUri)
+        || has(Key::WebIdentityTokenFile) && has(Key::RoleArn);
+    // `object_store` would use the instance's role instead of the container's.
+    if has(Key::ContainerCredentialsFullUri)
+        && !has(Key::ContainerAuthorizationTokenFile)
+        && !has_other_source
+    {
+        let why = "AWS_CONTAINER_CREDENTIALS_FULL_URI is supported only with a token file";
+        return Err(Failure::usage(why).advise(
+            "set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE, or AWS_ACCESS_KEY_ID and \
+             AWS_SECRET_ACCESS_KEY",
         ));
     }
     // These go into HTTP headers.
@@ -210,8 +237,6 @@ fn is_name(text: &str) -> bool {
 
 /// The default of `AWS_TIMEOUT`: enough for a chunk on a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// A request is retried up to ten times within this time.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 const ERROR_CHARACTERS_MAX: usize = 1_000;
 
 #[cfg(test)]
@@ -246,6 +271,25 @@ mod tests {
         flags.s3_endpoint = Some("http://flag.example.net:9000/".into());
         flags.s3_region = Some("flag".into());
         check(&flags, ["http://flag.example.net:9000", "flag"]);
+    }
+
+    #[test]
+    fn amazon_s3_gets_checksums_by_default() {
+        let builder = configure(&variables(&[]), &S3Args::default()).unwrap();
+        assert!(builder.get_config_value(&Key::Checksum).is_some());
+    }
+
+    #[test]
+    fn container_credentials_need_a_token_file() {
+        let flags = S3Args {
+            s3_instance_credentials: true,
+            ..S3Args::default()
+        };
+        let uri = "http://127.0.0.1/credentials";
+        let builder = AmazonS3Builder::new().with_config(Key::ContainerCredentialsFullUri, uri);
+        assert!(check_credentials(&builder, &flags).is_err());
+        let builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "token");
+        assert!(check_credentials(&builder, &flags).is_ok());
     }
 
     #[test]

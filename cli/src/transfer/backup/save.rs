@@ -4,7 +4,7 @@
 //! larger bucket is split into token ranges that are scanned in parallel.
 
 use super::chunk::{Builder, Chunk, Record};
-use super::manifest::{Contents, Manifest, Policy, SavedBucket, hexadecimal, select};
+use super::manifest::{Contents, Manifest, Policy, SavedBucket, hexadecimal};
 use super::receipts::{Receipt, Receipts, Start};
 use super::store::{Location, Store};
 use super::{RESUME, RequestArgs, TransferArgs, compute, now_ms, timestamp};
@@ -14,7 +14,7 @@ use crate::pages::Pages;
 use crate::progress::Progress;
 use crate::transfer::PROBLEMS_SHOWN;
 use annulet::admin::View;
-use annulet::{BucketPolicy, Client, Level, ScanEntry, ScanOptions};
+use annulet::{BucketPolicy, Client, Level, Mode, ScanEntry, ScanOptions};
 use annulet_protocol::hash::storage_key;
 use annulet_protocol::limits::PAGE_ENTRIES_MAX;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -37,11 +37,14 @@ pub(super) async fn run(
     json: bool,
 ) -> Result<Saved, Failure> {
     let view = client.newest_view().await?;
-    let buckets = select(&view.buckets, |bucket| &bucket.name, &transfer.buckets);
-    let buckets = buckets.map_err(|name| {
-        Failure::usage(format!("bucket {name} does not exist"))
-            .advise("run `annulet bucket list` to see the existing buckets")
-    })?;
+    let buckets = transfer.selection.apply(
+        &view.buckets,
+        |bucket| &bucket.name,
+        |name| {
+            Failure::usage(format!("bucket {name} does not exist"))
+                .advise("run `annulet bucket list` to see the existing buckets")
+        },
+    )?;
     let store = Store::open_for_writing(location)?;
     let receipts = Receipts::open(&store, &view).await?;
     let weights = weights(client, &buckets).await;
@@ -233,7 +236,10 @@ impl Backup<'_> {
         let mut builder = Builder::default();
         loop {
             let Some(entry) = reader.entries.pop_front() else {
-                match reader.pages.next(|text| self.progress.say(text)).await? {
+                let name = output::readable(range.bucket.name.as_bytes());
+                let say = |text: &str| self.progress.say(&format!("{text} (bucket {name})"));
+                let page = reader.pages.next(say).await;
+                match page.map_err(|failure| unreadable(failure, range.bucket))? {
                     Some(page) => reader.entries = page.entries.into(),
                     None => return Ok((builder, None)),
                 }
@@ -271,6 +277,20 @@ impl Backup<'_> {
         self.done.set((saved, position));
         self.progress.done(saved, position);
     }
+}
+
+/// Names the bucket that could not be read, and the ways to complete the backup.
+fn unreadable(failure: Failure, bucket: &BucketPolicy) -> Failure {
+    let name = output::readable(bucket.name.as_bytes());
+    let level = if bucket.mode != Mode::Strong && bucket.replicas > 1 {
+        "; --level one needs fewer replicas, but can miss writes"
+    } else {
+        ""
+    };
+    failure.advise(format!(
+        "bucket {name} cannot be read; correct the cause and {RESUME}, or complete the backup \
+         without it by adding --exclude-bucket {name} or naming the others with --bucket{level}"
+    ))
 }
 
 /// A quorum, or more if the bucket's own levels need more to see every acknowledged write.

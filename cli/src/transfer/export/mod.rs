@@ -50,9 +50,9 @@ Unless --level is given, the export reads from a quorum even if the default leve
 JSON Lines: one object per record, with key, value and, if it expires, expires_at_ms. Data that is \
 not UTF-8 is in key_base64 or value_base64 instead.
 CSV: the columns are key,value,key_base64,value_base64,expires_at_ms. The base64 columns are used \
-only for data that is not UTF-8.
+for data that is not UTF-8 or that a spreadsheet could run as a formula.
 Directory (--format folder): one file per key; slashes in a key form subdirectories. TTLs are not \
-preserved. A key is left out, and the exit code is 3, if it has concurrent values or cannot have \
+preserved. A key is skipped, and the exit code is 3, if it has concurrent values or cannot have \
 its own path, as on a case-insensitive file system. JSON Lines supports every key.
 Concurrent values of a key are exported as separate records, each with its own expiry, and become \
 siblings again when imported.";
@@ -194,7 +194,7 @@ async fn export(
         sink: Sink::open(destination, done.as_ref().map(|done| done.file_bytes))?,
         state,
         summary: Summary::new(done),
-        progress: Progress::start("entries", Some(RING), json),
+        progress: Progress::start("keys", Some(RING), json),
     };
     if let Some(state) = &export.state {
         export.sink.sync()?;

@@ -3,9 +3,10 @@
 use super::Done;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
-use crate::transfer::PROBLEMS_SHOWN;
+use crate::transfer::{PROBLEMS_SHOWN, counted};
 use crate::{clock, output};
 use annulet::ScanEntry;
+use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::time::Instant;
 
@@ -51,7 +52,7 @@ impl Summary {
     pub(super) fn left_out(&mut self, key: &[u8], why: &str, progress: &Progress) {
         self.left_out += 1;
         if self.problems.len() < PROBLEMS_SHOWN {
-            progress.say(&format!("left out: {}: {why}", output::brief(key)));
+            progress.say(&format!("skipped {}: {why}", output::brief(key)));
             let (key, key_base64) = output::key_json(key);
             self.problems
                 .push(json!({ "key": key, "key_base64": key_base64, "message": why }));
@@ -93,7 +94,7 @@ impl Summary {
             let told = self.left_out_before + self.problems.len() as u64;
             let untold = self.left_out.saturating_sub(told);
             if untold > 0 {
-                output::note(&format!("and {untold} more left out"));
+                output::note(&format!("and {untold} more skipped"));
             }
             say(&self.to_text())?;
             if self.left_out > 0 {
@@ -136,8 +137,9 @@ impl Summary {
             false => "",
         };
         format!(
-            "exported {entries} entries, {bytes} bytes of values, in {seconds:.1} s ({:.0} a \
-             second), {left_out} left out{before}{stopped}",
+            "exported {} ({}) in {seconds:.1} s ({:.0}/s), {left_out} skipped{before}{stopped}",
+            counted(*entries, "key"),
+            BinaryBytes(*bytes),
             self.rate()
         )
     }

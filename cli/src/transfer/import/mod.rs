@@ -7,24 +7,28 @@ mod rows;
 mod silent;
 mod store;
 mod summary;
+mod warnings;
 
 use self::reach::Reach;
 use self::rows::{Broken, Fields, Layout, Row, Rows, Shape};
 use self::silent::Silent;
-use self::store::Destination;
+use self::store::{Destination, Outcome};
 use self::summary::{Done, Fate, Judged, Summary};
+use self::warnings::{SeenKeys, Warning, Warnings};
 use crate::args::{Common, Target};
 use crate::connect::{self, Session};
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 use crate::signals::StopSignals;
-use crate::transfer::Format;
+use crate::transfer::backup::manifest;
 use crate::transfer::state::{self, StateFile};
+use crate::transfer::{Format, confirm_intent};
 use crate::{clock, output, units};
-use annulet::Ttl;
+use annulet::{Mode, Ttl};
 use clap::Args;
 use serde_json::Value;
 use std::fs::{File, Metadata};
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,9 +38,10 @@ use tokio::sync::mpsc;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ImportArgs {
-    /// File or directory to import
+    /// File or directory to import, or `-` for standard input
     path: PathBuf,
-    /// Input format. Defaults to the format that the path implies. `jsonl` also reads a JSON array
+    /// Input format. Defaults to the format that the path implies, or JSON Lines on standard input.
+    /// `jsonl` also reads a JSON array
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// Column or field that holds the key. By default, the file must be in the format of `annulet
@@ -77,12 +82,20 @@ so no such row is skipped.";
 
 pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failure> {
     if let Some(state) = &args.resume {
+        if args.is_standard_input() {
+            return Err(
+                Failure::usage("cannot resume an import from standard input")
+                    .advise("import from a file, or omit --resume"),
+            );
+        }
         state::refuse_overlap(state, &args.path)?;
     }
     let mut source = Source::open(&args)?;
     if let Some(note) = source.rows.note().filter(|_| !common.json) {
         output::note(&format!("note: {note}"));
     }
+    let input_warning = args.backup_warning();
+    confirm_intent(input_warning.as_deref(), common.json)?;
     let session = connect::session(common, &args.target).await?;
     session.check_bucket().await?;
     // Not before: where no server answers, Ctrl-C ends it at once.
@@ -93,6 +106,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let (rows, last_path, last_line) = (done.rows(), done.last_path(), done.last_line());
     let mut summary = Summary::new(done, args.strict);
     summary.note = source.rows.note().map(str::to_owned);
+    summary.input_warning = input_warning;
     let mut import = Import {
         session,
         state,
@@ -102,22 +116,26 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
         goes_on,
         reach: Reach::default(),
         silent: Silent::default(),
+        seen: SeenKeys::default(),
         args,
     };
     if let Some(state) = &import.state {
         state.begin(import.summary.done())?;
     }
     let (sender, chunks) = mpsc::channel(CHUNKS_READ_AHEAD);
-    // It ends by itself, at the end or since nobody takes its chunks any more.
-    let reader = tokio::task::spawn_blocking(move || {
-        source.rows.skip(rows, last_path, last_line);
-        read_chunks(source.rows, &sender);
+    // Not a blocking task: the runtime would wait for it, and a pipe can block forever.
+    let reader = std::thread::spawn(move || {
+        let skipped = source.rows.skip(rows, last_path, last_line);
+        skipped.map(|()| read_chunks(source.rows, &sender))
     });
     let mut ended = import.all(chunks, &mut signals).await;
     if ended.is_ok() && !import.summary.stopped {
-        // What was not read must not be taken for what is not there.
-        let cut_short = |error| Failure::failed(format!("reading the input failed: {error}"));
-        ended = reader.await.map_err(cut_short);
+        // The channel also closes if the reader fails.
+        match reader.join() {
+            Ok(Ok(())) => {}
+            Ok(Err(broken)) => import.summary.add(Judged::broken(broken), &import.progress),
+            Err(_) => ended = Err(Failure::failed("the thread that reads the input failed")),
+        }
     }
     import.progress.finish();
     import.session.client.close().await;
@@ -129,7 +147,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
 struct Source {
     format: Format,
     rows: Rows,
-    /// Length of the file; `None` for a folder, of which nobody knows.
+    /// Length of the file; `None` for a directory or standard input.
     bytes: Option<u64>,
     /// When the file was changed last, in milliseconds since the Unix epoch.
     modified_ms: Option<u64>,
@@ -141,8 +159,11 @@ impl Source {
         let format = format_of(args)?;
         if format != Format::Csv && args.layout != Layout::default() {
             return Err(Failure::usage(
-                "--delimiter, --header-line and --keep-spaces apply only to CSV files",
+                "--delimiter, --header-line, --keep-spaces and --no-quoting apply only to CSV",
             ));
+        }
+        if args.is_standard_input() {
+            return Self::of_stream(std::io::stdin(), "standard input", format, args);
         }
         if format == Format::Folder {
             if args.key.is_some() {
@@ -167,21 +188,48 @@ impl Source {
             return Err(Failure::usage(format!("{} is a directory", path.display()))
                 .advise("specify a file, or use --format folder"));
         }
-        let rows = match format {
-            Format::Csv => Rows::csv(file, args.shape()),
-            Format::Jsonl | Format::Folder => Rows::jsonl(file, args.shape()),
-        };
-        let rows = rows.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
         Ok(Self {
-            format,
-            rows,
             bytes: Some(about.len()),
             modified_ms: modified_ms(&about),
+            ..Self::of_stream(file, &path.to_string_lossy(), format, args)?
+        })
+    }
+
+    fn of_stream(
+        input: impl Read + Send + 'static,
+        name: &str,
+        format: Format,
+        args: &ImportArgs,
+    ) -> Result<Self, Failure> {
+        let rows = match format {
+            Format::Csv => Rows::csv(input, args.shape()),
+            Format::Jsonl => Rows::jsonl(input, args.shape()),
+            Format::Folder => Err("--format folder requires a directory".to_owned()),
+        };
+        Ok(Self {
+            format,
+            rows: rows.map_err(|why| Failure::usage(format!("{name}: {why}")))?,
+            bytes: None,
+            modified_ms: None,
         })
     }
 }
 
 impl ImportArgs {
+    fn is_standard_input(&self) -> bool {
+        self.path.as_os_str() == "-"
+    }
+
+    fn backup_warning(&self) -> Option<String> {
+        (self.format.is_none() && manifest::is_backup(&self.path)).then(|| {
+            format!(
+                "{0} is a backup, and import stores its files as keys; to restore its data, run \
+                 `annulet restore {0}` instead",
+                self.path.display()
+            )
+        })
+    }
+
     fn shape(&self) -> Shape {
         let value = self.value.clone();
         Shape {
@@ -203,6 +251,7 @@ fn format_of(args: &ImportArgs) -> Result<Format, Failure> {
     };
     match args.format {
         Some(format) => Ok(format),
+        None if args.is_standard_input() => Ok(Format::Jsonl),
         None if path.is_dir() => Ok(Format::Folder),
         None if ends_in("tsv") || ends_in("tab") => Ok(Format::Csv),
         None if ends_in("json") => Ok(Format::Jsonl),
@@ -248,6 +297,9 @@ fn open_state(
         add("header_line", args.layout.header_line.into());
         add("keep_spaces", args.layout.keep_spaces.into());
     }
+    if args.layout.no_quoting {
+        add("no_quoting", true.into());
+    }
     let (state, done) = StateFile::open_alone(path, of)?;
     Ok((Some(state), done))
 }
@@ -257,6 +309,7 @@ fn open_state(
 struct Chunk {
     items: Vec<Result<Row, Broken>>,
     bytes: usize,
+    warnings: Warnings,
 }
 
 fn read_chunks(mut rows: Rows, sender: &mpsc::Sender<Chunk>) {
@@ -278,8 +331,9 @@ fn read_chunks(mut rows: Rows, sender: &mpsc::Sender<Chunk>) {
                 break;
             }
         }
+        chunk.warnings = rows.take_warnings();
         // Nobody takes it where storing has stopped early.
-        if (!chunk.items.is_empty() && sender.blocking_send(chunk).is_err()) || ended {
+        if sender.blocking_send(chunk).is_err() || ended {
             return;
         }
     }
@@ -293,6 +347,7 @@ struct Import {
     goes_on: bool,
     reach: Reach,
     silent: Silent,
+    seen: SeenKeys,
     state: Option<StateFile>,
     summary: Summary,
     progress: Progress,
@@ -325,6 +380,9 @@ impl Import {
             for row in judged {
                 self.summary.add(row, &self.progress);
             }
+            if let Some(error) = self.summary.quota_error.take() {
+                return Err(error.into());
+            }
             self.summary.stopped |= self.reach.is_lost();
             let position = self.bytes_read.load(Ordering::Relaxed);
             self.progress.done(self.summary.rows_now(), position);
@@ -337,6 +395,7 @@ impl Import {
 
     /// Stores a chunk.
     async fn store(&mut self, chunk: Chunk) -> Vec<Judged> {
+        self.summary.warnings.append(chunk.warnings);
         let mut rows = Vec::with_capacity(chunk.items.len());
         let mut broken = Vec::new();
         for item in chunk.items {
@@ -358,6 +417,7 @@ impl Import {
         let say = |text: &str| self.progress.say(text);
         let outcomes = store::store(&rows, to, self.goes_on, self.reach.pauses(), say).await;
         self.reach.note(&rows, &outcomes);
+        self.check_keys(&rows, &outcomes);
         let mut judged = Vec::with_capacity(rows.len() + broken.len());
         let mut broken = broken.into_iter().peekable();
         for (at, (row, outcome)) in rows.into_iter().zip(outcomes).enumerate() {
@@ -371,6 +431,31 @@ impl Import {
         }
         judged.extend(broken.map(|(_, why)| Judged::broken(why)));
         judged
+    }
+
+    /// Warns about stored keys that are repeated or have spaces around them.
+    fn check_keys(&mut self, rows: &[Row], outcomes: &[Outcome]) {
+        let view = self.session.client.view();
+        let bucket = view.bucket_named(&self.session.bucket_name);
+        let has_siblings = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
+        let has_key_column = self.args.key.is_some();
+        let repeated = match (has_siblings, has_key_column) {
+            (false, _) => Warning::ReplacedValue,
+            (true, true) => Warning::AddedSibling,
+            // An export repeats the key for each sibling.
+            (true, false) => return,
+        };
+        let warnings = &mut self.summary.warnings;
+        let rows = rows.iter().zip(outcomes);
+        for (row, _) in rows.filter(|(_, outcome)| **outcome == Outcome::Stored) {
+            if self.seen.repeats(&row.key) {
+                warnings.add(repeated, row.place.clone());
+            }
+            let key = String::from_utf8_lossy(&row.key[self.args.prefix.len()..]);
+            if has_key_column && key.trim() != key {
+                warnings.add(Warning::PaddedKey, row.place.clone());
+            }
+        }
     }
 
     fn remember(&mut self) -> Result<(), Failure> {

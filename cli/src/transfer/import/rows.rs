@@ -10,6 +10,7 @@ use self::folder::FolderRows;
 use self::lines::JsonRows;
 use self::source::Source;
 use self::table::CsvRows;
+use super::warnings::Warnings;
 use crate::output;
 use crate::transfer::record::Record;
 use bytes::Bytes;
@@ -43,6 +44,9 @@ pub(super) struct Layout {
     /// Keep the spaces around CSV column names and values
     #[arg(long)]
     pub(super) keep_spaces: bool,
+    /// Read quotes in a CSV or TSV file as ordinary text, so that each line is one row
+    #[arg(long)]
+    pub(super) no_quoting: bool,
 }
 
 impl Layout {
@@ -95,6 +99,8 @@ pub(super) enum Lifetime {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Place {
     Line(u64),
+    /// The first and the last of several lines.
+    Lines(u64, u64),
     /// Its path in the folder.
     File(Bytes),
 }
@@ -116,7 +122,7 @@ impl Broken {
     fn rest(line: u64, why: impl Into<String>) -> Self {
         Self {
             is_last: true,
-            ..Self::row(line, why)
+            ..Self::row(line, why.into() + "; nothing from here on was imported")
         }
     }
 
@@ -133,16 +139,26 @@ impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
+            Self::Lines(first, last) => write!(f, "line {first} to {last}"),
             Self::File(path) => f.write_str(&output::brief(path)),
         }
     }
 }
 
 impl Place {
+    fn lines(first: u64, last: u64) -> Self {
+        if last > first {
+            Self::Lines(first, last)
+        } else {
+            Self::Line(first)
+        }
+    }
+
     /// A problem here.
     pub(super) fn problem_json(&self, why: &str) -> Value {
         match self {
             Self::Line(line) => json!({ "line": line, "message": why }),
+            Self::Lines(first, last) => json!({ "line": first, "last_line": last, "message": why }),
             Self::File(path) => {
                 let (path, path_base64) = output::key_json(path);
                 json!({ "path": path, "path_base64": path_base64, "message": why })
@@ -153,7 +169,7 @@ impl Place {
 
 /// The rows of one file or folder.
 pub(super) enum Rows {
-    Csv(CsvRows),
+    Csv(Box<CsvRows>),
     Jsonl(JsonRows),
     Folder(FolderRows),
 }
@@ -161,7 +177,7 @@ pub(super) enum Rows {
 impl Rows {
     /// Rows of delimited text, after a row of column names.
     pub(super) fn csv(file: impl Read + Send + 'static, shape: Shape) -> Result<Self, String> {
-        CsvRows::new(Source::open(file)?, shape).map(Self::Csv)
+        CsvRows::new(Source::open(file)?, shape).map(|rows| Self::Csv(Box::new(rows)))
     }
 
     /// Rows of JSON objects, one per line or in an array.
@@ -179,6 +195,14 @@ impl Rows {
         match self {
             Self::Csv(rows) => rows.note.as_deref(),
             Self::Jsonl(_) | Self::Folder(_) => None,
+        }
+    }
+
+    /// The warnings since the last call.
+    pub(super) fn take_warnings(&mut self) -> Warnings {
+        match self {
+            Self::Csv(rows) => std::mem::take(&mut rows.warnings),
+            Self::Jsonl(_) | Self::Folder(_) => Warnings::default(),
         }
     }
 
@@ -201,27 +225,33 @@ impl Rows {
     }
 
     /// Skips the rows that an earlier run handled, given their number and the last one's place.
-    pub(super) fn skip(&mut self, rows: u64, last_path: Option<Bytes>, last_line: Option<u64>) {
+    pub(super) fn skip(
+        &mut self,
+        rows: u64,
+        last_path: Option<Bytes>,
+        last_line: Option<u64>,
+    ) -> Result<(), Broken> {
         match self {
             Self::Folder(folder) => folder.skip_to(last_path),
-            Self::Csv(table) => table.skip(rows, last_line),
+            Self::Csv(table) => table.skip(rows, last_line)?,
             Self::Jsonl(_) => {
                 for _ in 0..rows {
                     match self.next() {
-                        None => return,
-                        Some(row) if row.as_ref().is_err_and(|broken| broken.is_last) => return,
+                        None => break,
+                        Some(Err(broken)) if broken.is_last => return Err(broken),
                         Some(_) => {}
                     }
                 }
             }
         }
+        Ok(())
     }
 }
 
 impl Record {
-    fn into_row(self, line: u64, prefix: &str) -> Row {
+    fn into_row(self, place: Place, prefix: &str) -> Row {
         Row {
-            place: Place::Line(line),
+            place,
             key: prefixed(prefix, &self.key),
             value: self.value,
             lifetime: self.expires_at_ms.map_or(Lifetime::Never, Lifetime::Until),

@@ -5,6 +5,7 @@ use super::silent::Silent;
 use crate::clock;
 use crate::connect::Session;
 use crate::patience;
+use crate::transfer::{counted, is_over_quota};
 use annulet::{Entry, Error, ErrorKind, Level, ReadOptions, Ttl};
 use annulet_protocol::bucket::Mode;
 use bytes::Bytes;
@@ -27,6 +28,14 @@ impl Outcome {
         match self {
             Self::Failed(error) => error.is_retryable(),
             Self::Stored | Self::Expired => false,
+        }
+    }
+
+    /// The error, if the bucket's quota refused the row.
+    pub(super) fn quota_error(&self) -> Option<&Error> {
+        match self {
+            Self::Failed(error) => is_over_quota(error).then_some(error),
+            Self::Stored | Self::Expired => None,
         }
     }
 
@@ -60,6 +69,9 @@ pub(super) async fn store(
     let all: Vec<usize> = (0..rows.len()).collect();
     let mut outcomes = put((rows, &all), to, again).await;
     for &pause in pauses {
+        if outcomes.iter().any(|one| one.quota_error().is_some()) {
+            break;
+        }
         let repeat = to_repeat(rows, &outcomes);
         let failed = repeat.iter().find_map(|at| match &outcomes[*at] {
             Outcome::Failed(error) => Some(error),
@@ -68,7 +80,7 @@ pub(super) async fn store(
         let Some(why) = failed else {
             break;
         };
-        let what = format!("{} rows", repeat.len());
+        let what = counted(repeat.len() as u64, "row");
         say(&patience::again(&what, why, pause));
         tokio::time::sleep(pause).await;
         let repeated = put((rows, &repeat), to, true).await;

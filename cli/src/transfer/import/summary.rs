@@ -2,9 +2,10 @@
 
 use super::rows::{Broken, Place};
 use super::store::Outcome;
+use super::warnings::Warnings;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
-use crate::transfer::PROBLEMS_SHOWN;
+use crate::transfer::{PROBLEMS_SHOWN, counted};
 use crate::{clock, output};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -61,6 +62,11 @@ pub(super) struct Summary {
     pub(super) stopped: bool,
     /// How the file was read, such as which lines were skipped.
     pub(super) note: Option<String>,
+    /// A warning about the input as a whole, which was printed before the import started.
+    pub(super) input_warning: Option<String>,
+    pub(super) warnings: Warnings,
+    /// The first refusal by the bucket's quota, which stops the import.
+    pub(super) quota_error: Option<annulet::Error>,
     problems: Vec<Value>,
     started: Instant,
     seconds: f64,
@@ -120,6 +126,9 @@ impl Summary {
             strict,
             stopped: false,
             note: None,
+            input_warning: None,
+            warnings: Warnings::default(),
+            quota_error: None,
             problems: Vec::new(),
             started: clock::now(),
             seconds: 0.0,
@@ -141,7 +150,7 @@ impl Summary {
         if !self.behind {
             self.done.counts.add(&fate);
             match &place {
-                Place::Line(line) => self.done.last_line = Some(*line),
+                Place::Line(line) | Place::Lines(line, _) => self.done.last_line = Some(*line),
                 Place::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
             }
         }
@@ -149,8 +158,20 @@ impl Summary {
             return;
         };
         self.stopped |= self.strict || !passes && matches!(fate, Fate::Broken(_));
+        if let Fate::Tried(outcome, _) = &fate
+            && let Some(error) = outcome.quota_error()
+        {
+            if self.quota_error.is_some() {
+                return;
+            }
+            self.quota_error = Some(error.clone());
+            self.stopped = true;
+        }
         if self.problems.len() < PROBLEMS_SHOWN {
-            progress.say(&format!("{place}: {why}"));
+            progress.say(&match place {
+                Place::Lines(..) => format!("{place}, read as one row and not stored: {why}"),
+                Place::Line(_) | Place::File(_) => format!("{place}: {why}"),
+            });
             self.problems.push(place.problem_json(&why));
         }
     }
@@ -181,7 +202,10 @@ impl Summary {
             let told = self.before.problems() + self.problems.len() as u64;
             let untold = self.counts.problems().saturating_sub(told);
             if untold > 0 {
-                output::note(&format!("and {untold} more problems"));
+                output::note(&format!("and {}", counted(untold, "more problem")));
+            }
+            for warning in self.warning_messages() {
+                output::note(&format!("warning: {warning}"));
             }
             output::line(&self.to_text())?;
         }
@@ -189,6 +213,14 @@ impl Summary {
             true => Exit::Failed,
             false => Exit::Done,
         })
+    }
+
+    fn warning_messages(&self) -> Vec<String> {
+        let mut messages = self.warnings.messages();
+        if self.counts.rows == 0 && !self.stopped {
+            messages.push("the input has no rows".to_owned());
+        }
+        messages
     }
 
     fn to_json(&self) -> Value {
@@ -200,6 +232,8 @@ impl Summary {
             failed,
             bytes,
         } = self.counts;
+        let mut warnings = self.warning_messages();
+        warnings.extend(self.input_warning.clone());
         json!({
             "rows": rows,
             "rows_before": self.before.rows,
@@ -213,6 +247,7 @@ impl Summary {
             "rows_per_second": self.rate(),
             "problems": self.problems,
             "note": self.note,
+            "warnings": warnings,
         })
     }
 
@@ -226,13 +261,13 @@ impl Summary {
             ..
         } = self.counts;
         let mut text = format!(
-            "stored {stored} of {rows} rows in {:.1} s ({:.0} a second), {broken} broken, {failed} \
-             failed",
+            "stored {stored} of {} in {:.1} s ({:.0}/s), {broken} invalid, {failed} failed",
+            counted(rows, "row"),
             self.seconds,
             self.rate()
         );
         if expired > 0 {
-            text += &format!(", {expired} expired already");
+            text += &format!(", {expired} expired");
         }
         if self.before.rows > 0 {
             text += &format!("; {} of the rows in earlier runs", self.before.rows);

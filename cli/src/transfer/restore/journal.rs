@@ -88,7 +88,7 @@ impl<'a> Journal<'a> {
         }
         let new = targets.iter().filter(|target| target.existing.is_none());
         if self.client.view().buckets.len() + new.count() >= BUCKETS_MAX {
-            warnings.push("the cluster has no room for a bucket that records progress".into());
+            warnings.push("the cluster is at its bucket limit, so progress is not saved".into());
             return Ok(());
         }
         let options = BucketOptions::new(Mode::Lww);

@@ -7,6 +7,7 @@ use crate::patience::{self, PAUSES};
 use crate::progress::Progress;
 use crate::transfer::backup::chunk::Record;
 use crate::transfer::backup::{RESUME, RequestArgs, now_ms};
+use crate::transfer::is_over_quota;
 use annulet::{Bucket, Client, Context, Level, Mode, ReadOptions, Ttl, WriteOptions};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -149,6 +150,7 @@ impl<'a> Writer<'a> {
 }
 
 /// Repeats an idempotent write after retryable errors. `attempt` is told whether it is a retry.
+/// Quota refusals are retried too, because a node may not have seen the suspension yet.
 pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
     attempt: impl Fn(bool) -> F,
     say: impl Fn(&str),
@@ -163,9 +165,12 @@ pub(super) async fn retry<T, F: Future<Output = annulet::Result<T>>>(
         result = attempt(true).await;
     }
     result.map_err(|error| {
-        Failure::from(error).advise(format!(
-            "the restore is incomplete; check `annulet cluster status`, then {RESUME}"
-        ))
+        let cause = if is_over_quota(&error) {
+            "a quota was set while it ran, so"
+        } else {
+            "check `annulet cluster status`, then"
+        };
+        Failure::from(error).advise(format!("the restore is incomplete; {cause} {RESUME}"))
     })
 }
 

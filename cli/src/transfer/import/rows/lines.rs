@@ -3,15 +3,15 @@
 mod values;
 
 use self::values::Values;
-use super::source::{self, Source, Text};
+use super::source::{self, LineCounter, Source, Text};
 use super::{Broken, Fields, Lifetime, NAME_THE_KEY, Place, Row, Shape, TOO_LONG};
 use super::{find_name, list_names, prefixed};
 use crate::output;
 use crate::transfer::record::{self, ROW_BYTES_MAX};
 use bytes::Bytes;
-use serde::de::IgnoredAny;
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{BufRead, Read};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -48,11 +48,16 @@ impl JsonRows {
             Ok(line) => line?,
             Err(broken) => return Some(Err(broken)),
         };
+        let mut lines = LineCounter::default();
+        for byte in json.trim_ascii_end() {
+            lines.advance(*byte, false);
+        }
+        let place = Place::lines(self.line, self.line + lines.line() - 1);
         // Removing spaces could make invalid JSON valid.
         if serde_json::from_slice::<IgnoredAny>(&json).is_ok() {
             values::compact(&mut json);
         }
-        Some(self.row(&json))
+        Some(self.row(&json, place))
     }
 
     fn next_line(&mut self) -> Option<Result<Row, Broken>> {
@@ -69,14 +74,14 @@ impl JsonRows {
                     }));
                 }
                 Ok(_) if text.trim_ascii().is_empty() => {}
-                Ok(_) => return Some(self.row(text.trim_ascii())),
+                Ok(_) => return Some(self.row(text.trim_ascii(), Place::Line(self.line))),
                 Err(error) => return Some(Err(Broken::rest(self.line, error.to_string()))),
             }
         }
     }
 
-    fn row(&self, text: &[u8]) -> Result<Row, Broken> {
-        let broken = |why: String| Broken::row(self.line, why);
+    fn row(&self, text: &[u8], place: Place) -> Result<Row, Broken> {
+        let broken = |why: String| Broken::at(place.clone(), why);
         if values::is_remark(text) {
             return Err(broken(
                 "a comment or code fence is not JSON: delete the line".into(),
@@ -87,12 +92,12 @@ impl JsonRows {
             Fields::Exported => {
                 let record = record::read_json(text)
                     .map_err(|why| broken(format!("{why}; for other files, {NAME_THE_KEY}")))?;
-                return Ok(record.into_row(self.line, prefix));
+                return Ok(record.into_row(place, prefix));
             }
             Fields::Named { key, value } => named(text, key, value.as_deref()).map_err(broken)?,
         };
         Ok(Row {
-            place: Place::Line(self.line),
+            place,
             key: prefixed(prefix, key.as_bytes()),
             value,
             lifetime: Lifetime::Unsaid,
@@ -103,7 +108,7 @@ impl JsonRows {
 /// The key and the value of a line, by the names of their fields. Numbers stay as they are written:
 /// read as such, long ones would lose digits, and two keys become one.
 fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes), String> {
-    let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(text)
+    let Members(fields) = serde_json::from_slice(text)
         .map_err(|error| format!("not a JSON object: {}", record::json_error(&error)))?;
     let field = |name: &str| field(&fields, name);
     let found = match field(key)? {
@@ -124,11 +129,11 @@ fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes),
     Ok((found, value))
 }
 
-fn field<'a>(fields: &BTreeMap<String, &'a RawValue>, name: &str) -> Result<&'a str, String> {
-    let names = || fields.keys().map(String::as_str);
+fn field<'a>(fields: &[(String, &'a RawValue)], name: &str) -> Result<&'a str, String> {
+    let names = || fields.iter().map(|(name, _)| name.as_str());
     let found = find_name(names(), name).map_err(|why| format!("two fields are {why}"))?;
-    if let Some(field) = found.and_then(|at| fields.values().nth(at)) {
-        return Ok(field.get());
+    if let Some(at) = found {
+        return Ok(fields[at].1.get());
     }
     let holds_rows = |json: &RawValue| {
         let elements = json.get().strip_prefix('[');
@@ -151,4 +156,28 @@ fn field<'a>(fields: &BTreeMap<String, &'a RawValue>, name: &str) -> Result<&'a 
 fn unquoted(name: &str, string: &str) -> Result<String, String> {
     serde_json::from_str(string)
         .map_err(|error| format!("field {name}: {}", record::json_error(&error)))
+}
+
+/// The fields of an object, including repeated ones. A map would hide that two rows have merged.
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'a> Deserialize<'a> for Members<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'a> Visitor<'a> for Members<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(mut self, mut map: M) -> Result<Self, M::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
 }

@@ -7,8 +7,9 @@ mod records;
 use self::columns::{Columns, Roles};
 use self::records::{Padding, Record, Records};
 use super::source::{self, Source, Text};
-use super::{Broken, Fields, Lifetime, Place, Row, Shape, prefixed};
+use super::{Broken, Fields, Lifetime, Row, Shape, prefixed};
 use crate::output;
+use crate::transfer::import::warnings::{Warning, Warnings};
 use crate::transfer::record;
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -18,6 +19,8 @@ use std::sync::atomic::AtomicU64;
 pub(in crate::transfer::import) struct CsvRows {
     records: Records<Text>,
     columns: Columns,
+    delimiter: u8,
+    pub(super) warnings: Warnings,
     prefix: String,
     record: Record,
     pub(super) bytes_read: Arc<AtomicU64>,
@@ -37,7 +40,12 @@ impl CsvRows {
         } else {
             Padding::default()
         };
-        let mut records = Records::new(source.text, dialect.delimiter, padding);
+        let mut records = Records::new(
+            source.text,
+            dialect.delimiter,
+            padding,
+            !shape.layout.no_quoting,
+        );
         let mut header = Record::default();
         let found = records.skip_to(dialect.header_line);
         let found = found.and_then(|()| records.read(&mut header));
@@ -50,6 +58,16 @@ impl CsvRows {
         }
         let mut columns = Columns::find(&header, &shape.fields, trim).map_err(explain)?;
         columns.has_longer_rows = dialect.has_longer_rows;
+        if header.has_stray_quote {
+            return Err(format!(
+                "cannot read the header on line {}: {STRAY_QUOTE}",
+                header.line
+            ));
+        }
+        let mut warnings = Warnings::default();
+        if header.has_line_break() {
+            warnings.add(Warning::MergedRows, header.place());
+        }
         let skipped = header.line.saturating_sub(dialect.first_line);
         let note = (skipped > 0 && shape.layout.header_line.is_none()).then(|| {
             let lines = if skipped == 1 { "line" } else { "lines" };
@@ -61,6 +79,8 @@ impl CsvRows {
         Ok(Self {
             records,
             columns,
+            delimiter: dialect.delimiter,
+            warnings,
             prefix: shape.prefix,
             record: header,
             bytes_read: source.bytes_read,
@@ -72,8 +92,18 @@ impl CsvRows {
         loop {
             match self.records.read(&mut self.record) {
                 Ok(true) if self.is_blank() => {}
+                Ok(true) if self.repeats_header() => {
+                    self.warnings
+                        .add(Warning::RepeatedHeader, self.record.place());
+                }
                 Ok(true) => {
-                    return Some(self.row().map_err(|why| Broken::row(self.record.line, why)));
+                    let (row, place) = (self.row(), self.record.place());
+                    if row.is_ok()
+                        && let Some(warning) = self.warning()
+                    {
+                        self.warnings.add(warning, place.clone());
+                    }
+                    return Some(row.map_err(|why| Broken::at(place, why)));
                 }
                 Ok(false) => return None,
                 Err(broken) => return Some(Err(broken)),
@@ -83,13 +113,50 @@ impl CsvRows {
 
     /// Skips the rows up to the one that starts on `last_line`. State files of release 0.1.0 have
     /// no line, and their count of `rows` includes blank rows.
-    pub(super) fn skip(&mut self, rows: u64, last_line: Option<u64>) {
+    pub(super) fn skip(&mut self, rows: u64, last_line: Option<u64>) -> Result<(), Broken> {
         let mut skipped = 0;
         while last_line.map_or(skipped < rows, |last| self.record.line < last)
-            && self.records.read(&mut self.record).unwrap_or(false)
+            && self.records.read(&mut self.record)?
         {
             skipped += 1;
         }
+        Ok(())
+    }
+
+    /// Concatenated files repeat their header. In a single column, the name could also be a key.
+    fn repeats_header(&self) -> bool {
+        let (names, row) = (&self.columns.names, &self.record);
+        let is_same = |(at, name): (usize, &String)| bare(row.field(at)) == bare(name.as_bytes());
+        self.columns.required > 1
+            && names.iter().enumerate().all(is_same)
+            && self.columns.check(row).is_ok()
+    }
+
+    fn warning(&self) -> Option<Warning> {
+        let names = &self.columns.names;
+        let is_present = |name: &String| {
+            let mut fields = self.record.fields().map(bare);
+            name.is_empty() || fields.any(|field| field.eq_ignore_ascii_case(name.as_bytes()))
+        };
+        if self.may_be_merged() {
+            return Some(Warning::MergedRows);
+        }
+        names
+            .iter()
+            .all(is_present)
+            .then_some(Warning::ResemblesHeader)
+    }
+
+    /// Two stray quotes can merge rows into one valid record. Its quotes then enclose both a line
+    /// break and a delimiter.
+    fn may_be_merged(&self) -> bool {
+        // `export` writes all columns, and quotes them correctly.
+        if matches!(self.columns.roles, Roles::Exported(places) if !places.contains(&None)) {
+            return false;
+        }
+        let has_delimiter = |field: &[u8]| field.contains(&self.delimiter);
+        self.record.has_line_break()
+            && (self.columns.required == 1 || self.record.fields().any(has_delimiter))
     }
 
     fn is_blank(&self) -> bool {
@@ -107,12 +174,15 @@ impl CsvRows {
     }
 
     fn row(&self) -> Result<Row, String> {
+        if self.record.has_stray_quote {
+            return Err(STRAY_QUOTE.to_owned());
+        }
         self.columns.check(&self.record)?;
-        let (line, field) = (self.record.line, |at: usize| self.record.field(at));
+        let (place, field) = (self.record.place(), |at: usize| self.record.field(at));
         let (key, value) = match self.columns.roles {
             Roles::Exported(places) => {
                 let fields = places.map(|place| place.map(field).unwrap_or_default());
-                return Ok(record::read_csv(fields)?.into_row(line, &self.prefix));
+                return Ok(record::read_csv(fields)?.into_row(place, &self.prefix));
             }
             Roles::Named { key, value } => (key, value),
         };
@@ -124,7 +194,7 @@ impl CsvRows {
             None => self.whole_row()?,
         };
         Ok(Row {
-            place: Place::Line(line),
+            place,
             key: prefixed(&self.prefix, field(key)),
             value,
             lifetime: Lifetime::Unsaid,
@@ -158,6 +228,19 @@ fn names_padding(fields: &Fields) -> bool {
         Fields::Named { key, value } => value.iter().chain([key]).any(|name| name != name.trim()),
     }
 }
+
+/// A field without padding or a byte order mark. Quotes after such a mark were read as text.
+fn bare(field: &[u8]) -> &[u8] {
+    match field {
+        [0xef, 0xbb, 0xbf, b'"', name @ .., b'"'] | [0xef, 0xbb, 0xbf, name @ ..] => {
+            name.trim_ascii()
+        }
+        _ => field.trim_ascii(),
+    }
+}
+
+const STRAY_QUOTE: &str = "text follows a closing quote; close each quoted field and write a quote \
+                           inside it as \"\", or use --no-quoting to read quotes as text";
 
 #[cfg(test)]
 mod tests;

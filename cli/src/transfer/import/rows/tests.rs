@@ -1,3 +1,5 @@
+mod accounting;
+
 use super::*;
 use crate::transfer::record::ROW_BYTES_MAX;
 use std::io;
@@ -16,7 +18,7 @@ pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
 
 fn line(place: &Place) -> u64 {
     match place {
-        Place::Line(line) => *line,
+        Place::Line(line) | Place::Lines(line, _) => *line,
         Place::File(path) => panic!("{path:?} in a file"),
     }
 }
@@ -324,11 +326,28 @@ fn rows_that_were_done_are_left_out() {
     let lines = "{\"id\": \"a\"}\nbroken\n{\"id\": \"c\"}\n{\"id\": \"d\"}\n";
     let left = |count| {
         let mut rows = Rows::jsonl(io::Cursor::new(lines), shape("id", None)).unwrap();
-        rows.skip(count, None, None);
+        rows.skip(count, None, None).unwrap();
         read(rows).len()
     };
     assert_eq!([0, 1, 2, 3, 4, 5].map(left), [4, 3, 2, 1, 0, 0]);
     let mut rows = Rows::csv(io::Cursor::new("id\n1\n2\n"), shape("id", Some("id"))).unwrap();
-    rows.skip(1, None, Some(2));
+    rows.skip(1, None, Some(2)).unwrap();
     assert_eq!(read(rows), ["3 p:2=2"]);
+}
+
+#[test]
+fn a_read_error_among_the_rows_of_an_earlier_run_is_reported() {
+    let file = |text: &str| {
+        let units = [0xfeff]
+            .into_iter()
+            .chain(text.encode_utf16())
+            .chain([0xd800]);
+        io::Cursor::new(Vec::from_iter(units.flat_map(u16::to_le_bytes)))
+    };
+    for rows in [
+        Rows::csv(file("id\n1\n"), shape("id", None)),
+        Rows::jsonl(file("{\"id\":1}\n"), shape("id", None)),
+    ] {
+        assert!(rows.unwrap().skip(5, None, Some(5)).unwrap_err().is_last);
+    }
 }

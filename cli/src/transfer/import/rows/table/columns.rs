@@ -11,7 +11,7 @@ pub(super) struct Columns {
     pub(super) names: Vec<String>,
     pub(super) roles: Roles,
     /// The fields that a row must have: all but the unnamed columns at the end.
-    required: usize,
+    pub(super) required: usize,
     unnamed: Vec<usize>,
     /// Whether rows end in a delimiter that the header lacks.
     pub(super) has_longer_rows: bool,

@@ -26,7 +26,9 @@ pub(super) fn detect(sample: &[u8], fields: &Fields, layout: Layout) -> Result<D
     let delimiters = layout.delimiter.or(declared).map(|one| vec![one]);
     let delimiters = delimiters.unwrap_or_else(|| DELIMITERS.to_vec());
     let from = layout.header_line.unwrap_or(first_line);
-    let tables = delimiters.iter().map(|one| Table::read(sample, *one, from));
+    let tables = delimiters
+        .iter()
+        .map(|one| Table::read(sample, *one, from, !layout.no_quoting));
     let tables: Vec<Table> = tables.collect();
     let searched = layout.header_line.map_or(HEADER_ROWS_MAX, |_| 1);
     let mut candidates: Vec<Candidate<'_>> = tables
@@ -83,9 +85,9 @@ struct Table {
 }
 
 impl Table {
-    fn read(sample: &[u8], delimiter: u8, from: u64) -> Self {
+    fn read(sample: &[u8], delimiter: u8, from: u64, quoting: bool) -> Self {
         let (before, after) = (true, true);
-        let mut records = Records::new(sample, delimiter, Padding { before, after });
+        let mut records = Records::new(sample, delimiter, Padding { before, after }, quoting);
         let (mut rows, mut row) = (Vec::new(), Record::default());
         // Errors are reported when the file itself is read.
         records.skip_to(from).ok();
@@ -107,6 +109,11 @@ impl Table {
     fn candidate(&self, at: usize, fields: &Fields) -> Option<Candidate<'_>> {
         let header = self.rows.get(at)?;
         let mut columns = Columns::find(header, fields, true).ok()?;
+        // Choosing a repeated header would skip the rows above it.
+        let is_same = |earlier: &Record| earlier.fields().eq(header.fields());
+        if self.rows[..at].iter().any(is_same) {
+            return None;
+        }
         let data = &self.rows[at + 1..self.rows.len().min(at + 1 + DATA_ROWS)];
         columns.has_longer_rows = !data.is_empty() && data.iter().all(|row| columns.pads(row));
         let fitting = data.iter().filter(|row| columns.check(row).is_ok());

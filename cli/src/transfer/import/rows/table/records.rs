@@ -1,10 +1,10 @@
 //! Splits delimited text into records.
 //!
 //! Without padding, the fields are those that crate `csv` finds. That crate cannot skip spaces
-//! before a quote, does not report an unclosed quote, and numbers the lines of CRLF files wrongly.
+//! before a quote, does not report misplaced quotes, and numbers the lines of CRLF files wrongly.
 
 use crate::transfer::import::rows::source::LineCounter;
-use crate::transfer::import::rows::{Broken, TOO_LONG};
+use crate::transfer::import::rows::{Broken, Place, TOO_LONG};
 use crate::transfer::record::ROW_BYTES_MAX;
 use std::io::BufRead;
 
@@ -19,6 +19,10 @@ pub(super) struct Padding {
 pub(super) struct Record {
     /// The line on which it starts.
     pub(super) line: u64,
+    /// The line on which it ends.
+    last_line: u64,
+    /// Whether text follows a closing quote, so that the fields cannot be trusted.
+    pub(super) has_stray_quote: bool,
     bytes: Vec<u8>,
     cells: Vec<Cell>,
 }
@@ -32,6 +36,10 @@ struct Cell {
 }
 
 impl Record {
+    pub(super) fn place(&self) -> Place {
+        Place::lines(self.line, self.last_line)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.cells.len()
     }
@@ -60,6 +68,10 @@ impl Record {
         !field.is_empty() && (self.cells[at].is_quoted || !field.trim_ascii().is_empty())
     }
 
+    pub(super) fn has_line_break(&self) -> bool {
+        self.bytes.contains(&b'\n') || self.bytes.contains(&b'\r')
+    }
+
     /// The number of fields with content.
     pub(super) fn filled(&self) -> usize {
         (0..self.len()).filter(|at| self.is_filled(*at)).count()
@@ -73,10 +85,11 @@ pub(super) struct Records<R> {
 
 impl<R: BufRead> Records<R> {
     /// `remove`: the padding that is not part of the fields.
-    pub(super) fn new(text: R, delimiter: u8, remove: Padding) -> Self {
+    pub(super) fn new(text: R, delimiter: u8, remove: Padding, quoting: bool) -> Self {
         let parser = Parser {
             delimiter,
             remove,
+            quoting,
             ..Parser::default()
         };
         Self { text, parser }
@@ -99,6 +112,7 @@ impl<R: BufRead> Records<R> {
     pub(super) fn read(&mut self, record: &mut Record) -> Result<bool, Broken> {
         record.bytes.clear();
         record.cells.clear();
+        record.has_stray_quote = false;
         record.line = self.parser.lines.line();
         self.parser.state = State::RecordStart;
         let mut length = 0;
@@ -129,6 +143,8 @@ impl<R: BufRead> Records<R> {
 struct Parser {
     delimiter: u8,
     remove: Padding,
+    /// Whether quotes can enclose a field.
+    quoting: bool,
     lines: LineCounter,
     state: State,
     cell: Cell,
@@ -150,6 +166,7 @@ enum State {
 impl Parser {
     /// Takes one byte, and returns whether it completes the record.
     fn step(&mut self, byte: u8, record: &mut Record) -> bool {
+        record.last_line = self.lines.line();
         self.lines.advance(byte, self.state == State::Quoted);
         let is_line_end = matches!(byte, b'\n' | b'\r');
         let is_start = matches!(self.state, State::RecordStart | State::FieldStart);
@@ -168,7 +185,7 @@ impl Parser {
                 self.end_field(record);
                 return is_line_end;
             }
-            _ if is_start && byte == b'"' => {
+            _ if is_start && self.quoting && byte == b'"' => {
                 self.cell.is_quoted = true;
                 self.state = State::Quoted;
             }
@@ -177,6 +194,7 @@ impl Parser {
                 self.state = State::FieldStart;
             }
             _ => {
+                record.has_stray_quote |= self.cell.is_quoted && !is_padding(byte);
                 record.bytes.push(byte);
                 self.state = State::Unquoted;
             }
@@ -205,7 +223,8 @@ impl Parser {
             State::RecordStart => Ok(false),
             State::Quoted => Err(Broken::rest(
                 record.line,
-                "the file ends inside a quoted field: it is truncated, and this row is not stored",
+                "the file ends inside a quoted field: it is truncated, or a quote is not closed \
+                 (--no-quoting reads quotes as text)",
             )),
             State::FieldStart | State::Unquoted | State::Quote => {
                 self.end_field(record);
@@ -236,7 +255,7 @@ mod tests {
             let start = std::io::SeekFrom::Start(0);
             theirs.seek_raw(start, csv::Position::new()).unwrap();
             let (mut record, mut expected) = (Record::default(), csv::ByteRecord::new());
-            let mut ours = Records::new(&text[..], b',', Padding::default());
+            let mut ours = Records::new(&text[..], b',', Padding::default(), true);
             // An unclosed quote is an error only for us.
             while let Ok(found) = ours.read(&mut record) {
                 assert_eq!(found, theirs.read_byte_record(&mut expected).unwrap());

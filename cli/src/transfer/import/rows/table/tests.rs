@@ -218,9 +218,42 @@ fn line_numbers_are_those_of_an_editor() {
 fn a_resumed_import_loses_no_row_after_blank_ones() {
     let rest = |rows, last_line| {
         let mut table = open("sku,a\n1,a\n,\n2,b\n3,c\n", shape("sku", Some("a"))).unwrap();
-        table.skip(rows, None, last_line);
+        table.skip(rows, None, last_line).unwrap();
         read(table)
     };
     assert_eq!(rest(2, Some(4)), ["5 p:3=c"]);
     assert_eq!(rest(3, None), ["5 p:3=c"], "the release counted blank rows");
+}
+
+#[test]
+fn a_stray_quote_in_the_header_is_refused() {
+    refused("sku,\"item\n1,\"nut\"\n2,bolt\n", whole(), "--no-quoting");
+}
+
+#[test]
+fn only_suspicious_rows_get_a_warning() {
+    for (file, count, warning) in [
+        ("sku,a\n1,\"two\nlines\"\n2,3\" nail\n3,\"x\" \n", 3, ""),
+        ("sku,a\n1,\"\n2,\"\n", 1, "rows in 1 row (line 2 to 3)"),
+        ("sku,\"a\n1,3\"\n2,b\n", 1, "rows in 1 row (line 1 to 2)"),
+        (
+            "sku,a\n1,x\n\u{feff}\"sku\",a\n",
+            1,
+            "skipped 1 row (line 3)",
+        ),
+        ("sku,a\n1,x\nA,sku\ny,2\n", 3, "(line 3) resembled"),
+        (
+            "sku,a\n1,x\n2\n3\n4\n\nsku,a\n",
+            1,
+            "(line 7) that repeated",
+        ),
+        ("sku\n1\nsku\n", 2, "(line 3) resembled"),
+    ] {
+        let mut rows = open(file, whole()).unwrap();
+        let valid = std::iter::from_fn(|| rows.next()).flatten();
+        assert_eq!(valid.count(), count, "{file}");
+        let warnings = rows.take_warnings().messages().concat();
+        assert!(warnings.contains(warning), "{file}: {warnings}");
+        assert_eq!(warnings.is_empty(), warning.is_empty(), "{warnings}");
+    }
 }
