@@ -8,7 +8,7 @@ name=annulet-$version-$system
 # Includes everything that the operator's guide and the client READMEs link to.
 documents=(
     CHANGELOG.md README.md RELEASING.md docs deploy
-    bindings/{node,python,swift}/README.md client-core/README.md
+    bindings/{node,python,swift}/README.md client-core/README.md tests/benchmarks/README.md
     examples/node/sessions.mjs examples/python/sessions.py examples/swift/sessions/Sources
 )
 

@@ -1,7 +1,7 @@
 """Runs a session store on three nodes, restarts one at intervals, and plots disk use and latency.
 
 Fails if an ended session returns, a live one is lost, or disk use grows in the second half.
-ANNULET_BIN names the binary. docs/benchmarks.md describes the method.
+ANNULET_BIN names the binary. See tests/benchmarks/README.md.
 """
 
 from __future__ import annotations

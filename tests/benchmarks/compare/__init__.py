@@ -1,4 +1,4 @@
-"""Compares Annulet with other stores on one Linux machine. docs/benchmarks.md has the method.
+"""Compares Annulet with other stores on one Linux machine. See tests/benchmarks/README.md.
 
 - `options`, `rows`, `comparisons`: what is measured, and which ratios are reported
 - `stores`, `peers`: the servers and their load generators
