@@ -227,7 +227,7 @@ fn records_come_back_as_they_were_although_the_program_is_killed() {
     assert_eq!(summary.expect(0).object()["stored"], records.len());
     let lines = other.run(&["export", "-"]).expect(0);
     assert!(
-        lines.stderr.starts_with("exported 100000 entries"),
+        lines.stderr.starts_with("exported 100000 keys"),
         "{lines:?}"
     );
     other.place.write("again.jsonl", &lines.stdout);
