@@ -14,7 +14,7 @@ prepare() { # folder
     local wanted
     wanted=$(cat "$1/package-lock.json" <(node --version))
     [[ $(cat "$1/node_modules/.tools" 2>/dev/null) == "$wanted" ]] && return
-    (cd "$1" && npm ci --no-audit --no-fund --loglevel=error)
+    (cd "$1" && npm ci --no-audit --no-fund --loglevel=error >&2)
     printf '%s\n' "$wanted" >"$1/node_modules/.tools"
 }
 

@@ -206,7 +206,7 @@ fn advice_for(error: &annulet::Error, op_id: Option<&OpId>) -> Option<&'static s
 /// is one more server that cannot do it now.
 const DISK_FULL: &str = "disk is full";
 /// The same for a bucket's quota.
-const QUOTA_REACHED: &str = "has reached its quota";
+pub(crate) const QUOTA_REACHED: &str = "has reached its quota";
 
 #[cfg(test)]
 mod tests {

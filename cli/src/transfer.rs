@@ -7,7 +7,9 @@ pub(crate) mod record;
 pub(crate) mod restore;
 pub(crate) mod state;
 
+use crate::commands::cluster::status::counted;
 use crate::failure::Failure;
+use crate::failure::QUOTA_REACHED;
 use crate::{confirm, output};
 use clap::ValueEnum;
 use std::io::IsTerminal;
@@ -60,14 +62,9 @@ fn confirm_intent(warning: Option<&str>, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A number and a noun with a regular plural.
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Whether a bucket's quota refused a write. Only the message distinguishes this from overload.
 fn is_over_quota(error: &annulet::Error) -> bool {
-    error.message().contains("has reached its quota")
+    error.message().contains(QUOTA_REACHED)
 }
 
 /// Most problems that are told one by one: what is broken all over need not say so a million times.
