@@ -6,9 +6,9 @@
 //! and must be rejected again. Finally it is replaced, as after a disk loss.
 //!
 //! Two cases go undetected, as `docs/operations/data-directory.md` describes, and no guarantee
-//! holds after them. The first is a copy too recent to be distinguished from the newest data; the simulator
-//! never restores one. The second is that no peer that saw the newer state is reachable before the
-//! node starts serving; the run ends there.
+//! holds after them. The first is a copy too recent to be distinguished from the newest data; the
+//! simulator never restores one. The second is that no peer that saw the newer state is reachable
+//! before the node starts serving; the run ends there.
 
 use super::network::Link;
 use super::scenario::Micros;
