@@ -142,13 +142,17 @@ export TIER
 by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 
 .PHONY: test test-long
-test: setup test-unit test-simulator test-cluster test-python test-node test-compat test-bench
-test: ## The quick tier: what every change must pass
-test-long: ## Every test, from a random seed; FIRST_SEED=n repeats a run
+QUICK_STAGES := test-unit test-cluster test-python test-node test-compat test-bench
+LONG_STAGES := test-adapters-python test-adapters-node test-doc test-swift test-semver \
+    test-openapi test-deploy test-packages lint-doc docs
+test: setup $(QUICK_STAGES) test-simulator ## The quick tier: what every change must pass
+# Tests of real processes mostly wait, so the simulator runs beside them at the lowest priority.
+test-long: setup built ## Every test, from a random seed; FIRST_SEED=n repeats a run
 	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
-	    $(MAKE) --keep-going TIER=long FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed \
-	        test test-adapters-python test-adapters-node test-doc test-swift test-semver \
-	        test-openapi test-deploy test-packages lint-doc docs || \
+	    long="$(MAKE) --keep-going -o built -o quick-python TIER=long"; \
+	    long+=" FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed"; \
+	    printf '%s\n' "19 $$long test-simulator" "0 $$long $(QUICK_STAGES) $(LONG_STAGES)" | \
+	        xargs -L 1 -P 2 nice -n || \
 	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
 
 # One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
