@@ -27,7 +27,7 @@
 //! - [`survey`]: questions that reach many nodes through a tree of requests
 //! - [`rebalance`]: streaming of token ranges
 //! - [`hints`], [`status`]: a node's reports on its hints and its status
-//! - [`codec`]: encoding and decoding
+//! - [`codec`]: encoding and decoding; [`frame`]: framing on an upgraded connection
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -41,6 +41,7 @@ pub mod clock;
 pub mod codec;
 pub mod delegate;
 pub mod features;
+pub mod frame;
 pub mod hash;
 pub mod hints;
 pub mod ids;
