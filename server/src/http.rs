@@ -3,6 +3,7 @@
 //! | endpoint | who | answer |
 //! |---|---|---|
 //! | `POST /v1/ops` | any role; anyone if data is open | a reply to a request |
+//! | `GET /v1/frames` | the same | 101, and then requests and replies as frames |
 //! | `POST /v1/changes` | the same | the changed keys of a bucket, once there are any |
 //! | `GET /v1/view` | the same | the view, compressed if the caller takes zstd |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
@@ -27,6 +28,7 @@
 //! # Layout
 //! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
 //! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
+//! - `frames`: connections that were upgraded from HTTP/1.1
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
 //! - `survey`: how all nodes are; `quarantine`: quarantined hints
@@ -38,6 +40,7 @@ pub(crate) mod accept;
 mod body;
 mod changes;
 mod coalesce;
+mod frames;
 mod handshake;
 pub(crate) mod key_queue;
 mod metadata;
@@ -78,6 +81,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Endpoint {
     Ops,
+    Frames,
     Changes,
     View,
     Hints,
@@ -106,6 +110,7 @@ impl Endpoint {
     fn at(path: &str) -> Option<Self> {
         Some(match path {
             "/v1/ops" => Self::Ops,
+            "/v1/frames" => Self::Frames,
             "/v1/changes" => Self::Changes,
             "/v1/view" => Self::View,
             "/v1/hints" => Self::Hints,
@@ -138,7 +143,7 @@ impl Endpoint {
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
-            Self::Repair | Self::Summary | Self::Top => Method::GET,
+            Self::Repair | Self::Summary | Self::Top | Self::Frames => Method::GET,
             Self::Metrics | Self::Health | Self::Ready => Method::GET,
         }
     }
@@ -152,6 +157,7 @@ impl Endpoint {
     fn name(self) -> &'static str {
         match self {
             Self::Ops => "ops",
+            Self::Frames => "frames",
             Self::Changes => "changes",
             Self::View => "view",
             Self::Hints => "hints",
@@ -183,7 +189,7 @@ impl Endpoint {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
             Self::Ops | Self::View | Self::Hints | Self::Status | Self::Stop => false,
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
-            Self::Quarantine | Self::Changes => false,
+            Self::Quarantine | Self::Changes | Self::Frames => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
             Self::TrustClocks | Self::Top => false,
         }
@@ -203,7 +209,7 @@ impl Endpoint {
             | Self::StartRepair
             | Self::Quarantine => Some(&[Role::Admin]),
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
-            Self::Changes => Self::Ops.roles(open_data),
+            Self::Changes | Self::Frames => Self::Ops.roles(open_data),
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
@@ -294,6 +300,7 @@ async fn answer(
     }
     match endpoint {
         Endpoint::Ops => ops::answer(state, request, caller).await,
+        Endpoint::Frames => frames::upgrade(state, &request),
         Endpoint::Changes => changes::answer(state, request, caller).await,
         Endpoint::View => Ok(view(state, request.headers()).await),
         Endpoint::Hints => status::hints(state).await,

@@ -145,6 +145,7 @@ impl Server {
         let state = State {
             node,
             open_data: config.open_data,
+            frames: config.frames,
             pipeline: Pipeline::start(parts, &config.limits)?,
             peers: Peers::new(node, &config.limits),
             links: Links::new(Arc::clone(&tls)),

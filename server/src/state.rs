@@ -25,6 +25,7 @@ pub(crate) struct State {
     pub(crate) node: NodeId,
     pub(crate) epochs: Metadata,
     pub(crate) open_data: bool,
+    pub(crate) frames: bool,
     pub(crate) limits: Limits,
     pub(crate) pipeline: Pipeline,
     pub(crate) peers: Peers,

@@ -1,16 +1,18 @@
 //! Connections: accepted up to a bound, shaken hands with in bounded time, served until they end,
 //! are idle for too long, have to make room, or the server stops.
 
-use super::body::Arriving;
+use super::body::{Arriving, Source};
 use super::coalesce::Coalescing;
-use super::room::{Closing, Requests, Room, Seat};
+use super::room::{Closing, Requests, Room, Seat, UnderWay};
 use super::tasks::{Begun, Tasks};
 use super::unread::{Unread, Waiting};
-use super::{handle, handshake};
+use super::{frames, handle, handshake};
+use crate::budget::Budget;
 use crate::state::State;
 use crate::tls::role::Caller;
 use crate::tls::{ALPN_H2, Tls};
-use http::Request;
+use futures_util::FutureExt;
+use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
@@ -19,6 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -37,7 +40,7 @@ pub(super) const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// Bytes of one reply that wait for the connection.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// How often a silent connection is asked whether it is alive, and how long it has to answer.
-const KEEP_ALIVE: Duration = Duration::from_secs(20);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// How long to wait before accepting again after the system refused: it has no descriptor or no
 /// memory, and will have some when connections end.
 pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
@@ -49,7 +52,7 @@ pub(super) const STRANGER_STREAMS: u32 = 16;
 const CANCELLED_MAX: usize = 1_024;
 /// How long the other end of an idle connection has to agree that it ends, so that a request that
 /// is on its way is still answered.
-const IDLE_GRACE: Duration = Duration::from_secs(1);
+pub(super) const IDLE_GRACE: Duration = Duration::from_secs(1);
 
 /// Accepts and serves until told to stop; then waits until connections have ended, at most for the
 /// time configured.
@@ -162,57 +165,94 @@ fn converse(
         seat.note_known();
     }
     let h2 = session.alpn_protocol() == Some(ALPN_H2);
-    let (requests, unread) = (seat.requests(), Arc::new(Unread::default()));
-    let memory = state.memory.for_one();
-    let service = {
-        let (state, caller, unread) = (state.clone(), caller.clone(), unread.clone());
-        service_fn(move |request: Request<Incoming>| {
-            let (state, caller, unread) = (state.clone(), caller.clone(), unread.clone());
-            let memory = memory.clone();
-            let request = request.map(|body| Arriving { body, memory });
-            serve_one(state, caller, &requests, unread, request)
-        })
+    let service = Service {
+        requests: seat.requests(),
+        unread: Arc::default(),
+        memory: state.memory.for_one(),
+        state,
+        caller,
     };
-    if h2 {
-        let streams = match is_known || state.open_data {
-            true => state.limits.streams,
-            false => state.limits.streams.min(STRANGER_STREAMS),
-        };
-        let mut tasks = Tasks::default();
-        let io = TokioIo::new(Coalescing::new(stream));
-        let mut settings = http2_settings(streams, tasks.begun());
-        if is_known || state.open_data {
-            settings.max_pending_accept_reset_streams(CANCELLED_MAX);
-        }
-        let connection = settings.serve_connection(io, service);
-        Box::pin(async move {
-            let mut connection = std::pin::pin!(connection);
-            let ended = tokio::select! {
-                ended = tasks.drive(connection.as_mut()) => ended,
-                grace = end((&seat, &caller), &unread, &state, stop) => {
-                    connection.as_mut().graceful_shutdown();
-                    within(grace, tasks.drive(connection)).await
-                }
-            };
-            note(ended);
-        })
-    } else {
-        let connection = http1_settings(&state).serve_connection(TokioIo::new(stream), service);
-        Box::pin(async move {
-            let mut connection = std::pin::pin!(connection);
-            let ended = tokio::select! {
-                ended = &mut connection => ended,
-                grace = end((&seat, &caller), &unread, &state, stop) => {
-                    connection.as_mut().graceful_shutdown();
-                    within(grace, connection).await
-                }
-            };
-            note(ended);
-        })
+    if !h2 {
+        return serve_http1(stream, service, stop, seat);
     }
+    let state = &service.state;
+    let streams = match is_known || state.open_data {
+        true => state.limits.streams,
+        false => state.limits.streams.min(STRANGER_STREAMS),
+    };
+    let mut tasks = Tasks::default();
+    let io = TokioIo::new(Coalescing::new(stream));
+    let mut settings = http2_settings(streams, tasks.begun());
+    if is_known || state.open_data {
+        settings.max_pending_accept_reset_streams(CANCELLED_MAX);
+    }
+    let called = service.clone();
+    let connection =
+        settings.serve_connection(io, service_fn(move |request| called.call_http(request)));
+    Box::pin(async move {
+        let mut connection = std::pin::pin!(connection);
+        let ended = tokio::select! {
+            ended = tasks.drive(connection.as_mut()) => ended,
+            grace = end(&seat, &service, stop) => {
+                connection.as_mut().graceful_shutdown();
+                within(grace, tasks.drive(connection)).await
+            }
+        };
+        note(ended);
+    })
 }
 
-fn note(ended: hyper::Result<()>) {
+/// Serves HTTP/1.1, and then frames if the client upgrades the connection.
+fn serve_http1(
+    stream: TlsStream<TcpStream>,
+    service: Service,
+    stop: watch::Receiver<bool>,
+    seat: Seat,
+) -> Part<()> {
+    let is_upgraded = Arc::new(AtomicBool::new(false));
+    let (called, upgrades) = (service.clone(), Arc::clone(&is_upgraded));
+    let call = service_fn(move |request| {
+        let upgrades = Arc::clone(&upgrades);
+        called.call_http(request).inspect(move |response| {
+            if matches!(response, Ok(sent) if sent.status() == StatusCode::SWITCHING_PROTOCOLS) {
+                upgrades.store(true, Ordering::Relaxed);
+            }
+        })
+    });
+    let mut http = http1_settings(&service.state).serve_connection(TokioIo::new(stream), call);
+    Box::pin(async move {
+        let mut end = std::pin::pin!(end(&seat, &service, stop));
+        let (ended, closing) = tokio::select! {
+            ended = &mut http => (ended, None),
+            grace = &mut end => {
+                Pin::new(&mut http).graceful_shutdown();
+                (within(grace, &mut http).await, Some(grace))
+            }
+        };
+        if ended.is_err() || !is_upgraded.load(Ordering::Relaxed) {
+            return note(ended);
+        }
+        let mut frames = {
+            let parts = http.into_parts();
+            if !parts.read_buf.is_empty() {
+                return note(Err("the client sent frames before the upgrade"));
+            }
+            let session = frames::Session::new(service.clone());
+            Box::new(frames::Connection::new(parts.io.into_inner(), session))
+        };
+        let grace = match closing {
+            Some(grace) => grace,
+            // The order is random, so that a busy connection cannot postpone its end.
+            None => tokio::select! {
+                ended = frames.serve() => return note(ended),
+                grace = end => grace,
+            },
+        };
+        note(within(grace, frames.close()).await);
+    })
+}
+
+fn note(ended: Result<(), impl std::fmt::Display>) {
     if let Err(error) = ended {
         tracing::debug!(%error, "connection closed with an error");
     }
@@ -220,12 +260,13 @@ fn note(ended: hyper::Result<()>) {
 
 /// Waits until a connection must end, and gives the time that it has for that. `None`: all that
 /// it takes until its requests are answered.
-async fn end(
-    (seat, caller): (&Seat, &Caller),
-    unread: &Unread,
-    state: &State,
-    mut stop: watch::Receiver<bool>,
-) -> Option<Duration> {
+async fn end(seat: &Seat, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
+    let Service {
+        state,
+        caller,
+        unread,
+        ..
+    } = service;
     let idle = Duration::from_millis(state.limits.idle_ms);
     let stalled = Duration::from_millis(state.limits.request_ms);
     let why = tokio::select! {
@@ -243,30 +284,49 @@ async fn end(
 }
 
 /// Lets a connection end in the time that it has for that; then it is cut.
-async fn within(
+async fn within<E>(
     grace: Option<Duration>,
-    ending: impl Future<Output = hyper::Result<()>>,
-) -> hyper::Result<()> {
+    ending: impl Future<Output = Result<(), E>>,
+) -> Result<(), E> {
     match grace {
         None => ending.await,
         Some(grace) => timeout(grace, ending).await.unwrap_or(Ok(())),
     }
 }
 
-/// Answers one request. It is under way from here until it is answered, and until a long answer is
-/// taken.
-fn serve_one(
-    state: Arc<State>,
+/// Answers the requests of one connection, on any transport.
+#[derive(Clone)]
+pub(super) struct Service {
+    pub(super) state: Arc<State>,
+    pub(super) requests: Requests,
+    pub(super) memory: Arc<Budget>,
     caller: Arc<Caller>,
-    requests: &Requests,
     unread: Arc<Unread>,
-    request: Request<Arriving>,
-) -> impl Future<Output = Result<http::Response<Full<Waiting>>, Infallible>> + use<> {
-    let under_way = requests.begin();
-    async move {
-        let mut response = handle(state, caller, request).await;
-        let rest = response.extensions_mut().remove().unwrap_or_default();
-        Ok(response.map(|bytes| Full::new(Waiting::new(bytes, rest, under_way, unread))))
+}
+
+impl Service {
+    /// The request stays under way until it is answered, or until a long answer is sent.
+    pub(super) fn call(
+        &self,
+        request: Request<Source>,
+        under_way: UnderWay,
+    ) -> impl Future<Output = Response<Waiting>> + use<> {
+        let (state, caller) = (self.state.clone(), self.caller.clone());
+        let (memory, unread) = (self.memory.clone(), self.unread.clone());
+        let request = request.map(|body| Arriving { body, memory });
+        async move {
+            let mut response = handle(state, caller, request).await;
+            let rest = response.extensions_mut().remove().unwrap_or_default();
+            response.map(|bytes| Waiting::new(bytes, rest, under_way, unread))
+        }
+    }
+
+    fn call_http(
+        &self,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response<Full<Waiting>>, Infallible>> + use<> {
+        let response = self.call(request.map(Source::Http), self.requests.begin());
+        response.map(|response| Ok(response.map(Full::new)))
     }
 }
 

@@ -6,7 +6,7 @@ use crate::state::State;
 use annulet_protocol::codec::CONTENT_TYPE;
 use annulet_protocol::message::FailureKind;
 use bytes::{Bytes, BytesMut};
-use http::{Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use std::sync::Arc;
@@ -15,10 +15,18 @@ use std::time::Duration;
 /// The body of a request as it comes.
 #[derive(Debug)]
 pub(crate) struct Arriving {
-    pub(super) body: Incoming,
+    pub(super) body: Source,
     /// Memory for the requests of its connection, and for their answers. It is not by address or
     /// certificate, since many clients may share one.
     pub(super) memory: Arc<Budget>,
+}
+
+/// The transport of a body.
+#[derive(Debug)]
+pub(super) enum Source {
+    Http(Incoming),
+    /// A frame is read before its request starts.
+    Frame(Result<(Bytes, Share), Refused>),
 }
 
 /// Reads a message of at most `most` bytes, and what it takes of the memory.
@@ -31,7 +39,23 @@ pub(super) async fn message(
     request: Request<Arriving>,
     most: usize,
 ) -> Result<(Bytes, Share), Refused> {
-    let content_type = request.headers().get(header::CONTENT_TYPE);
+    let (head, Arriving { body, memory }) = request.into_parts();
+    let (bytes, share) = match body {
+        Source::Http(body) => read(state, &head.headers, body, most, &memory).await?,
+        Source::Frame(collected) => collected?,
+    };
+    state.metrics.received_bytes.inc_by(bytes.len() as u64);
+    Ok((bytes, share))
+}
+
+async fn read(
+    state: &State,
+    headers: &HeaderMap,
+    body: Incoming,
+    most: usize,
+    memory: &Arc<Budget>,
+) -> Result<(Bytes, Share), Refused> {
+    let content_type = headers.get(header::CONTENT_TYPE);
     if content_type.is_none_or(|is| is != CONTENT_TYPE) {
         let why = format!("the request body must have content type {CONTENT_TYPE}");
         return Err(refusal(
@@ -40,68 +64,109 @@ pub(super) async fn message(
             why,
         ));
     }
-    let Arriving { body, memory } = request.into_body();
-    if body.size_hint().lower() > most as u64 {
-        return Err(too_long(most));
-    }
+    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+    let collector = Collector::new(announced, most, memory)?;
     let time = Duration::from_millis(state.limits.request_ms);
-    let collected = tokio::time::timeout(time, collect(body, most, &memory)).await;
-    let (bytes, share) = collected.unwrap_or_else(|_| {
+    let collected = tokio::time::timeout(time, collect(body, collector)).await;
+    collected.unwrap_or_else(|_| {
         let why = "timed out reading the request body";
         Err(refusal(
             StatusCode::REQUEST_TIMEOUT,
             FailureKind::InvalidInput,
             why,
         ))
-    })?;
-    state.metrics.received_bytes.inc_by(bytes.len() as u64);
-    Ok((bytes, share))
+    })
 }
 
-/// Takes memory as bytes come, not as they are announced: who announces much and sends little must
-/// not keep others out.
-async fn collect(
-    mut body: Incoming,
-    most: usize,
-    memory: &Arc<Budget>,
-) -> Result<(Bytes, Share), Refused> {
-    let no_room = || overloaded("too many request bytes are in flight");
-    let mut share = memory.take(0).ok_or_else(no_room)?;
-    let announced = usize::try_from(body.size_hint().lower()).unwrap_or(most);
-    let mut first = Bytes::new();
-    let mut all = BytesMut::new();
-    let mut length = 0;
+async fn collect(mut body: Incoming, mut collector: Collector) -> Result<(Bytes, Share), Refused> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let why = format!("failed to read the request body: {error}");
             refusal(StatusCode::BAD_REQUEST, FailureKind::InvalidInput, why)
         })?;
-        let Ok(data) = frame.into_data() else {
-            continue;
-        };
-        length += data.len();
-        if length > most {
+        if let Ok(data) = frame.into_data() {
+            collector.push(data)?;
+        }
+    }
+    Ok(collector.finish())
+}
+
+/// Assembles a body. It takes memory as bytes arrive, so a client that announces much and sends
+/// little does not exclude others.
+pub(super) struct Collector {
+    /// The only piece so far, if it did not have to be copied.
+    first: Bytes,
+    all: BytesMut,
+    announced: usize,
+    most: usize,
+    share: Share,
+}
+
+impl Collector {
+    pub(super) fn new(
+        announced: usize,
+        most: usize,
+        memory: &Arc<Budget>,
+    ) -> Result<Self, Refused> {
+        if announced > most {
             return Err(too_long(most));
         }
-        if !share.grow(data.len()) {
-            return Err(no_room());
-        }
-        // Most messages come in one piece, and are not copied.
-        if first.is_empty() && all.is_empty() {
-            first = data;
-            continue;
-        }
-        if all.is_empty() {
-            all.reserve(announced.min(RESERVE_MAX).max(length));
-            all.extend_from_slice(&std::mem::take(&mut first));
-        } else if length > all.capacity() {
-            // It has sent a good part, so the body is moved only once.
-            all.reserve(announced.max(length) - all.len());
-        }
-        all.extend_from_slice(&data);
+        Ok(Self {
+            first: Bytes::new(),
+            all: BytesMut::new(),
+            announced,
+            most,
+            share: memory.take(0).ok_or_else(no_memory)?,
+        })
     }
-    let bytes = if all.is_empty() { first } else { all.freeze() };
-    Ok((bytes, share))
+
+    pub(super) fn extend(&mut self, data: &[u8]) -> Result<(), Refused> {
+        let length = self.admit(data.len())?;
+        if self.all.is_empty() {
+            self.all
+                .reserve(self.announced.min(RESERVE_MAX).max(length));
+            self.all.extend_from_slice(&std::mem::take(&mut self.first));
+        } else if length > self.all.capacity() {
+            // The client has sent a good part, so the body is moved only once.
+            self.all
+                .reserve(self.announced.max(length) - self.all.len());
+        }
+        self.all.extend_from_slice(data);
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> (Bytes, Share) {
+        let Self {
+            first, all, share, ..
+        } = self;
+        (if all.is_empty() { first } else { all.freeze() }, share)
+    }
+
+    /// Like `extend`, but does not copy a body that arrives in one piece.
+    fn push(&mut self, data: Bytes) -> Result<(), Refused> {
+        if !self.first.is_empty() || !self.all.is_empty() {
+            return self.extend(&data);
+        }
+        self.admit(data.len())?;
+        self.first = data;
+        Ok(())
+    }
+
+    /// Takes memory for more bytes, and returns the body's length with them.
+    fn admit(&mut self, more: usize) -> Result<usize, Refused> {
+        let length = self.first.len() + self.all.len() + more;
+        if length > self.most {
+            return Err(too_long(self.most));
+        }
+        self.share
+            .grow(more)
+            .then_some(length)
+            .ok_or_else(no_memory)
+    }
+}
+
+fn no_memory() -> Refused {
+    overloaded("too many request bytes are in flight")
 }
 
 /// Limit on the buffer preallocated from `Content-Length`. It fits a 1 MiB value.
