@@ -463,8 +463,8 @@ impl Client {
         if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
             tracing::debug!("client closed with requests still in flight");
         }
-        for channel in self.shared().pool.channels() {
-            channel.close_if_idle();
+        for link in self.shared().pool.links() {
+            link.close_if_idle();
         }
     }
 

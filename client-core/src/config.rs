@@ -6,6 +6,8 @@ use annulet_protocol::level::Level;
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use std::time::Duration;
 
+/// The default of [`Config::timeout`]. Calls use it because `Config::default` makes a system call.
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// Shortest time that an idle connection stays open.
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
@@ -32,9 +34,10 @@ pub struct Config {
     pub timeout: Duration,
     /// The level of operations that name none; `None`: the bucket's.
     pub level: Option<Level>,
-    /// Connections open at most, at least 1. A client uses up to three to a server. Idle ones make
-    /// room for others, the least recently used first; while all are busy, up to 50 more are opened
-    /// each second.
+    /// The most open connections, at least 1. The default is half of the process's limit on open
+    /// files, from 512 to 16,384. A client uses one to each node, and up to two more for large
+    /// writes, watches and hot keys. At the limit, the least recently used idle ones are closed;
+    /// while all are busy, up to 50 more are opened each second.
     pub connections_max: usize,
     /// How long a connection stays open without use, at least 1 s.
     pub idle_after: Duration,
@@ -46,9 +49,9 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            timeout: Duration::from_secs(2),
+            timeout: TIMEOUT_DEFAULT,
             level: None,
-            connections_max: 512,
+            connections_max: connections_max(crate::system::files_max()),
             idle_after: Duration::from_secs(60),
             check_one_in: 10,
         }
@@ -99,9 +102,23 @@ impl Config {
     }
 }
 
+/// Leaves half of the file descriptors to the application.
+fn connections_max(files_max: u64) -> usize {
+    (files_max / 2).clamp(DEFAULT_CONNECTIONS_MIN, DEFAULT_CONNECTIONS_MAX) as usize
+}
+
+const DEFAULT_CONNECTIONS_MIN: u64 = 512;
+const DEFAULT_CONNECTIONS_MAX: u64 = 16_384;
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_default_connection_limit_follows_the_file_limit() {
+        let limits = [256, 1_024, 4_096, u64::MAX].map(connections_max);
+        assert_eq!(limits, [512, 512, 2_048, 16_384]);
+    }
 
     #[test]
     fn what_is_out_of_its_range_is_refused() {

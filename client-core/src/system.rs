@@ -70,6 +70,19 @@ pub(crate) fn boot_us() -> u64 {
     STARTED.elapsed().as_micros() as u64
 }
 
+/// The process's soft limit on open files.
+#[cfg(unix)]
+pub(crate) fn files_max() -> u64 {
+    use rustix::process::{Resource, getrlimit};
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Windows has no such limit for sockets.
+#[cfg(not(unix))]
+pub(crate) fn files_max() -> u64 {
+    u64::MAX
+}
+
 /// A fresh incarnation.
 pub(crate) fn incarnation() -> Result<Incarnation> {
     let mut bytes = [0; 16];

@@ -4,7 +4,7 @@
 //! timeout starts when the wait ends.
 
 use super::Bucket;
-use crate::config::Config;
+use crate::config::TIMEOUT_DEFAULT;
 use crate::driver::pacer::Permit;
 use crate::net::host::Host;
 use annulet_coordinator::client::OpContext;
@@ -44,7 +44,7 @@ impl Bucket {
     /// Whether calls with this timeout of their own are paced. A program that has lowered the
     /// client's timeout wants a bound on latency, as one that sets a call's timeout does.
     pub(super) fn is_paced(&self, timeout: Option<Duration>) -> bool {
-        timeout.is_none() && self.client.shared().config.timeout >= Config::default().timeout
+        timeout.is_none() && self.client.shared().config.timeout >= TIMEOUT_DEFAULT
     }
 
     /// Waits for room to read so many keys.

@@ -1,9 +1,10 @@
 //! Runs the [`Breaker`]: passes requests, responses and ticks to it, and sends its probes.
 
 use super::shared::Shared;
-use crate::net::connection::{Connection, Frames, accepted};
+use crate::net::connection::{Frames, accepted};
 use crate::net::dialer::Dialer;
 use crate::net::host::Host;
+use crate::net::transport::Transport;
 use annulet_coordinator::policy::breaker::{Breaker, Endpoint, Probe};
 use annulet_coordinator::{ErrorKind, SendFailure};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -106,11 +107,11 @@ fn tick(shared: &Weak<Shared>, probes: &mut JoinSet<()>) -> Option<Duration> {
 
 /// Whether the node is ready, or refuses for a reason that calls should report, such as overload or
 /// an expired certificate.
-async fn responds(dialer: Arc<Dialer>, address: String, open: Option<Connection>) -> bool {
+async fn responds(dialer: Arc<Dialer>, address: String, open: Option<Transport>) -> bool {
     let response = async {
         let mut connection = match open {
             Some(connection) => connection,
-            None => dialer.open(&address, Frames::Short, PROBE_MAX).await?,
+            None => Transport::Http(dialer.open(&address, Frames::Short, PROBE_MAX).await?),
         };
         connection.get_any("/readyz").await
     };

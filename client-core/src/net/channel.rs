@@ -8,15 +8,16 @@
 //! wait behind them. Messages that may make the node fetch newer epochs are sent separately: see
 //! [`queue`](super::queue).
 
-use super::connection::{Body, Connection, Frames};
-use super::host::{ConnectionSlot, Host};
+use super::connection::Body;
+use super::host::Host;
+use super::link::Link;
 use super::queue::{Batch, Queue, is_told, size};
 use super::target::{Pending, Sent, Target};
+use super::transport::Transport;
 use super::under_way::UnderWay;
 use crate::statistics::add;
 use annulet_coordinator::client::Heard;
 use annulet_coordinator::policy::admission::Class;
-use annulet_coordinator::policy::retry::AWAY_MS_MAX;
 use annulet_coordinator::policy::throttle;
 use annulet_coordinator::{Attempt, Response, SendFailure};
 use annulet_coordinator::{Error, ErrorKind};
@@ -52,8 +53,6 @@ const GRACE: Duration = Duration::from_millis(20);
 const MESSAGE_BYTES: usize = 160;
 /// The time that a poll for changes may take beyond its wait.
 const POLL_GRACE: Duration = Duration::from_secs(2);
-/// Longest time to open a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// Requests on the way at once.
 fn requests_max(class: Class) -> usize {
@@ -64,57 +63,18 @@ fn requests_max(class: Class) -> usize {
     }
 }
 
-/// The queue, connection and in-flight requests for one node and one message class.
+/// The queue and in-flight requests for one node and one message class.
 pub(crate) struct NodeChannel {
     node: NodeId,
-    address: String,
     class: Class,
     queue: Mutex<Queue>,
-    connection: tokio::sync::Mutex<Link>,
+    link: Arc<Link>,
     /// Requests on the way whose answers may be given up.
     under_way: UnderWay,
-    open: AtomicBool,
-    /// When the connection was opened, or its server answered last. Another one may answer, where a
-    /// name led to it for a while: such a connection is as good as idle, and is closed in the end.
-    used_ms: AtomicU64,
-    /// When the first request since the last response was sent; `u64::MAX` if there is none.
-    asked_ms: AtomicU64,
-    /// See [`NodeChannel::reset`].
-    is_reset: AtomicBool,
     /// Recent mean of a reply's bytes for each message in it.
     reply_bytes: AtomicU64,
     /// Whether the messages of its last request were done, and [quickly](QUICK_US).
     is_quick: AtomicBool,
-    /// Each open poll for changes holds a clone.
-    polls: Arc<()>,
-}
-
-/// The channel's connection, or its last failure and reconnect backoff.
-#[derive(Debug, Default)]
-struct Link {
-    connection: Option<Connection>,
-    /// The connection's.
-    slot: Option<ConnectionSlot>,
-    /// The dialer's count of renewed credentials at the last attempt to connect.
-    renewals: u64,
-    failures: u32,
-    away_until_ms: u64,
-    why: Option<SendFailure>,
-}
-
-impl Link {
-    /// The open connection, or why there is none for now; `None`: one may be opened.
-    fn known(&self, host: &Arc<impl Host>) -> Option<Result<Connection, SendFailure>> {
-        if self.renewals != host.dialer().renewals() {
-            return None;
-        }
-        if let Some(connection) = self.connection.as_ref().filter(|open| !open.is_closed()) {
-            return Some(Ok(connection.clone()));
-        }
-        let is_away = host.clock().mono_ms() < self.away_until_ms;
-        let unknown = || SendFailure::NotSent("no connection".into());
-        is_away.then(|| Err(self.why.clone().unwrap_or_else(unknown)))
-    }
 }
 
 impl std::fmt::Debug for NodeChannel {
@@ -122,27 +82,21 @@ impl std::fmt::Debug for NodeChannel {
         write!(
             f,
             "NodeChannel({} {} {:?})",
-            self.node, self.address, self.class
+            self.node, self.link.address, self.class
         )
     }
 }
 
 impl NodeChannel {
-    pub(crate) fn new(node: NodeId, address: String, class: Class) -> Self {
+    pub(super) fn new(link: Arc<Link>, class: Class) -> Self {
         Self {
-            node,
-            address,
+            node: link.node,
             class,
             queue: Mutex::default(),
-            connection: tokio::sync::Mutex::default(),
+            link,
             under_way: UnderWay::default(),
-            open: AtomicBool::new(false),
-            used_ms: AtomicU64::new(0),
-            asked_ms: AtomicU64::new(u64::MAX),
-            is_reset: AtomicBool::new(false),
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
-            polls: Arc::default(),
         }
     }
 
@@ -175,16 +129,18 @@ impl NodeChannel {
         host: &Arc<impl Host>,
         poll: &ChangePoll,
     ) -> Result<Notices, SendFailure> {
-        let _open = Arc::clone(&self.polls);
+        let _open = self.link.hold();
         let exchange = async {
-            let mut connection = self.connect(host).await?;
+            let Transport::Http(mut connection) = self.link.connect(host).await? else {
+                return Err(SendFailure::NotSent("polls require HTTP/2".into()));
+            };
             connection
                 .post("/v1/changes", codec::encode(poll).into())
                 .await
         };
         let limit = Duration::from_millis(poll.wait_ms.into()) + POLL_GRACE;
         let Ok(body) = tokio::time::timeout(limit, exchange).await else {
-            self.reset();
+            self.link.reset();
             return Err(SendFailure::Unanswered("the poll timed out".into()));
         };
         let notices = Notices::decode(&body?)
@@ -193,42 +149,9 @@ impl NodeChannel {
             let why = format!("node {} responded instead", notices.node);
             return Err(SendFailure::Unanswered(why));
         }
-        self.note_used(host);
-        host.hear_of(notices.epoch, std::slice::from_ref(&self.address));
+        self.link.note_used(host);
+        host.hear_of(notices.epoch, std::slice::from_ref(&self.link.address));
         Ok(notices)
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        self.open.load(Ordering::Relaxed)
-    }
-
-    /// Its connection, if it has one that is not being changed at this moment.
-    pub(crate) fn connection(&self) -> Option<Connection> {
-        let link = self.connection.try_lock().ok()?;
-        let is_usable =
-            |open: &Connection| !open.is_closed() && !self.is_reset.load(Ordering::Relaxed);
-        link.connection.clone().filter(is_usable)
-    }
-
-    /// Makes the next request open a new connection, without backoff. Requests in flight continue.
-    pub(super) fn reset(&self) {
-        self.is_reset.store(true, Ordering::Relaxed);
-        self.asked_ms.store(u64::MAX, Ordering::Relaxed);
-    }
-
-    /// Since when its connection owes a response.
-    pub(super) fn silent_since_ms(&self) -> Option<u64> {
-        Some(self.asked_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
-    }
-
-    pub(crate) fn used_ms(&self) -> u64 {
-        self.used_ms.load(Ordering::Relaxed)
-    }
-
-    fn note_used(&self, host: &Arc<impl Host>) {
-        let now_ms = host.clock().mono_ms();
-        self.used_ms.store(now_ms, Ordering::Relaxed);
-        self.asked_ms.store(u64::MAX, Ordering::Relaxed);
     }
 
     /// Whether messages wait or are under way.
@@ -242,20 +165,6 @@ impl NodeChannel {
         self.under_way.cancel(target, attempt);
     }
 
-    /// Closes the connection unless something is being sent.
-    pub(crate) fn close_if_idle(&self) -> bool {
-        let queue = self.lock();
-        if queue.workers > 0 || Arc::strong_count(&self.polls) > 1 {
-            return false;
-        }
-        let Ok(mut link) = self.connection.try_lock() else {
-            return false;
-        };
-        self.open.store(false, Ordering::Relaxed);
-        link.connection = None;
-        link.slot.take().is_some()
-    }
-
     /// No worker leaves the queue torn, so a poisoned lock is still good.
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
@@ -264,6 +173,7 @@ impl NodeChannel {
     /// Sends until nothing waits.
     async fn work(self: Arc<Self>, host: Arc<impl Host>) {
         while let Some(Batch { messages, is_ahead }) = self.take(&host) {
+            let _busy = self.link.hold();
             self.send(&host, messages).await;
             if is_ahead {
                 self.lock().ahead_is_over();
@@ -368,7 +278,7 @@ impl NodeChannel {
                     core.peers
                         .note_waiting(self.node, self.class, waits_ms, now_ms);
                 });
-                host.hear_of(epoch, std::slice::from_ref(&self.address));
+                host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }
             Some(Err(failure)) => self.fail(host, sent, (reads, sent_us / 1_000), &failure),
             // Nobody waits for any of the answers.
@@ -429,11 +339,8 @@ impl NodeChannel {
         );
         // A server refuses a certificate only once the client takes the connection for open: it
         // would shake hands for every request, and for nothing.
-        if is_stranger
-            && let Ok(mut link) = self.connection.try_lock()
-            && link.known(host).is_none()
-        {
-            self.rest(host, &mut link, AWAY_MS_MAX, failure);
+        if is_stranger {
+            self.link.back_off_if_closed(host, failure);
         }
         let refused = match failure {
             SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Overloaded => {
@@ -486,9 +393,6 @@ impl NodeChannel {
         body: Body,
     ) -> Result<Bytes, SendFailure> {
         host.note_request(self.node);
-        let mut connection = self.connect(host).await?;
-        let now_ms = host.clock().mono_ms();
-        self.asked_ms.fetch_min(now_ms, Ordering::Relaxed);
         // Who sends much has not stopped, however long that takes.
         let arrives = |bytes: usize| {
             if bytes > AT_ONCE_BYTES_MAX {
@@ -501,77 +405,7 @@ impl NodeChannel {
                 }
             }
         };
-        connection.post_and_tell("/v1/ops", body, arrives).await
-    }
-
-    /// The open connection, or a new one. Opening it goes on when the time of who asked is over:
-    /// it may take longer than any request has.
-    async fn connect(self: &Arc<Self>, host: &Arc<impl Host>) -> Result<Connection, SendFailure> {
-        let mut link = self.connection.lock().await;
-        if self.is_reset.swap(false, Ordering::Relaxed) {
-            (link.connection, link.away_until_ms) = (None, 0);
-        }
-        if let Some(known) = link.known(host) {
-            return known;
-        }
-        drop(link);
-        let (channel, client) = (Arc::clone(self), Arc::clone(host));
-        let opened = host
-            .runtime()
-            .spawn(async move { channel.open_anew(&client).await });
-        let lost = |_| {
-            Err(SendFailure::NotSent(
-                "the connection attempt was aborted".into(),
-            ))
-        };
-        opened.await.unwrap_or_else(lost)
-    }
-
-    /// Opens a connection unless somebody else has just done so.
-    async fn open_anew(&self, host: &Arc<impl Host>) -> Result<Connection, SendFailure> {
-        let mut link = self.connection.lock().await;
-        if let Some(known) = link.known(host) {
-            return known;
-        }
-        link.connection = None;
-        link.slot = None;
-        self.open.store(false, Ordering::Relaxed);
-        let slot = host.connection_slot().await;
-        let dialer = host.dialer();
-        link.renewals = dialer.renewals();
-        match dialer.open(&self.address, Frames::Long, CONNECT_MAX).await {
-            Ok(connection) => {
-                add(&host.counters().connections, 1);
-                add(
-                    &host.counters().connections_resumed,
-                    usize::from(connection.resumed),
-                );
-                *link = Link {
-                    connection: Some(connection.clone()),
-                    slot: Some(slot),
-                    renewals: link.renewals,
-                    ..Link::default()
-                };
-                self.note_used(host);
-                self.open.store(true, Ordering::Relaxed);
-                Ok(connection)
-            }
-            Err(why) => {
-                tracing::debug!(node = %self.node, ?why, "failed to connect");
-                link.failures = link.failures.saturating_add(1);
-                // From 20 ms, doubling.
-                let whole_ms = (10u64 << link.failures.min(7)).min(AWAY_MS_MAX);
-                self.rest(host, &mut link, whole_ms, &why);
-                Err(why)
-            }
-        }
-    }
-
-    /// Opens no connection for a time, each client up to its own point of the upper half.
-    fn rest(&self, host: &Arc<impl Host>, link: &mut Link, whole_ms: u64, why: &SendFailure) {
-        let wait_ms = whole_ms / 2 + host.jitter(self.node) % (whole_ms / 2 + 1);
-        link.away_until_ms = host.clock().mono_ms() + wait_ms;
-        link.why = Some(why.clone());
+        self.link.post_ops(host, body, arrives).await
     }
 
     /// Reads a reply, checks that it is one to this request, and says how long it is.
@@ -591,7 +425,7 @@ impl NodeChannel {
             );
             return Err(SendFailure::Unanswered(why));
         }
-        self.note_used(host);
+        self.link.note_used(host);
         host.note_response(self.node);
         if reply.results.len() != count {
             let why = format!(

@@ -31,6 +31,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 /// Window of one stream: a value of a megabyte arrives without a pause.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
@@ -41,13 +42,13 @@ const HEAD_BYTES_MAX: u32 = 16 << 10;
 /// Requests given up whose late answers are told from nonsense.
 const GIVEN_UP_MAX: usize = 1_024;
 /// How long a server that was asked something may be silent, and then have for a sign of life.
-const SILENT_MAX: Duration = Duration::from_secs(5);
+pub(super) const SILENT_MAX: Duration = Duration::from_secs(5);
 /// One address of a name is given so long before the next is tried as well.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// Longest time from a connection's end to its task's word about it.
 const ENDING_MAX: Duration = Duration::from_millis(100);
 /// Longest answer: all concurrent values of a key come in one.
-const REPLY_BYTES_MAX: usize =
+pub(super) const REPLY_BYTES_MAX: usize =
     codec::merged_bytes_max(VALUE_BYTES_MAX) + 16 * REQUEST_OVERHEAD_BYTES;
 
 /// The longest frames in which answers may come. Each is a write for the server, and only a whole
@@ -81,6 +82,43 @@ pub(super) struct Route<'a> {
     pub(super) dial: &'a str,
 }
 
+impl Route<'_> {
+    /// Opens a TLS connection for this application protocol. Also returns whether it resumed an
+    /// earlier session.
+    pub(super) async fn connect(
+        self,
+        tls: Arc<ClientConfig>,
+        alpn: &[u8],
+    ) -> Result<(TlsStream<Socket>, bool), SendFailure> {
+        let name = server_name(self.address).map_err(SendFailure::NotSent)?;
+        let failed = |error: io::Error| self.failure("connecting to", &error);
+        let tcp = connect(self.dial).await.map_err(failed)?;
+        tcp.set_nodelay(true).map_err(failed)?;
+        let connector = TlsConnector::from(tls);
+        let stream = connector
+            .with_alpn(vec![alpn.into()])
+            .connect(name, Socket(tcp));
+        let stream = stream
+            .await
+            .map_err(|e| self.failure("TLS handshake with", &e))?;
+        let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
+        Ok((stream, resumed))
+    }
+
+    /// Describes a failed step of connecting.
+    pub(super) fn failure(
+        self,
+        step: &str,
+        error: &(dyn std::error::Error + 'static),
+    ) -> SendFailure {
+        let why = format!("{step} {self}: {}", describe(error));
+        if is_certificate_trouble(error) {
+            return unauthorized(&why);
+        }
+        SendFailure::NotSent(why)
+    }
+}
+
 impl std::fmt::Display for Route<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.address)?;
@@ -110,44 +148,14 @@ struct Ended {
 }
 
 impl Connection {
-    /// Connects within `limit`.
     pub(super) async fn open(
         route: Route<'_>,
         tls: Arc<ClientConfig>,
         frames: Frames,
-        limit: Duration,
     ) -> Result<Self, SendFailure> {
-        let open = Self::open_unlimited(route, tls, frames);
-        tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
-            let why = format!(
-                "connecting to {route} timed out after {} ms",
-                limit.as_millis()
-            );
-            Err(SendFailure::NotSent(why))
-        })
-    }
-
-    async fn open_unlimited(
-        route: Route<'_>,
-        tls: Arc<ClientConfig>,
-        frames: Frames,
-    ) -> Result<Self, SendFailure> {
-        let at = |what: &str, error: &(dyn std::error::Error + 'static)| {
-            let why = format!("{what} {route}: {}", describe(error));
-            if is_certificate_trouble(error) {
-                return unauthorized(&why);
-            }
-            SendFailure::NotSent(why)
-        };
-        let Route { address, dial } = route;
-        let name = server_name(address).map_err(SendFailure::NotSent)?;
-        let tcp = connect(dial).await.map_err(|e| at("connecting to", &e))?;
-        tcp.set_nodelay(true).map_err(|e| at("connecting to", &e))?;
-        let stream = TlsConnector::from(tls).connect(name, Socket(tcp)).await;
-        let stream = stream.map_err(|e| at("TLS handshake with", &e))?;
-        let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
-        let connection = Self::over(stream, address, frames, resumed).await;
-        connection.map_err(|e| at("HTTP/2 handshake with", &e))
+        let (stream, resumed) = route.connect(tls, b"h2").await?;
+        let connection = Self::over(stream, route.address, frames, resumed).await;
+        connection.map_err(|e| route.failure("HTTP/2 handshake with", &e))
     }
 
     /// Speaks HTTP/2 over a stream that is open.
@@ -214,20 +222,14 @@ impl Connection {
         self.post_and_tell(path, body, |_| {}).await
     }
 
-    /// The same, and tells how long the answer is once it has begun to come.
+    /// The same, and tells how long the answer is whenever a part of it has arrived.
     pub(crate) async fn post_and_tell(
         &mut self,
         path: &str,
         body: Body,
-        arrives: impl FnOnce(usize),
+        arrives: impl FnMut(usize),
     ) -> Result<Bytes, SendFailure> {
-        let mut arrives = Some(arrives);
-        let begins = |bytes| {
-            if let Some(arrives) = arrives.take() {
-                arrives(bytes);
-            }
-        };
-        let (head, answer) = self.exchange(Method::POST, path, body, begins).await?;
+        let (head, answer) = self.exchange(Method::POST, path, body, arrives).await?;
         accepted(head.status, answer)
     }
 
@@ -328,11 +330,7 @@ impl Connection {
             }
         }
         if certificate {
-            let why = format!(
-                "mutual TLS authentication with {} failed: {why}",
-                self.authority
-            );
-            return unauthorized(&why);
+            return unauthenticated(&self.authority, &why);
         }
         if unsent {
             SendFailure::NotSent(why)
@@ -418,6 +416,13 @@ async fn whole(
     Ok(if all.is_empty() { first } else { all.freeze() })
 }
 
+/// The node refused the client's certificate after the handshake.
+pub(super) fn unauthenticated(address: &str, why: &str) -> SendFailure {
+    unauthorized(&format!(
+        "mutual TLS authentication with {address} failed: {why}"
+    ))
+}
+
 /// One side does not accept the other's certificate.
 fn unauthorized(why: &str) -> SendFailure {
     let why = format!(
@@ -427,7 +432,7 @@ fn unauthorized(why: &str) -> SendFailure {
 }
 
 /// The whole chain of causes of a transport error.
-fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |error| error.source()) {
         let cause = cause.to_string();
@@ -441,7 +446,7 @@ fn describe(error: &(dyn std::error::Error + 'static)) -> String {
 
 /// Whether one side does not accept the other's certificate. With TLS 1.3 a server refuses a
 /// client's only after the client thinks that it is connected, so this may come with any request.
-fn is_certificate_trouble(error: &(dyn std::error::Error + 'static)) -> bool {
+pub(super) fn is_certificate_trouble(error: &(dyn std::error::Error + 'static)) -> bool {
     /// Alerts that speak of a certificate, as rustls prints them: HTTP/2 hands its transport's
     /// errors on as text alone.
     const ALERTS: [&str; 8] = [
@@ -496,7 +501,7 @@ fn rejection(status: StatusCode, body: &[u8]) -> SendFailure {
 }
 
 /// Undoes the compression of an answer, within the limit.
-fn unpack(body: &[u8]) -> Result<Bytes, String> {
+pub(super) fn unpack(body: &[u8]) -> Result<Bytes, String> {
     use std::io::Read;
     let decoder = zstd::Decoder::new(body).map_err(|e| e.to_string())?;
     let mut bytes = Vec::new();

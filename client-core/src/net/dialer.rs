@@ -3,6 +3,7 @@
 
 use super::connection::{Connection, Frames, Route};
 use super::tls::Credentials;
+use super::transport::{Opened, Transport};
 use annulet_coordinator::{Result, SendFailure};
 use annulet_protocol::view::View;
 use arc_swap::ArcSwap;
@@ -63,12 +64,63 @@ impl Dialer {
         frames: Frames,
         limit: Duration,
     ) -> std::result::Result<Connection, SendFailure> {
-        let dial = self.address_map.get(address);
-        let route = Route {
-            address,
-            dial: dial.map_or(address, String::as_str),
-        };
-        let opened = Connection::open(route, self.tls.load_full(), frames, limit).await;
+        let route = self.route(address);
+        self.within(
+            route,
+            limit,
+            Connection::open(route, self.tls.load_full(), frames),
+        )
+        .await
+    }
+
+    /// Like [`Dialer::open`], but for operations. It first tries frames if `may_upgrade` is set.
+    pub(super) async fn open_transport(
+        &self,
+        address: &str,
+        may_upgrade: bool,
+        limit: Duration,
+    ) -> std::result::Result<Opened, SendFailure> {
+        let (route, tls) = (self.route(address), self.tls.load_full());
+        let mut lacks_frames = true;
+        if may_upgrade {
+            match self
+                .within(route, limit, Transport::upgrade(route, tls))
+                .await?
+            {
+                Ok(opened) => return Ok(opened),
+                // HTTP/2 reports any other refusal to each request.
+                Err(status) => lacks_frames = status == http::StatusCode::NOT_FOUND,
+            }
+        }
+        let connection = self.open(address, Frames::Long, limit).await?;
+        Ok(Opened {
+            resumed: connection.resumed,
+            lacks_frames,
+            transport: Transport::Http(connection),
+        })
+    }
+
+    fn route<'a>(&'a self, address: &'a str) -> Route<'a> {
+        let dial = self
+            .address_map
+            .get(address)
+            .map_or(address, String::as_str);
+        Route { address, dial }
+    }
+
+    /// Limits the time of an attempt to connect, and adds advice to its failure.
+    async fn within<T>(
+        &self,
+        route: Route<'_>,
+        limit: Duration,
+        open: impl Future<Output = std::result::Result<T, SendFailure>>,
+    ) -> std::result::Result<T, SendFailure> {
+        let opened = tokio::time::timeout(limit, open).await.unwrap_or_else(|_| {
+            let limit_ms = limit.as_millis();
+            let why = format!("connecting to {route} timed out after {limit_ms} ms");
+            Err(SendFailure::NotSent(why))
+        });
+        let address = route.address;
         let mut only_seed = self.only_seed();
         let advertises = |only: &&OnlySeed| only.advertised.iter().any(|known| known == address);
         match (opened, only_seed.as_ref().filter(advertises)) {

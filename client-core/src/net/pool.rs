@@ -1,8 +1,9 @@
 //! The connection pool: the channels to all nodes, with a limit on the number of open connections.
 
 use super::channel::NodeChannel;
-use super::connection::Connection;
 use super::host::{ConnectionSlot, Host};
+use super::link::Link;
+use super::transport::Transport;
 use annulet_coordinator::ByNode;
 use annulet_coordinator::client::Now;
 use annulet_coordinator::policy::admission::Class;
@@ -23,12 +24,33 @@ const BUSY_LOOKS: usize = 4;
 struct Server {
     address: String,
     channels: [Arc<NodeChannel>; Class::ALL.len()],
+    links: [Arc<Link>; 3],
 }
 
 impl Server {
-    fn connection(&self) -> Option<Connection> {
-        let mut channels = self.channels.iter().filter(|channel| channel.is_open());
-        channels.find_map(|channel| channel.connection())
+    /// Reads and small writes share a connection that prefers frames. Large writes and long waits
+    /// each have an HTTP/2 connection.
+    fn new(node: NodeId, address: String) -> Self {
+        let links = [true, false, false].map(|frames| Link::new(node, &address, frames));
+        let [small, large, waits] = &links;
+        let channels = Class::ALL.map(|class| {
+            let link = match class {
+                Class::Read | Class::Write => small,
+                Class::Large => large,
+                Class::Queue => waits,
+            };
+            Arc::new(NodeChannel::new(Arc::clone(link), class))
+        });
+        Self {
+            address,
+            channels,
+            links,
+        }
+    }
+
+    fn connection(&self) -> Option<Transport> {
+        let mut links = self.links.iter().filter(|link| link.is_open());
+        links.find_map(|link| link.connection())
     }
 }
 
@@ -56,10 +78,10 @@ impl Pool {
         }
         drop(servers);
         let address = host.view().member(node)?.address.clone();
-        let channels =
-            Class::ALL.map(|class| Arc::new(NodeChannel::new(node, address.clone(), class)));
         let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
-        let server = servers.entry(node).or_insert(Server { address, channels });
+        let server = servers
+            .entry(node)
+            .or_insert_with(|| Server::new(node, address));
         Some(Arc::clone(&server.channels[class as usize]))
     }
 
@@ -81,8 +103,14 @@ impl Pool {
             .collect()
     }
 
+    /// Every link.
+    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+        let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
+        servers.values().flat_map(|s| s.links.clone()).collect()
+    }
+
     /// Servers that a connection is open to, by their addresses.
-    pub(crate) fn connections(&self) -> HashMap<String, Connection> {
+    pub(crate) fn connections(&self) -> HashMap<String, Transport> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         let open = servers.values().filter_map(|server| {
             let connection = server.connection()?;
@@ -92,37 +120,37 @@ impl Pool {
     }
 
     /// Any open connection to this node.
-    pub(crate) fn connection(&self, node: NodeId) -> Option<Connection> {
+    pub(crate) fn connection(&self, node: NodeId) -> Option<Transport> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         servers.get(&node)?.connection()
     }
 
-    /// [Resets](NodeChannel::reset) the channels to this node.
+    /// [Resets](Link::reset) the links to this node.
     pub(crate) fn reset_node(&self, node: NodeId) {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
-        let channels = servers.get(&node).into_iter().flat_map(|s| &s.channels);
-        channels.for_each(|channel| channel.reset());
+        let links = servers.get(&node).into_iter().flat_map(|s| &s.links);
+        links.for_each(|link| link.reset());
     }
 
-    /// Resets all channels if the process has been frozen since the last call of this.
+    /// Resets all links if the process has been frozen since the last call of this.
     pub(crate) fn reset_if_thawed(&self, now: Now) {
-        // The lock keeps other requests back until their channels are reset.
+        // The lock keeps other requests back until their links are reset.
         let mut reconnects = self.reconnects();
         if reconnects.handle_heartbeat(now) {
-            self.channels().iter().for_each(|channel| channel.reset());
+            self.links().iter().for_each(|link| link.reset());
         }
     }
 
-    /// After a call with this timeout has failed, resets the channels that may be dead.
+    /// After a call with this timeout has failed, resets the links that may be dead.
     pub(crate) fn reset_if_silent(&self, timeout_ms: u64, now_ms: u64) {
-        let open = || self.channels().into_iter().filter(|c| c.is_open());
-        let silences = || open().filter_map(|channel| channel.silent_since_ms());
+        let open = || self.links().into_iter().filter(|link| link.is_open());
+        let silences = || open().filter_map(|link| link.silent_since_ms());
         if let Some(since_ms) = self
             .reconnects()
             .handle_failure(silences, timeout_ms, now_ms)
         {
-            let silent = open().filter(|channel| channel.used_ms() <= since_ms);
-            silent.for_each(|channel| channel.reset());
+            let silent = open().filter(|link| link.used_ms() <= since_ms);
+            silent.for_each(|link| link.reset());
         }
     }
 
@@ -147,7 +175,7 @@ impl Pool {
     }
 
     /// Whether another connection may be opened, if need be after idle ones were closed: several at
-    /// once, so that not every connection takes a look at all channels.
+    /// once, so that not every connection takes a look at all links.
     fn has_room(&self, host: &Arc<impl Host>) -> bool {
         let most = host.config().connections_max;
         if self.count() >= most {
@@ -174,20 +202,20 @@ impl Pool {
     fn close_idle(&self, host: &Arc<impl Host>, most: usize) {
         let now_ms = host.clock().mono_ms();
         let mut open: Vec<_> = self
-            .channels()
+            .links()
             .into_iter()
-            .filter(|channel| channel.is_open())
+            .filter(|link| link.is_open())
             .collect();
         // Each is asked once: they are used meanwhile, and sorting may panic if the order changes.
-        open.sort_by_cached_key(|channel| channel.used_ms());
+        open.sort_by_cached_key(|link| link.used_ms());
         let mut over = self.count().saturating_sub(most);
         let idle_after = match host.is_closed() {
             true => Duration::ZERO,
             false => host.config().idle_after,
         };
-        for channel in open {
-            let is_due = over > 0 || is_idle(channel.used_ms(), now_ms, idle_after);
-            if is_due && channel.close_if_idle() {
+        for link in open {
+            let is_due = over > 0 || is_idle(link.used_ms(), now_ms, idle_after);
+            if is_due && link.close_if_idle() {
                 over = over.saturating_sub(1);
                 crate::statistics::add(&host.counters().connections_closed, 1);
             }

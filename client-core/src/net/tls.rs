@@ -61,7 +61,6 @@ impl Credentials {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(|e| self.cert.unusable(&e))?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
         config.resumption = Resumption::in_memory_sessions(SERVERS_MAX * TICKETS_PER_SERVER);
         Ok(Arc::new(config))
     }

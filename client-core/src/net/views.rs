@@ -1,8 +1,9 @@
 //! Where views come from: any server, and the file that remembers the last one. Who has a view
 //! already asks for what follows it, and takes the whole if that cannot be had.
 
-use super::connection::{Connection, Frames};
+use super::connection::Frames;
 use super::dialer::Dialer;
+use super::transport::Transport;
 use crate::files;
 use crate::system::Clock;
 use annulet_coordinator::SendFailure;
@@ -34,7 +35,7 @@ const STEPS_MAX: u64 = 100;
 pub(crate) const ASKED_MAX: usize = 16;
 
 /// A server that may be asked, by the connection that is open to it or by one for this alone.
-pub(crate) type Source = (String, Option<Connection>);
+pub(crate) type Source = (String, Option<Transport>);
 
 /// A view that a server told.
 #[derive(Debug)]
@@ -135,6 +136,7 @@ async fn ask(
         None => dialer
             .open(&address, Frames::Short, limit)
             .await
+            .map(Transport::Http)
             .map_err(fail)?,
     };
     let known = known.filter(|view| !view.tip.keepers.is_empty());
@@ -167,7 +169,7 @@ async fn ask(
 /// Goes on from a view by what follows it. `None`: that cannot be had from this server, or is too
 /// much.
 async fn follow(
-    connection: &mut Connection,
+    connection: &mut Transport,
     known: &View,
     arrives: &watch::Sender<()>,
 ) -> Option<View> {
@@ -259,6 +261,7 @@ fn save(path: &Path, view: &View) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::connection::Connection;
     use crate::testing::{dialer, listen};
     use bytes::Bytes;
     use http::Response;
@@ -373,7 +376,10 @@ mod tests {
             body.send_data(Bytes::new(), true).expect("it is open");
         };
         let (other, address) = listen().await;
-        let slow = ("slow:1".into(), Some(connection.expect("a connection")));
+        let slow = (
+            "slow:1".into(),
+            Some(Transport::Http(connection.expect("a connection"))),
+        );
         let fetched = fetch(vec![slow, (address, None)], &dialer, limit, None, |_, _| {
             true
         });

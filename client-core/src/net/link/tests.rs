@@ -1,0 +1,81 @@
+//! Tests of pooled connections.
+
+use super::*;
+use crate::driver::shared::Shared;
+use crate::testing::{Silent, listen};
+use annulet_coordinator::policy::admission::Class;
+
+impl Link {
+    pub(in crate::net) fn pretend_open(&self, used_ms: u64) {
+        self.open.store(true, Ordering::Relaxed);
+        self.used_ms.store(used_ms, Ordering::Relaxed);
+    }
+
+    pub(in crate::net) async fn backoff(&self) -> (u64, Option<SendFailure>) {
+        let state = self.state.lock().await;
+        (state.away_until_ms, state.why.clone())
+    }
+}
+
+fn pooled(shared: &Arc<Shared>, node: NodeId) -> Arc<Link> {
+    shared.pool.channel(shared, node, Class::Read).unwrap();
+    let mut links = shared.pool.links().into_iter();
+    links.find(|link| link.node == node).unwrap()
+}
+
+#[tokio::test]
+async fn what_was_busy_when_its_client_was_closed_is_closed_later() {
+    let silent = Silent::new().await;
+    let shared = silent.client.shared();
+    let link = pooled(shared, NodeId(1));
+    link.open.store(true, Ordering::Relaxed);
+    link.note_used(shared);
+    shared.pool.sweep(shared);
+    assert!(link.is_open(), "it may be used again");
+    shared.close("");
+    let busy = link.hold();
+    shared.pool.sweep(shared);
+    assert!(link.is_open(), "it is busy");
+    drop(busy);
+    shared.pool.sweep(shared);
+    assert!(!link.is_open());
+}
+
+#[tokio::test]
+async fn the_idle_connection_makes_room_that_was_used_least_recently() {
+    let silent = Silent::capped(4).await;
+    let shared = silent.client.shared();
+    let mut links = Vec::new();
+    for id in 1..=4 {
+        let link = pooled(shared, NodeId(id));
+        let slot = shared.pool.slot(shared).await;
+        link.state.lock().await.slot = Some(slot);
+        link.open.store(true, Ordering::Relaxed);
+        link.used_ms.store(id, Ordering::Relaxed);
+        links.push(link);
+    }
+    let _busy = links[0].hold();
+    let _another = shared.pool.slot(shared).await;
+    let open: Vec<_> = links.iter().map(|link| link.is_open()).collect();
+    assert_eq!(open, [true, false, true, true], "the first one is busy");
+}
+
+#[tokio::test]
+async fn more_connections_than_configured_are_opened_one_by_one_while_all_are_busy() {
+    let silent = Silent::capped(8).await;
+    let shared = silent.client.shared();
+    let (server, address) = listen().await;
+    let begun_ms = shared.clock.mono_ms();
+    for id in 1..=64 {
+        let link = Link::new(NodeId(id), &address, true);
+        let shared = Arc::clone(shared);
+        tokio::spawn(async move { link.connect(&shared).await });
+    }
+    // The server never responds, so each connection stays busy while its socket is open.
+    let mut sockets = Vec::new();
+    while sockets.len() < 16 {
+        sockets.push(server.accept().await.expect("a connection"));
+    }
+    let took_ms = shared.clock.mono_ms() - begun_ms;
+    assert!(took_ms >= 8 * 20, "eight too many within {took_ms} ms");
+}
