@@ -14,6 +14,7 @@
 mod changes;
 pub mod corpus;
 mod epochs;
+mod frames;
 pub mod memory;
 mod messages;
 pub mod mutator;
@@ -47,6 +48,7 @@ pub enum Shape {
 pub const DECODERS: &[Decoder] = &[
     Decoder::new("request", Shape::Message, messages::request),
     Decoder::new("reply", Shape::Message, messages::reply),
+    Decoder::new("frames", Shape::Fixed, frames::stream),
     Decoder::new("failure", Shape::Message, messages::failure),
     Decoder::new("hello", Shape::Message, messages::hello),
     Decoder::new("view", Shape::Message, messages::view),

@@ -8,6 +8,7 @@
 //! - [`relay`]: a network that delays, loses and refuses
 //! - [`space`]: networks of their own; [`regions`]: two of them, with servers in both
 //! - [`wire`]: raw bytes to a server; [`frames`]: of HTTP/2
+//! - [`upgraded`]: raw frames on an upgraded connection
 //! - [`machine`]: memory and descriptors of processes; [`standstill`]: when it did nothing
 //! - [`root`]: what takes root, and tests that go without it
 //! - [`scene`]: a server under attack
@@ -33,6 +34,7 @@ pub mod scene;
 #[cfg(target_os = "linux")]
 pub mod space;
 pub mod standstill;
+pub mod upgraded;
 pub mod wal;
 pub mod wire;
 

@@ -8,6 +8,7 @@ mod changes;
 mod epochs;
 mod examples;
 mod fixtures;
+mod frames;
 mod messages;
 mod repair;
 mod session;
@@ -40,6 +41,7 @@ pub fn all() -> Vec<Seed> {
     session::add(&mut seeds);
     strong::add(&mut seeds);
     texts::add(&mut seeds);
+    frames::add(&mut seeds);
     changes::add(&mut seeds);
     seeds.list
 }

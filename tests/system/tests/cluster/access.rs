@@ -1,26 +1,48 @@
 //! Roles, scopes and revocation, over real server processes.
 
+/// Runs each function against nodes with frames, and against nodes without.
+macro_rules! on_both_transports {
+    ($($name:ident,)*) => {$(
+        mod $name {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn frames() {
+                super::$name(true).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn http() {
+                super::$name(false).await;
+            }
+        }
+    )*};
+}
+
 mod matrix;
 mod read_only;
 
 use annulet::{Client, ErrorKind, Outcome, Profile};
 use annulet_protocol::codec;
+use annulet_protocol::frame::Kind;
 use annulet_protocol::message::{Operation, Reply, Request};
 use annulet_tests::cluster::calls::until;
+use annulet_tests::cluster::upgraded::Upgraded;
 use annulet_tests::cluster::{CLUSTER, Cluster, Options, PATIENCE, annulet, wire};
 use tokio::io::AsyncReadExt;
 
 const SIBLINGS: &str = "[[bucket]]\nnumber = 7\nname = \"carts\"\nmode = \"siblings\"\n";
 
 /// A cluster in which nothing but a read repairs a replica.
-async fn start() -> Cluster {
+async fn start(frames: bool) -> Cluster {
     let options = Options {
         limits: "repair_ms = 3600000\nspread_after_ms = 3600000".into(),
+        settings: format!("frames = {frames}"),
         ..Options::servers(3)
     };
     let mut cluster = Cluster::prepared(options);
     cluster.write_cluster_file(1, SIBLINGS);
     cluster.start_all().await;
+    let declined = Upgraded::open(&cluster, 0, Some("tester")).await.err();
+    assert_eq!(declined, (!frames).then_some(404));
     // The next anti-entropy pass is an hour after this one.
     as_admin(&cluster, &["cluster", "repair", "--wait"]);
     cluster
@@ -33,7 +55,7 @@ fn as_admin(cluster: &Cluster, command: &[&str]) {
 }
 
 /// Issues the certificate `name` with these arguments of `annulet cert`.
-fn issue(cluster: &Cluster, name: &str, arguments: &str) {
+pub(crate) fn issue(cluster: &Cluster, name: &str, arguments: &str) {
     let certs = cluster.folder().join("certs");
     let rest = [name, "--dir", certs.to_str().unwrap()];
     let command = ["cert"].into_iter().chain(arguments.split(' ')).chain(rest);
@@ -60,13 +82,25 @@ fn revoke(cluster: &Cluster, name: &str) {
     as_admin(cluster, &["cert", "revoke", file.to_str().unwrap()]);
 }
 
-/// The status and body of one request, made with the certificate `name`.
+/// The status and body of one request, made with the certificate `name`. It is sent as a frame if
+/// one can carry it and the node grants the upgrade.
 async fn call(
     (cluster, node): (&Cluster, usize),
     name: Option<&str>,
     (method, path): (&str, &str),
     body: &[u8],
 ) -> (u16, Vec<u8>) {
+    let frame = match (method, path) {
+        ("GET", _) => Some((Kind::Get, path.as_bytes())),
+        ("POST", "/v1/ops") => Some((Kind::Ops, body)),
+        _ => None,
+    };
+    if let Some((kind, payload)) = frame
+        && let Ok(mut connection) = Upgraded::open(cluster, node, name).await
+        && let Some(reply) = connection.try_call(kind, 1, payload).await
+    {
+        return reply;
+    }
     let request = wire::http(method, path, codec::CONTENT_TYPE, body.len(), body);
     let answer = wire::ask(cluster, node, name, &request).await;
     let head = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
@@ -95,9 +129,8 @@ async fn send(at: (&Cluster, usize), name: &str, operations: Vec<Operation>) -> 
     }
 }
 
-#[tokio::test]
-async fn a_scoped_client_uses_its_buckets_and_no_others() {
-    let cluster = start().await;
+async fn a_scoped_client_uses_its_buckets_and_no_others(frames: bool) {
+    let cluster = start(frames).await;
     let owner = cluster.client().await;
     owner.bucket("async").put("k", "price").await.unwrap();
     let scope = "client --write default --write strong --read async";
@@ -118,9 +151,8 @@ async fn a_scoped_client_uses_its_buckets_and_no_others() {
     assert_eq!(price.value, "price");
 }
 
-#[tokio::test]
-async fn a_revoked_certificate_loses_its_connections_on_every_node() {
-    let mut cluster = start().await;
+async fn a_revoked_certificate_loses_its_connections_on_every_node(frames: bool) {
+    let mut cluster = start(frames).await;
     let stolen = client(&cluster, "stolen", "client").await;
     stolen.bucket("default").put("k", "v").await.unwrap();
     let tls = wire::tls(&cluster, Some("stolen"));
@@ -128,8 +160,14 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node() {
     for node in 0..2 {
         open.push(wire::connect(&cluster.address(node), &tls).await.unwrap());
     }
+    let upgraded = Upgraded::open(&cluster, 0, Some("stolen")).await;
+    assert_eq!(upgraded.is_ok(), frames);
     cluster.kill(2);
     revoke(&cluster, "stolen");
+    if let Ok(mut upgraded) = upgraded {
+        assert_eq!(upgraded.receive().await.unwrap().0.kind, Kind::Close);
+        assert_eq!(upgraded.receive().await, None);
+    }
     // An idle connection would otherwise stay open for 30 seconds.
     for mut stream in open {
         let _ = tokio::time::timeout(PATIENCE / 2, stream.read(&mut [0]))
@@ -158,3 +196,8 @@ async fn a_revoked_certificate_loses_its_connections_on_every_node() {
     let renewed = Client::connect(profile(&cluster, "stolen")).await.unwrap();
     assert_eq!(renewed.bucket("default").exists("k").await, Ok(true));
 }
+
+on_both_transports!(
+    a_scoped_client_uses_its_buckets_and_no_others,
+    a_revoked_certificate_loses_its_connections_on_every_node,
+);

@@ -43,4 +43,5 @@ mod space;
 mod stale_view;
 mod strong;
 mod torn;
+mod transport;
 mod wire;

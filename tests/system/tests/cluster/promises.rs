@@ -306,7 +306,7 @@ async fn many_calls_share_requests_and_connections() {
         statistics.requests * 8 < statistics.messages,
         "{statistics:?}"
     );
-    assert!(statistics.connections <= 9, "{statistics:?}");
+    assert!(statistics.connections <= 6, "{statistics:?}");
     assert_eq!(statistics.errors, 0, "{statistics:?}");
 }
 
@@ -335,10 +335,11 @@ async fn an_idle_connection_makes_room_for_another_at_once() {
         .client_with(|config| config.connections_max = 1)
         .await;
     let bucket = client.bucket("default");
-    // Reads and writes have a connection each.
+    // Reads and large writes have a connection each.
+    let large = Bytes::from(vec![7; 100_000]);
     for _ in 0..3 {
-        bucket.put("k", "v").await.unwrap();
-        assert_eq!(bucket.get("k").await.unwrap().unwrap().value, "v");
+        bucket.put("k", large.clone()).await.unwrap();
+        assert_eq!(bucket.get("k").await.unwrap().unwrap().value, large);
     }
     let statistics = client.statistics();
     assert!(statistics.connections_closed > 0, "{statistics:?}");

@@ -25,8 +25,8 @@ const UNSCOPED: &str = "peer admin client";
 const READERS: &str = "peer admin client writer reader reader-of-all";
 const WRITERS: &str = "peer admin client writer";
 
-async fn start_with_certificates() -> Cluster {
-    let cluster = start().await;
+async fn start_with_certificates(frames: bool) -> Cluster {
+    let cluster = start(frames).await;
     for (name, arguments) in CERTIFICATES {
         issue(&cluster, name, arguments);
     }
@@ -39,12 +39,12 @@ async fn start_with_certificates() -> Cluster {
     cluster
 }
 
-#[tokio::test]
-async fn every_route_admits_exactly_its_roles() {
-    let cluster = start_with_certificates().await;
+async fn every_route_admits_exactly_its_roles(frames: bool) {
+    let cluster = start_with_certificates(frames).await;
     let everyone = format!("{ANY} revoked anonymous");
     let routes = [
         ("POST", "/v1/ops", ANY),
+        ("GET", "/v1/frames", ANY),
         ("POST", "/v1/changes", ANY),
         ("GET", "/v1/view", ANY),
         ("GET", "/v1/chain", ANY),
@@ -78,7 +78,8 @@ async fn every_route_admits_exactly_its_roles() {
         for name in everyone.split(' ') {
             let certificate = Some(name).filter(|name| *name != "anonymous");
             let (status, _) = call((&cluster, 0), certificate, (method, path), b"").await;
-            assert!(![404, 405].contains(&status), "{method} {path}");
+            let is_off = path == "/v1/frames" && !frames;
+            assert!(is_off || ![404, 405].contains(&status), "{method} {path}");
             admitted.extend((![401, 403].contains(&status)).then_some(name));
         }
         assert_eq!(admitted.join(" "), expected, "{method} {path}");
@@ -102,9 +103,8 @@ fn is_forbidden(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Forbidden)
 }
 
-#[tokio::test]
-async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes() {
-    let cluster = start_with_certificates().await;
+async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes(frames: bool) {
+    let cluster = start_with_certificates(frames).await;
     let requests = seeds::all().into_iter().filter(|s| s.decoder == "request");
     let requests = requests.filter_map(|seed| codec::decode_request(&seed.bytes, 1 << 20).ok());
     let mut operations: Vec<_> = requests.flat_map(|request| request.operations).collect();
@@ -124,9 +124,8 @@ async fn every_operation_is_permitted_to_exactly_its_roles_and_scopes() {
     }
 }
 
-#[tokio::test]
-async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes() {
-    let cluster = start_with_certificates().await;
+async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes(frames: bool) {
+    let cluster = start_with_certificates(frames).await;
     let status = async |name, change: fn(&mut ChangePoll)| {
         let mut poll = ChangePoll {
             cluster: CLUSTER.parse().unwrap(),
@@ -152,3 +151,9 @@ async fn exactly_the_readers_of_a_bucket_may_poll_for_its_changes() {
     let crowd = |poll: &mut ChangePoll| poll.keys.resize(KEYS_MAX + 1, Default::default());
     assert_eq!(status("client", crowd).await, 413);
 }
+
+on_both_transports!(
+    every_route_admits_exactly_its_roles,
+    every_operation_is_permitted_to_exactly_its_roles_and_scopes,
+    exactly_the_readers_of_a_bucket_may_poll_for_its_changes,
+);

@@ -75,9 +75,8 @@ async fn expect_no_records_sent(cluster: &Cluster, nodes: usize) {
     }
 }
 
-#[tokio::test]
-async fn a_quorum_read_leaves_a_majority_with_the_newest_record() {
-    let mut cluster = start().await;
+async fn a_quorum_read_leaves_a_majority_with_the_newest_record(frames: bool) {
+    let mut cluster = start(frames).await;
     let writer = cluster.client().await.bucket("default");
     writer.put("deleted", "old").await.unwrap();
     let long = Bytes::from(vec![7; 100_000]);
@@ -114,9 +113,8 @@ async fn a_quorum_read_leaves_a_majority_with_the_newest_record() {
     expect_no_records_sent(&cluster, 2).await;
 }
 
-#[tokio::test]
-async fn replicas_with_different_siblings_end_with_all_of_them() {
-    let cluster = start().await;
+async fn replicas_with_different_siblings_end_with_all_of_them(frames: bool) {
+    let cluster = start(frames).await;
     for (node, value) in ["apples", "pears"].into_iter().enumerate() {
         let op = op(&cluster, node as u64).await;
         let mint = Mint {
@@ -147,9 +145,8 @@ async fn replicas_with_different_siblings_end_with_all_of_them() {
     expect_no_records_sent(&cluster, 3).await;
 }
 
-#[tokio::test]
-async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent() {
-    let cluster = start().await;
+async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent(frames: bool) {
+    let cluster = start(frames).await;
     let brief = WriteOptions {
         ttl: Ttl::After(Duration::from_millis(300)),
         ..WriteOptions::default()
@@ -180,9 +177,8 @@ async fn an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absen
     expect_no_records_sent(&cluster, 3).await;
 }
 
-#[tokio::test]
-async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down() {
-    let mut cluster = start().await;
+async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down(frames: bool) {
+    let mut cluster = start(frames).await;
     let long = Bytes::from(vec![7; 100_000]);
     let writer = cluster.client().await;
     writer
@@ -211,9 +207,8 @@ async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down() {
     expect_no_records_sent(&cluster, 2).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn reads_of_keys_that_are_written_without_pause_never_go_back() {
-    let cluster = start().await;
+async fn reads_of_keys_that_are_written_without_pause_never_go_back(frames: bool) {
+    let cluster = start(frames).await;
     let (writer, reader) = (cluster.client().await, reader(&cluster).await);
     for name in ["default", "strong"] {
         let is_done = Arc::new(AtomicBool::new(false));
@@ -237,9 +232,8 @@ async fn reads_of_keys_that_are_written_without_pause_never_go_back() {
     expect_no_records_sent(&cluster, 3).await;
 }
 
-#[tokio::test]
-async fn a_watch_needs_only_read_access_and_ends_without_it() {
-    let cluster = start().await;
+async fn a_watch_needs_only_read_access_and_ends_without_it(frames: bool) {
+    let cluster = start(frames).await;
     let reader = client(&cluster, "reader", "client --read default --read strong").await;
     let [flag, lease, foreign] =
         ["default", "strong", "carts"].map(|name| reader.bucket(name).watch("k"));
@@ -266,3 +260,12 @@ async fn a_watch_needs_only_read_access_and_ends_without_it() {
     revoke(&cluster, "reader");
     assert_eq!(state(&lease).await, Err(ErrorKind::Unauthorized));
 }
+
+on_both_transports!(
+    a_quorum_read_leaves_a_majority_with_the_newest_record,
+    replicas_with_different_siblings_end_with_all_of_them,
+    an_expired_strong_key_is_deleted_on_a_majority_before_it_reads_as_absent,
+    a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down,
+    reads_of_keys_that_are_written_without_pause_never_go_back,
+    a_watch_needs_only_read_access_and_ends_without_it,
+);
