@@ -43,7 +43,9 @@ BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(
 # Make must not expand the `$` of a regular expression.
 override ROWS := $(value ROWS)
 export ROWS
-.PHONY: bench bench-report bench-programs
+BLOCKING := $(filter blocking,$(or $(SUITES),blocking))
+.PHONY: bench bench-report bench-programs bench-redis-py
+bench: $(if $(BLOCKING),bench-redis-py)
 bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--help lists the options
 	@$(COMPARE) $(BENCH_SECONDS) $(ARGS)
 bench-report: ## Print the tables and draw the chart of the last `make bench` again
@@ -53,6 +55,10 @@ bench-programs: rocksdb
 	cargo build --release -p annulet-cli
 	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
 	    cargo build --release -p annulet-bench-peers; fi
+	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,scripts/python.sh install release))
+bench-redis-py:
+	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
+	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 
 .PHONY: bench-tails
 bench-tails: rocksdb ## Tail latency with a slow or stopped node
@@ -79,20 +85,18 @@ bench-bindings: release-bindings ## The Python, Node and Swift clients, compared
 	@$(COMPARE).bindings speed $(BENCH_SECONDS)
 
 .PHONY: bench-cache
-bench-cache: setup rocksdb ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
+bench-cache: setup rocksdb bench-redis-py
+bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
 	cargo build --release -p annulet-cli
 	scripts/python.sh install release
-	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
-	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
 .PHONY: bench-django
-bench-django: setup rocksdb ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
+bench-django: setup rocksdb bench-redis-py
+bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
 	cargo build --release -p annulet-cli
 	scripts/python.sh install release
-	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
-	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
 	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 

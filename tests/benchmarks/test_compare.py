@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
@@ -11,6 +13,7 @@ import pytest
 from compare import chart, tables
 from compare.bindings import memory_report, speed_report
 from compare.comparisons import every_comparison, outcomes
+from compare.counters import system_calls
 from compare.cpu import Usage, interpolate
 from compare.options import PEERS, SUITES, Settings, parse
 from compare.peers import parse_benchmark_csv
@@ -18,8 +21,10 @@ from compare.probe import connection_counts, fastest
 from compare.processes import BenchError
 from compare.results import Results, Sample, Spread, Tuning
 from compare.rows import every_row, select
-from compare.stores import sample_of
+from compare.stores import sample_of, with_settings
 from compare.suite import interleave
+from compare.workers import Tally, summarize
+from harness import Build
 
 SETTINGS = Settings(3, 2, 256, 1000, 100, 1, [1, 4, 16], list(PEERS), list(SUITES), rows="")
 OURS, THEIRS = "256 annulet put quorum", "256 valkey put always"
@@ -123,10 +128,47 @@ def test_the_output_of_valkey_benchmark_is_parsed() -> None:
         parse_benchmark_csv("Could not connect")
 
 
-@pytest.mark.parametrize("bad", ["--rounds=0", "--rows=(", "--stores=mysql", "--scale=x"])
+@pytest.mark.parametrize(
+    "bad", ["--rounds=0", "--rows=(", "--stores=mysql", "--scale=x", "--node-settings=x"]
+)
 def test_a_bad_option_is_refused(bad: str) -> None:
     with pytest.raises(SystemExit):
         parse([bad])
+
+
+def test_node_settings_become_variables_of_the_servers() -> None:
+    _, options = parse(["--node-settings=limits.write_shards=2 blob_compression=none"])
+    env = with_settings(Build(Path("annulet")), options.node_settings).env()
+    assert env["ANNULET_SERVER_LIMITS_WRITE_SHARDS"] == "2"
+    assert env["ANNULET_SERVER_BLOB_COMPRESSION"] == "none"
+
+
+def test_blocking_processes_add_their_rates_and_pool_their_latencies() -> None:
+    report = summarize([Tally(1, [0.25] * 4), Tally(2, [2], not_found=1)])
+    assert (report["ops_per_second"], report["not_found"]) == (4.5, 1)
+    assert (report["p50_us"], report["p99_us"]) == (250_000, 2_000_000)
+
+
+def test_a_blocking_row_shows_its_costs_and_why_some_are_missing() -> None:
+    costs = {"per_call": {"server_switches": 9}, "syscalls_error": "denied"}
+    results = results_of([1], [1])
+    for name in ("8 annulet put async", "8 valkey put everysec"):
+        results.samples[f"{name} 1 KiB Python"] = [sample_of(summarize([Tally(1, [1])]) | costs)]
+    text = tables.report(results)
+    assert "| 8 | annulet put async 1 KiB Python | | | | | | 9.00 |" in text
+    assert text.count("denied") == 1
+    assert "async put, 8 processes" in (chart.draw(results) or "")
+
+
+def test_system_calls_are_counted() -> None:
+    with ExitStack() as stack:
+        try:
+            count = system_calls([os.getpid()], stack)
+        except OSError as error:
+            pytest.skip(f"system calls cannot be counted here: {error}")
+        for _ in range(1000):
+            os.getppid()
+        assert 1000 <= count() < 1500
 
 
 def test_bindings_are_compared_by_time_for_one_caller() -> None:

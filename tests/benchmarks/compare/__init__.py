@@ -2,8 +2,9 @@
 
 - `options`, `rows`, `comparisons`: what is measured, and which ratios are reported
 - `stores`, `peers`: the servers and their load generators
+- `blocking`, `workers`: the same servers under blocking Python clients
 - `suite`, `probe`, `copying`: the measurements
-- `processes`, `cpu`, `machine`: child processes, their CPU time, and the host
+- `processes`, `cpu`, `counters`, `machine`: child processes, their costs, and the host
 - `results`, `tables`, `chart`: the samples and their presentation
 - `bindings`: the separate benchmark of the Python, Node and Swift packages
 """

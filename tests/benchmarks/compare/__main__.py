@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import argparse
+from dataclasses import replace
 from datetime import datetime, timezone
 from pathlib import Path
 
 from compare import chart, machine, tables
+from compare.blocking import client_versions
 from compare.copying import run_copy
 from compare.options import Settings, parse, target_directory
 from compare.peers import KINDS, PeerClient, find_program, make_certificates, version_of
 from compare.processes import BenchError, progress, run, run_main
 from compare.results import Results
 from compare.rows import Row, select
-from compare.stores import find_build
+from compare.stores import find_build, with_settings
 from compare.suite import Programs, run_suite
 
 BUSY_SECONDS = 1
@@ -46,8 +48,10 @@ def measure(
             earlier = Results.load(path)
             results.probes = earlier.probes
             results.notes.append(f"Probes were reused from the results of {earlier.date}.")
-        programs = find_programs(options.bin_dir or target_directory() / "release", rows, results)
-        rows = runnable(rows, programs, results)
+        for name, value in options.node_settings.items():
+            results.notes.append(f"Annulet's nodes ran with `{name} = {value}`.")
+        programs = find_programs(options, rows, results)
+        rows = runnable(importable(rows, programs, results), programs, results)
         certs = make_certificates(programs.build, work)
         busy = machine.busy_percent(BUSY_SECONDS)
         for suite in settings.suites:
@@ -67,9 +71,11 @@ def measure(
     return results
 
 
-def find_programs(directory: Path, rows: list[Row], results: Results) -> Programs:
+def find_programs(options: argparse.Namespace, rows: list[Row], results: Results) -> Programs:
     """Finds the programs that the rows need, and records their versions or their absence."""
-    build = find_build(directory)
+    directory = options.bin_dir or target_directory() / "release"
+    build = replace(find_build(directory), python=options.package_dir)
+    build = with_settings(build, options.node_settings)
     results.versions["annulet"] = version_of(build.binary)
     client, client_path = None, directory / "annulet-bench-peers"
     if client_path.is_file():
@@ -80,14 +86,24 @@ def find_programs(directory: Path, rows: list[Row], results: Results) -> Program
             continue
         if not (program := find_program(store)):
             skip(results, f"{store}, which is not installed; `make bench-setup` installs it")
-        elif not client:
-            skip(results, f"{store}, because {client_path.name} is not built; it needs protoc")
         else:
             peers[store] = program
             results.versions[store] = version_of(program)
             if caveat := KINDS[store].caveat:
                 results.notes.append(caveat)
     return Programs(build, client, peers)
+
+
+def importable(rows: list[Row], programs: Programs, results: Results) -> list[Row]:
+    """Drops the blocking rows of a store whose Python packages are missing."""
+    for store in sorted({row.store for row in rows if row.is_blocking}):
+        try:
+            results.versions |= client_versions(store, programs.build)
+        except BenchError as error:
+            remedy = "check PACKAGE_DIR" if store == "annulet" else "run `make bench-redis-py`"
+            skip(results, f"the Python rows of {store} ({str(error).splitlines()[-1]}); {remedy}")
+            rows = [row for row in rows if not (row.is_blocking and row.store == store)]
+    return rows
 
 
 def runnable(rows: list[Row], programs: Programs, results: Results) -> list[Row]:
@@ -97,6 +113,9 @@ def runnable(rows: list[Row], programs: Programs, results: Results) -> list[Row]
     for row in rows:
         if row.batch > 1 and not has_batch:
             skip(results, f"`{row.name}`, because this `annulet bench` has no `--batch`")
+        elif row.store in programs.peers and not client and not row.is_blocking:
+            reason = "annulet-bench-peers is not built; it needs protoc"
+            skip(results, f"the Rust rows of {row.store}, because {reason}")
         elif row.store in programs.peers and client and not client.supports(row):
             skip(results, f"`{row.name}`, because this {client.path.name} is too old")
         elif row.store in ("annulet", "cp", *programs.peers):
@@ -107,8 +126,9 @@ def runnable(rows: list[Row], programs: Programs, results: Results) -> list[Row]
 
 
 def skip(results: Results, what: str) -> None:
-    results.notes.append(f"Skipped {what}.")
-    progress(results.notes[-1])
+    if (note := f"Skipped {what}.") not in results.notes:
+        results.notes.append(note)
+        progress(note)
 
 
 def present(results: Results, path: Path) -> int:

@@ -6,11 +6,12 @@ import math
 from dataclasses import dataclass
 from html import escape
 
-from compare.comparisons import ETCD, KVROCKS, VALKEY, Outcome, outcomes
+from compare.comparisons import ETCD, KVROCKS, VALKEY, VALKEY_PYTHON, Outcome, outcomes
 from compare.results import Results
 from compare.tables import number, ratio
 
 PEERS = {
+    VALKEY_PYTHON: "blocking Python, 1 KiB; syncs every write, or every second for async",
     VALKEY: "primary syncs every write; pipelined where Annulet is batched",
     KVROCKS: "primary syncs every write",
     ETCD: "linearizable",
@@ -58,11 +59,12 @@ def draw(results: Results) -> str | None:
         if not group:
             continue
         y += LINE + 6
-        name = f"{peer} {results.versions[peer.lower()]}"
+        store = peer.split()[0]
+        name = f"{store} {results.versions[store.lower()]}"
         parts.append(
             f'<text x="8" y="{y}"><tspan font-weight="600">{name}</tspan>: {remark}</text>'
         )
-        for x, heading in zip(RATE_COLUMNS, ("Annulet/s", f"{peer}/s"), strict=True):
+        for x, heading in zip(RATE_COLUMNS, ("Annulet/s", f"{store}/s"), strict=True):
             parts.append(_text(x, y, heading, 'text-anchor="end" font-weight="600"'))
         parts += _grid(axis, y + 6, y + 6 + LINE * len(group))
         for outcome in group:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from compare.options import Settings
 from compare.results import Results, Spread
 from compare.rows import (
+    BLOCKING_PROCESSES,
     COPIED_RECORDS,
     FEW_RECORDS,
     LARGE_VALUE_CALLERS,
@@ -16,6 +17,7 @@ from compare.rows import (
 
 VALKEY = "Valkey"
 KVROCKS = "Kvrocks"
+VALKEY_PYTHON = "Valkey with redis-py"
 ETCD = "etcd"
 
 
@@ -82,7 +84,27 @@ def every_comparison(settings: Settings) -> list[Comparison]:
     for workload, callers, ours, peer, theirs in rates:
         names = (f"{callers} annulet {ours}", f"{callers} {peer.lower()} {theirs}")
         found[names] = Comparison(f"{workload}, {callers} in flight", peer, *names)
-    return [*found.values(), *_open_loops(many), *_large_data(settings)]
+    return [*_blocking(), *found.values(), *_open_loops(many), *_large_data(settings)]
+
+
+def _blocking() -> list[Comparison]:
+    return [
+        Comparison(
+            f"{workload}, {processes} process{'es' * (processes > 1)}",
+            VALKEY_PYTHON,
+            f"{processes} annulet {ours} 1 KiB Python",
+            f"{processes} valkey {theirs} 1 KiB Python",
+        )
+        for workload, ours, theirs in [
+            ("get at one", "get one", "get"),
+            ("get at quorum", "get quorum", "get"),
+            ("quorum put", "put quorum", "put always"),
+            ("async put", "put async", "put everysec"),
+            ("strong put", "put strong", "put always"),
+            ("strong put again", "put strong again", "put always"),
+        ]
+        for processes in BLOCKING_PROCESSES
+    ]
 
 
 def _open_loops(callers: int) -> list[Comparison]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import os
 import re
+import sysconfig
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +14,7 @@ from typing import Any
 from harness import ROOT
 
 PEERS = ("etcd", "valkey", "kvrocks")
-SUITES = ("basic", "large-values", "large-data", "copy")
+SUITES = ("blocking", "basic", "large-values", "large-data", "copy")
 
 
 @dataclass(frozen=True)
@@ -43,6 +44,9 @@ def parse(arguments: list[str] | None = None) -> tuple[Settings, argparse.Namesp
     add(parser, "suites", words(SUITES), " ".join(SUITES), "groups of rows to run")
     add(parser, "rows", _pattern, "", "regular expression for 'CALLERS STORE OPERATION'")
     add(parser, "reuse-probes", integer(0, 1), "0", "1 reuses the probes of the last results")
+    add(parser, "node-settings", _node_settings, "", "Annulet's settings, as 'NAME=VALUE ...'")
+    installed = sysconfig.get_path("platlib", "venv", {"platbase": ROOT / "target/python/venv"})
+    add(parser, "package-dir", _path, installed, "directory that has the Python package `annulet`")
     parser.add_argument("--list", action="store_true", help="print the selected rows and exit")
     parser.add_argument(
         "--report",
@@ -114,6 +118,15 @@ def _counts(text: str) -> list[int]:
     if not text.split():
         raise argparse.ArgumentTypeError("give at least one connection count")
     return sorted(set(map(integer(1, 1024), text.split())))
+
+
+def _node_settings(text: str) -> dict[str, str]:
+    settings = {}
+    for word in text.split():
+        if not (found := re.fullmatch(r"([a-z0-9_.]+)=(.+)", word)):
+            raise argparse.ArgumentTypeError(f"{word!r} is not like limits.write_shards=2")
+        settings[found[1]] = found[2]
+    return settings
 
 
 def _scale(text: str) -> float:

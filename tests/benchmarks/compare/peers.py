@@ -8,7 +8,8 @@ import socket
 import ssl
 import tempfile
 from abc import abstractmethod
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from subprocess import Popen
@@ -51,7 +52,7 @@ class Peer(Store):
     caveat: str | None = None
 
     def __init__(
-        self, data: DataSet, program: Path, client: PeerClient, certs: Path, stack: ExitStack
+        self, data: DataSet, program: Path, client: PeerClient | None, certs: Path, stack: ExitStack
     ) -> None:
         super().__init__(data)
         self.program, self.client, self.certs = program, client, certs
@@ -103,6 +104,7 @@ class Peer(Store):
         return parse_report(run(command, seconds + COMMAND_SECONDS, watch))
 
     def _command(self, workload: str, keys: int, seconds: int, warmup_ms: int) -> list[object]:
+        assert self.client
         endpoints = ",".join(f"{HOST}:{port}" for port in self.endpoints())
         options: dict[str, object] = {
             "peer": self.protocol,
@@ -179,17 +181,21 @@ class Replicated(Peer):
     def info(self, port: int, section: str = "replication") -> dict[str, str]:
         return dict(re.findall(r"(?m)^(\w+):(.*?)\r?$", self.call(port, f"INFO {section}")))
 
-    def call(self, port: int, command: str) -> str:
-        """Sends a command whose reply is a simple or a bulk string."""
+    @contextmanager
+    def connect(self, port: int) -> Iterator[ssl.SSLSocket]:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.load_verify_locations(self.certs / "ca.pem")
         tls.load_cert_chain(self.certs / "client.pem", self.certs / "client.key")
         with (
             socket.create_connection((HOST, port), CONTROL_TIMEOUT_SECONDS) as plain,
             tls.wrap_socket(plain, server_hostname=HOST) as connection,
-            connection.makefile("rb") as replies,
         ):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            yield connection
+
+    def call(self, port: int, command: str) -> str:
+        """Sends a command whose reply is a simple or a bulk string."""
+        with self.connect(port) as connection, connection.makefile("rb") as replies:
             connection.sendall(f"{command}\r\n".encode())
             line = replies.readline().decode().strip()
             if line.startswith("$"):

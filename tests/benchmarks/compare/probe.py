@@ -27,6 +27,8 @@ def tune(row: Row, peer: Peer, results: Results) -> Tuning:
 
 
 def connection_counts(row: Row, wanted: list[int]) -> list[int]:
+    if row.is_blocking:
+        return [row.callers]
     counts = sorted({min(count, row.callers) for count in wanted})
     if row.pipelined:
         # Pipelines of equal depth must add up to the number of requests in flight.

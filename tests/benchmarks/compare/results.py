@@ -27,6 +27,11 @@ class Sample:
     server_cpu_us: float | None = None
     writer_cpu_us: float | None = None
     cpu_estimated: bool = False
+    # System calls and context switches per operation, in the blocking suite.
+    client_syscalls: float | None = None
+    server_syscalls: float | None = None
+    client_switches: float | None = None
+    server_switches: float | None = None
     # Why the figures cannot be trusted.
     problem: str | None = None
     tuning: Tuning | None = None

@@ -12,6 +12,8 @@ from compare.options import Settings
 KIB = 1 << 10
 MIB = 1 << 20
 BATCH_KEYS = 64
+BLOCKING_PROCESSES = (1, 8)
+BLOCKING_KEYS = 10_000
 LARGE_VALUE_CALLERS = 8
 LARGE_VALUE_KEYS = 100
 # Records of 1 KiB at a scale of 1.
@@ -56,6 +58,11 @@ class Row:
         return f"{self.callers} {self.store} {self.operation}"
 
     @property
+    def is_blocking(self) -> bool:
+        """Whether each caller is a Python process."""
+        return self.data.suite == "blocking"
+
+    @property
     def workload(self) -> str:
         return self.operation.split()[0]
 
@@ -76,7 +83,8 @@ def select(settings: Settings) -> list[Row]:
 
 def every_row(settings: Settings) -> list[Row]:
     basic = DataSet("basic", settings.keys, settings.value_size)
-    rows = _single_calls(basic, settings.callers) + _single_calls(basic, 1)
+    rows = [row for processes in BLOCKING_PROCESSES for row in _blocking(processes)]
+    rows += _single_calls(basic, settings.callers) + _single_calls(basic, 1)
     rows += _ycsb(basic, settings.callers)
     for peak in ("annulet put quorum", "valkey put always", "annulet get one", "valkey get"):
         row = next(row for row in rows if row.name == f"{settings.callers} {peak}")
@@ -87,6 +95,22 @@ def every_row(settings: Settings) -> list[Row]:
 
 def scaled(records: int, settings: Settings) -> int:
     return round(records * settings.scale)
+
+
+def _blocking(processes: int) -> list[Row]:
+    row = partial(Row, DataSet("blocking", BLOCKING_KEYS, KIB), processes)
+    rows = [
+        row("annulet", "get one", level="one"),
+        row("valkey", "get"),
+        row("annulet", "get quorum", level="quorum"),
+        row("annulet", "put async", bucket="async", level="quorum"),
+        row("valkey", "put everysec", appendfsync="everysec"),
+        row("annulet", "put quorum", level="quorum"),
+        row("valkey", "put always"),
+        row("annulet", "put strong", bucket="strong"),
+        row("annulet", "put strong again", bucket="strong", rewrites=True),
+    ]
+    return [replace(row, operation=f"{row.operation} 1 KiB Python") for row in rows]
 
 
 def _single_calls(data: DataSet, callers: int) -> list[Row]:

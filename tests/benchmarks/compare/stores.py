@@ -10,6 +10,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -90,7 +91,8 @@ class Store(ABC):
             self.settle()
             self.check()
             sample = sample_of(report)
-            _add_cpu(sample, row, meter)
+            if not row.is_blocking:
+                _add_cpu(sample, row, meter)
         except (BenchError, OSError) as error:
             sample = Sample(problem=str(error))
         sample.tuning = tuning
@@ -104,6 +106,10 @@ class Annulet(Store):
         self.nodes = stack.enter_context(
             cluster(build, data.nodes, cache_bytes=data.cache_bytes, parent=work)
         )
+        # A node only warns of an unknown variable, so a misspelt setting would go unnoticed.
+        log = self.nodes.config(1).with_suffix(".err").read_text()
+        if unknown := [name for name, _ in build.variables if name in log]:
+            raise BenchError(f"the nodes ignore {', '.join(unknown)}: correct NODE_SETTINGS")
 
     def pids(self) -> list[int]:
         return self.nodes.pids()
@@ -167,6 +173,12 @@ def find_build(directory: Path) -> Build:
     return Build(binary)
 
 
+def with_settings(build: Build, settings: dict[str, str]) -> Build:
+    """A build whose nodes get these settings, which override their configuration files."""
+    names = (f"ANNULET_SERVER_{name.upper().replace('.', '_')}" for name in settings)
+    return replace(build, variables=tuple(zip(names, settings.values(), strict=True)))
+
+
 def parse_report(done: subprocess.CompletedProcess[str]) -> Report:
     try:
         report: Report = json.loads(done.stdout)
@@ -186,6 +198,7 @@ def sample_of(report: Report) -> Sample:
         p999_us=report.get("p999_us"),
         problem="; ".join(_problems(report)) or None,
         report=report,
+        **report.get("per_call", {}),
     )
 
 

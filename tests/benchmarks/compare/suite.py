@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
+from compare.blocking import BlockingAnnulet, BlockingValkey
 from compare.peers import KINDS, Peer, PeerClient
 from compare.probe import tune
 from compare.processes import progress
@@ -59,10 +60,12 @@ def record(results: Results, row: Row, sample: Sample) -> None:
 
 
 def _start(name: str, data: DataSet, programs: Programs, certs: Path, stack: ExitStack) -> Store:
+    is_blocking = data.suite == "blocking"
     if name == "annulet":
-        return Annulet(data, programs.build, certs.parent, stack)
-    assert programs.peer_client
-    return KINDS[name](data, programs.peers[name], programs.peer_client, certs, stack)
+        ours = BlockingAnnulet if is_blocking else Annulet
+        return ours(data, programs.build, certs.parent, stack)
+    peer = BlockingValkey if is_blocking else KINDS[name]
+    return peer(data, programs.peers[name], programs.peer_client, certs, stack)
 
 
 def _measure(stores: dict[Row, Store], results: Results) -> None:

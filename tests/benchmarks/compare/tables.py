@@ -13,6 +13,15 @@ ROW_COLUMNS = (
     *("in flight", "operation", "connections", "per second", "range"),
     *("p50 ms", "p99 ms", "p99.9 ms", "client CPU µs", "server CPU µs", "writer CPU µs"),
 )
+COST_COLUMNS = {
+    f"{side}_{figure}": f"{side} {name}"
+    for figure, name in [
+        ("cpu_us", "CPU µs"),
+        ("syscalls", "system calls"),
+        ("switches", "context switches"),
+    ]
+    for side in ("client", "server")
+}
 COMPARISON_COLUMNS = ("workload", "peer", "Annulet", "peer's figure", "ratio", "range")
 # The divisor and the unit of each figure that is compared.
 UNITS = {"rate": (1, "/s"), "p99_us": (1000, " ms"), "seconds": (1, " s")}
@@ -24,6 +33,9 @@ def report(results: Results) -> str:
     parts = [_heading(results), table(ROW_COLUMNS, (_row(row, results) for row in rows))]
     if any(sample.cpu_estimated for samples in results.samples.values() for sample in samples):
         parts.append("CPU times with ≈ are estimated from readings taken during the run.")
+    if costs := [_costs(row, results) for row in rows if row.is_blocking]:
+        parts.append("Costs per blocking call, with the servers' summed over all nodes:")
+        parts.append(table(("processes", "operation", *COST_COLUMNS.values()), costs))
     if compared := outcomes(results):
         parts.append(table(COMPARISON_COLUMNS, map(_comparison, compared)))
     parts.append("\n".join(_footnotes(results)))
@@ -91,6 +103,12 @@ def _row(row: Row, results: Results) -> list[str]:
     ]
 
 
+def _costs(row: Row, results: Results) -> list[str]:
+    spreads = (results.spread(row.name, figure) for figure in COST_COLUMNS)
+    cells = (number(spread.median) if spread else "" for spread in spreads)
+    return [str(row.callers), f"{row.store} {row.operation}", *cells]
+
+
 def _comparison(outcome: Outcome) -> list[str]:
     comparison, spread = outcome.comparison, outcome.ratio
     divisor, unit = UNITS[comparison.figure]
@@ -110,6 +128,9 @@ def _footnotes(results: Results) -> Iterable[str]:
     if results.idle_cpu_percent:
         shares = (f"{name} {share:.1f}%" for name, share in results.idle_cpu_percent.items())
         yield f"Share of one core that each idle cluster uses: {', '.join(shares)}."
+    reports = [sample.report for samples in results.samples.values() for sample in samples]
+    for error in sorted({each["syscalls_error"] for each in reports if "syscalls_error" in each}):
+        yield f"System calls were not counted, which needs root and tracefs: {error}."
     yield from results.notes
     for name in results.samples:
         for problem in results.problems(name):
