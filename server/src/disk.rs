@@ -1,21 +1,28 @@
 //! Room on disk: when a server takes no more, and how it comes up although there is none left.
 //!
-//! Before each batch of writes the filesystem is asked how much room there is. Below the reserve
-//! nothing new is taken, while deletes, repairs and what moves data out go on: the reserve is what
-//! the store needs to write out what it has taken already, and to compact. Repairs may take half of
-//! it: what is refused here comes again as one, kept by another server or brought by a reader, as
-//! fast as clients write. Should the disk be full to the last byte all the same, by somebody else's
-//! doing, a file of ballast is given up at the start, so that the store can be opened and serve
-//! reads and deletes.
+//! Below the reserve of free space, a node refuses new values, while deletes, repairs and outbound
+//! streaming continue. The store needs the reserve to flush and compact. Repairs may use only half
+//! of it, because each refused write returns as a hint or a read repair. If another program fills
+//! the disk completely, the node deletes a ballast file at startup, so that the store can open and
+//! serve reads and deletes.
+//!
+//! Near the reserve, free space is measured before each batch of writes. Far from it, a measurement
+//! is reused briefly.
 
+use crate::clock;
 use annulet_protocol::message::DiskState;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The file that is given up where the disk is full.
 const BALLAST: &str = "ballast";
+/// With this much free space above the reserve, a measurement is valid for [`AMPLE_MS`]. No disk
+/// writes that much in that time.
+const AMPLE_BYTES: u64 = 1 << 30;
+const AMPLE_MS: u64 = 10;
 
 /// Bounds on the use of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +40,8 @@ pub(crate) struct Bounds {
 pub(crate) struct Disk {
     folder: PathBuf,
     bounds: Bounds,
+    /// The monotonic time until which the free space is known to exceed the reserve.
+    ample_until_ms: AtomicU64,
 }
 
 /// How much room there is.
@@ -62,6 +71,7 @@ impl Disk {
         Self {
             folder: folder.to_owned(),
             bounds,
+            ample_until_ms: AtomicU64::new(0),
         }
     }
 
@@ -126,10 +136,15 @@ impl Disk {
         self.room().map_or(DiskState::Ok, |room| self.judge(room))
     }
 
+    /// Whether [`Self::state`] is `Full`, usually without a system call.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_below(self.bounds.reserve_bytes, clock::mono_ms(), || self.room())
+    }
+
     /// Whether there is room for repairs. A filesystem that cannot be asked has some.
     pub(crate) fn takes_repairs(&self) -> bool {
         let least = self.bounds.reserve_bytes / 2;
-        !self.room().is_ok_and(|room| room.free < least)
+        !self.is_below(least, clock::mono_ms(), || self.room())
     }
 
     /// Whether there is room for what an owner lacks that stays one. Moves wait for it that make
@@ -146,6 +161,26 @@ impl Disk {
         let Room { free, total } = self.room().unwrap_or_default();
         let above_soft = total / 100 * u64::from(100u32.saturating_sub(self.bounds.soft_percent));
         free.saturating_sub(above_soft.max(self.bounds.reserve_bytes))
+    }
+
+    /// Whether the free space is below `least`, which must not exceed the reserve.
+    fn is_below(
+        &self,
+        least: u64,
+        now_ms: u64,
+        measure: impl FnOnce() -> io::Result<Room>,
+    ) -> bool {
+        if now_ms < self.ample_until_ms.load(Ordering::Relaxed) {
+            return false;
+        }
+        let Ok(Room { free, .. }) = measure() else {
+            return false;
+        };
+        if free.saturating_sub(self.bounds.reserve_bytes) >= AMPLE_BYTES {
+            self.ample_until_ms
+                .store(now_ms + AMPLE_MS, Ordering::Relaxed);
+        }
+        free < least
     }
 
     fn judge(&self, room: Room) -> DiskState {
@@ -191,6 +226,18 @@ mod tests {
             let room = Room { free, total: 1_000 };
             assert_eq!(disk.judge(room), expected, "{free}");
         }
+    }
+
+    #[test]
+    fn a_measurement_is_reused_only_briefly_and_far_from_the_reserve() {
+        let disk = disk(Path::new("/"));
+        let is_full = |now_ms, free| disk.is_below(100, now_ms, || Ok(Room { free, total: 0 }));
+        assert!(!is_full(0, AMPLE_BYTES + 99));
+        assert!(is_full(0, 99));
+        assert!(!is_full(0, AMPLE_BYTES + 100));
+        assert!(!is_full(AMPLE_MS - 1, 99));
+        assert!(is_full(AMPLE_MS, 99));
+        assert!(!is_full(AMPLE_MS, 100));
     }
 
     #[test]

@@ -12,6 +12,7 @@
 //!
 //! # Layout
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
+//! - `queue`: hands jobs to a lane's threads; `reply`: hands a shard's answers back
 //! - `readers`: the threads that read, and what is read without them
 //! - `prefetch`: reads a request's uncached records in parallel
 //! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
@@ -24,8 +25,10 @@ mod commit;
 mod delay;
 mod lobby;
 mod prefetch;
+mod queue;
 pub(crate) mod ranges;
 mod readers;
+mod reply;
 mod shards;
 mod split;
 #[cfg(test)]
@@ -43,7 +46,7 @@ use crate::scheduling::run_soon;
 use crate::storage::Engine;
 use annulet_protocol::bucket::Durability;
 use annulet_protocol::clock::{HybridClock, Stamp};
-use annulet_protocol::message::{Answer, DiskState, Load, Operation, Refusal, RefusalKind};
+use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Spread;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
@@ -54,9 +57,9 @@ use annulet_replica::storage::{Batch, StoreError};
 use bytes::Bytes;
 use changes::Changes;
 use commit::GroupCommit;
-use crossbeam_channel::{Receiver, Sender, bounded};
 use delay::Delay;
 use lobby::{Lobby, Rest};
+use queue::{Jobs, Queue};
 use ranges::Ranges;
 use readers::{Asked, Found, Readers, Warmth};
 use shards::{Shards, Submitted, Writes};
@@ -607,7 +610,7 @@ impl Shared {
     fn write_moment<'a>(&self, at: &'a Snapshot, stamp: Stamp) -> Moment<'a> {
         Moment {
             stamp,
-            disk_full: self.parts.disk.state() == DiskState::Full,
+            disk_full: self.parts.disk.is_full(),
             ..self.moment(at)
         }
     }
@@ -668,41 +671,6 @@ impl Shared {
     }
 }
 
-/// The jobs of a lane. What was sent is done, or dropped if the store failed: nothing is left in a
-/// queue that nobody reads.
-struct Queue<J>(RwLock<Option<Sender<J>>>);
-
-impl<J> Queue<J> {
-    /// A queue of at most `most` jobs. A job has at least one operation, so the lane's budget of
-    /// operations is the bound that refuses.
-    fn new(most: usize) -> (Self, Receiver<J>) {
-        let (sender, receiver) = bounded(most);
-        (Self(RwLock::new(Some(sender))), receiver)
-    }
-
-    /// Queues a job; `false`: the lane ends.
-    fn send(&self, job: J) -> bool {
-        let sender = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        sender
-            .as_ref()
-            .is_some_and(|sender| sender.try_send(job).is_ok())
-    }
-
-    /// Whether no job is waiting for a thread.
-    fn is_empty(&self) -> bool {
-        let sender = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        sender.as_ref().is_none_or(Sender::is_empty)
-    }
-
-    /// Lets the lane end after what is queued.
-    fn close(&self) {
-        self.0
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-    }
-}
-
 /// The pipeline's locked values are valid after each call, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -714,7 +682,7 @@ fn thread(name: String, run: impl FnOnce() + Send + 'static) -> std::io::Result<
 
 /// Works in a lane until its queue is closed. If the store fails, nothing is answered from then on,
 /// and whoever waits for an answer learns that there is none.
-fn run_lane<J>(shared: &Shared, jobs: &Receiver<J>, work: impl FnOnce() -> Result<(), StoreError>) {
+fn run_lane<J>(shared: &Shared, jobs: &Jobs<J>, work: impl FnOnce() -> Result<(), StoreError>) {
     // A panic is a mistake of ours; it must not leave a server that takes work and never answers.
     let why = match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(())) => return,
@@ -722,7 +690,7 @@ fn run_lane<J>(shared: &Shared, jobs: &Receiver<J>, work: impl FnOnce() -> Resul
         Err(_) => "a pipeline thread panicked; this is a bug".into(),
     };
     shared.fail(why);
-    while let Ok(job) = jobs.recv() {
+    while let Ok(job) = jobs.take(None) {
         drop(job);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::delay::Delay;
 use super::{
-    Failed, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping, too_slow,
+    Failed, Jobs, Queue, Shared, Snapshot, overloaded, refuse_all, run_lane, stopping, too_slow,
 };
 use crate::budget::{Budget, Share};
 use crate::clock;
@@ -16,7 +16,6 @@ use annulet_protocol::scan::Scan;
 use annulet_replica::rules::ReadAnswers;
 use annulet_replica::storage::{Family, Store};
 use bytes::Bytes;
-use crossbeam_channel::Receiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
@@ -151,7 +150,7 @@ impl Readers {
 
     /// Whether dividing a request can make it faster. While jobs wait, every thread is busy.
     pub(super) fn may_have_spare_threads(&self) -> bool {
-        self.threads > 1 && self.jobs.is_empty()
+        self.threads > 1 && self.jobs.waiting() == 0
     }
 
     /// Lets the threads end after what is queued.
@@ -196,7 +195,7 @@ impl Readers {
 #[derive(Clone)]
 pub(super) struct Reader {
     shared: Arc<Shared>,
-    jobs: Receiver<ReadJob>,
+    jobs: Arc<Jobs<ReadJob>>,
     delay: Arc<Delay>,
 }
 
@@ -205,7 +204,7 @@ impl Reader {
     /// already, and a short one must not wait for the disk on behalf of a long one.
     pub(super) fn run(&self) {
         run_lane(&self.shared, &self.jobs, || {
-            while let Ok(job) = self.jobs.recv() {
+            while let Ok(job) = self.jobs.take(None) {
                 let found = self.read(&job);
                 self.delay.note(job.queued);
                 // Whoever has an answer finds the places free again.

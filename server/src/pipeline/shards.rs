@@ -5,25 +5,28 @@
 //! any key, so it excludes the other shards while it runs.
 
 use super::delay::Delay;
+use super::reply::{self, Doorbell};
 use super::split::size;
 use super::writer::{Alone, Job, WriteJob};
-use super::{Failed, Queue, overloaded, refuse_all, stopping, too_slow};
+use super::{Failed, Jobs, Queue, overloaded, refuse_all, stopping, too_slow};
 use crate::budget::{Budget, Share};
 use crate::clock;
 use crate::config::Limits;
 use annulet_protocol::message::Answer;
 use annulet_replica::rules::Mutation;
-use crossbeam_channel::Receiver;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64;
+
+/// The most writes in a request that may use the doorbell. More indicate a busy client.
+const LONE_WRITES_MAX: usize = 4;
 
 /// The queues of the write shards, and their common limits.
 pub(super) struct Shards {
     queues: Vec<Queue<Job>>,
     operations: Arc<Budget>,
     bytes: Arc<Budget>,
+    doorbell: Option<Doorbell>,
 }
 
 /// The writes of one request or background task.
@@ -39,14 +42,14 @@ pub(super) struct Writes {
 pub(super) enum Submitted {
     /// Nothing was queued.
     Answered(Vec<Answer>),
-    Queued(oneshot::Receiver<Vec<Answer>>),
+    Queued(reply::Receiver<Vec<Answer>>),
     /// The shard of each write, and what became of each shard's writes.
     Divided(Vec<usize>, Vec<Submitted>),
 }
 
 impl Shards {
     /// Also returns the queue that each shard's thread reads.
-    pub(super) fn new(limits: &Limits) -> (Self, Vec<Receiver<Job>>) {
+    pub(super) fn new(limits: &Limits) -> (Self, Vec<Arc<Jobs<Job>>>) {
         // The next view, and the two tasks that maintain ranges, always find a place.
         let queues = (0..limits.write_shards).map(|_| Queue::new(limits.operations_queued + 3));
         let (queues, receivers) = queues.unzip();
@@ -54,6 +57,7 @@ impl Shards {
             queues,
             operations: Budget::new(limits.operations_queued),
             bytes: Budget::new(limits.write_bytes_queued),
+            doorbell: Doorbell::new(),
         };
         (shards, receivers)
     }
@@ -66,7 +70,7 @@ impl Shards {
     /// The jobs in the first shard's queue.
     #[cfg(test)]
     pub(super) fn jobs(&self) -> usize {
-        self.queues[0].0.read().unwrap().as_ref().unwrap().len()
+        self.queues[0].waiting()
     }
 
     /// Lets the threads end after what is queued.
@@ -130,7 +134,9 @@ impl Shards {
         if count == 0 {
             return Submitted::Answered(Vec::new());
         }
-        let (reply, answers) = oneshot::channel();
+        // Under load the runtime's workers are awake, and a plain wake-up needs no system call.
+        let is_lone = count <= LONE_WRITES_MAX && self.operations.used() == count;
+        let (reply, answers) = reply::channel(self.doorbell.as_ref().filter(|_| is_lone));
         let job = WriteJob {
             bytes: writes.mutations.iter().map(size).sum(),
             writes,
@@ -164,7 +170,7 @@ impl Submitted {
     pub(super) async fn answers(self) -> Result<Vec<Answer>, Failed> {
         match self {
             Self::Answered(answers) => Ok(answers),
-            Self::Queued(answers) => answers.await.map_err(|_| Failed),
+            Self::Queued(answers) => answers.receive().await,
             Self::Divided(shard_at, parts) => {
                 let mut answers = Vec::with_capacity(parts.len());
                 for part in parts {

@@ -2,7 +2,7 @@
 //! next, so each batch sees what the previous one left.
 
 use super::shards::Writes;
-use super::{Shared, refuse_all, run_lane, too_late};
+use super::{Jobs, Shared, refuse_all, reply, run_lane, too_late};
 use crate::budget::Share;
 use crate::clock;
 use crate::metadata::served::ServedView;
@@ -14,8 +14,8 @@ use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Batch, StoreError};
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -52,7 +52,7 @@ pub(super) struct WriteJob {
     pub(super) writes: Writes,
     pub(super) bytes: usize,
     pub(super) queued: Instant,
-    pub(super) reply: oneshot::Sender<Vec<Answer>>,
+    pub(super) reply: reply::Sender<Vec<Answer>>,
     /// The request's places in the queue, held until all of its shards have answered.
     pub(super) shares: Arc<[Share; 2]>,
 }
@@ -63,20 +63,19 @@ impl WriteJob {
         let answers = answers.take(self.writes.mutations.len()).collect();
         // Whoever has an answer finds the places free again.
         drop((self.writes, self.shares));
-        // Whoever gave up waiting needs no answer.
-        let _ = self.reply.send(answers);
+        self.reply.send(answers);
     }
 }
 
 pub(super) struct Writer {
     shared: Arc<Shared>,
     shard: usize,
-    jobs: Receiver<Job>,
+    jobs: Arc<Jobs<Job>>,
     stop: bool,
 }
 
 impl Writer {
-    pub(super) fn new(shared: Arc<Shared>, shard: usize, jobs: Receiver<Job>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, shard: usize, jobs: Arc<Jobs<Job>>) -> Self {
         Self {
             shared,
             shard,
@@ -147,11 +146,8 @@ impl Writer {
     /// Waits for a job, but not longer than unsynced writes may; then takes all that are there, up
     /// to one that runs alone: what was queued before that is written first.
     fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Alone> {
-        let first = match self.shared.commits.unsynced() {
-            Some(since) => self.jobs.recv_deadline(since + ASYNC_SYNC),
-            None => self.jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
-        };
-        let mut next = match first {
+        let unsynced = self.shared.commits.unsynced();
+        let mut next = match self.jobs.take(unsynced.map(|since| since + ASYNC_SYNC)) {
             Ok(job) => Some(job),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
@@ -169,11 +165,7 @@ impl Writer {
             bytes += job.bytes;
             jobs.push(job);
             let full = operations >= BATCH_OPERATIONS_MAX || bytes >= BATCH_BYTES_MAX;
-            next = if full {
-                None
-            } else {
-                self.jobs.try_recv().ok()
-            };
+            next = if full { None } else { self.jobs.try_take() };
         }
         None
     }
