@@ -95,6 +95,9 @@ pub struct Config {
     /// endpoints between servers demand one all the same.
     #[serde(default)]
     pub open_data: bool,
+    /// Whether clients may upgrade a connection to frames. Otherwise they use HTTP/2.
+    #[serde(default = "default_frames")]
+    pub frames: bool,
     /// Bounds.
     #[serde(default)]
     pub limits: Limits,
@@ -299,6 +302,10 @@ pub struct TlsFiles {
     pub key: PathBuf,
 }
 
+fn default_frames() -> bool {
+    true
+}
+
 fn default_capacity() -> u32 {
     1
 }
@@ -333,6 +340,7 @@ impl Config {
             write_buffer_bytes: default_write_buffer_bytes(),
             blob_compression: Compression::default(),
             open_data: false,
+            frames: default_frames(),
             limits: Limits::default(),
         }
     }

@@ -311,7 +311,8 @@ async fn work(
     }
     let timed = (!is_peer).then(|| gate.times(kind(&request.operations)));
     let waits_until = arrived + budget / PAGE_WAITS;
-    let passed = gate.pass(page_bytes(&request.operations), waits_until);
+    let priority = state.upkeep.priority(&request.operations);
+    let passed = gate.pass_as(page_bytes(&request.operations), priority, waits_until);
     let passed = passed.await;
     // What waited too long is refused as too late, and asked for again: nobody is to take this
     // server for absent.
