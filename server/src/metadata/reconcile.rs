@@ -11,7 +11,7 @@ use annulet_protocol::metadata::{ChainAnswer, ChainQuestion, EpochRecord, Offer}
 use annulet_protocol::view::View;
 use annulet_ring::metadata::Rejection;
 use annulet_ring::rebalance::controller::{
-    Controller, EVERY_MS, Effect, Findings, LIMITS, Look, is_surveyed, leads,
+    Controller, EVERY_MS, Effect, Findings, Look, is_surveyed, leads, limits,
 };
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ async fn plan(
             filling: &found.filling,
         };
         let over = (&found.done[..], &found.handed[..]);
-        reconcile::follow(&before, change, over, missing, LIMITS)
+        reconcile::follow(&before, change, over, missing, limits(&before))
     };
     match tokio::task::spawn_blocking(follows).await {
         Ok(Ok(record)) => Ok(record),

@@ -1,16 +1,18 @@
 //! The control plane at 1,000, 10,000 and 50,000 nodes in three regions: part of `make scale`.
-//! `NODES="100 1000"` chooses other sizes.
+//! `NODES="100 1000"` chooses other sizes. With the argument `rebuild`, it simulates only the
+//! rebuild of 1% of the nodes without message loss.
 #![allow(clippy::unwrap_used)] // A benchmark that fails may as well stop.
 #![allow(clippy::disallowed_methods)] // It measures time.
 
 use annulet_protocol::codec;
 use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::limits::LIST_CHANGES_MAX;
 use annulet_protocol::view::{Member, View};
 use annulet_replica::rebalance::ownership::RangeOwnership;
 use annulet_ring::metadata::apply;
 use annulet_ring::placement::loss::losses;
 use annulet_ring::placement::planner::partitions_for;
-use annulet_ring::rebalance::controller::LIMITS;
+use annulet_ring::rebalance::controller::limits;
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use annulet_simulator::control::rebuild::{self, Rebuilt, Scenario};
 use annulet_simulator::control::{Costs, REPLICAS, Shape, Spread, anti_entropy, figures};
@@ -25,6 +27,8 @@ const LOSSES: [f64; 2] = [0.0, 0.25];
 /// A rebuild is simulated for this many plans, divided by the number of nodes.
 const PLANNED_NODES_MAX: usize = 10_000_000;
 const SYNC_MS: u64 = 5;
+/// The time until a node has a new epoch, where gossip is not simulated.
+const GOSSIP_MS: u64 = 1_000;
 
 const HEADINGS: [&str; 4] = [
     "nodes | loss | epoch everywhere, s | failure detected, s | survey, s | missed by the survey \
@@ -42,7 +46,11 @@ fn main() {
         let nodes = nodes.parse().ok().filter(|n| (100..=100_000).contains(n));
         measure(nodes.expect("NODES from 100 to 100000"), &mut tables);
     }
-    for (heading, rows) in HEADINGS.iter().zip(tables) {
+    for (heading, rows) in HEADINGS
+        .iter()
+        .zip(tables)
+        .filter(|(_, rows)| !rows.is_empty())
+    {
         let rule = "---|".repeat(heading.split('|').count());
         println!("\n| {heading} |\n|{rule}");
         rows.iter().for_each(|row| println!("| {row} |"));
@@ -59,6 +67,11 @@ fn measure(nodes: usize, [steady, rebuilds, repairs, views]: &mut [Vec<String>; 
         partitions: partitions_for(nodes, REPLICAS),
     };
     let view = &shape.view();
+    if std::env::args().any(|argument| argument == "rebuild") {
+        let dead = nodes / 100;
+        rebuilds.push(rebuild_row(view, 0.0, GOSSIP_MS, dead, costs(view, dead)));
+        return;
+    }
     let [one, percent] = [1, nodes / 100].map(|dead| (dead, costs(view, dead)));
     std::thread::scope(|scope| {
         let runs = LOSSES.map(|loss| scope.spawn(move || with_loss(view, loss, [one, percent])));
@@ -99,22 +112,27 @@ fn with_loss(view: &View, loss: f64, deaths: [(usize, Costs); 2]) -> (String, [S
         pair(found.traffic, 1e3, 1)
     );
     eprintln!("  {row}");
-    let rebuilds = deaths.map(|(dead, costs)| {
-        let scenario = Scenario {
-            dead,
-            loss,
-            gossip_ms: (found.epoch.median * 1e3) as u64,
-            costs,
-            plans_max: PLANNED_NODES_MAX / nodes,
-        };
-        let rebuilt = rebuild::measure(view, scenario);
-        let (replicas, traffic) = (rebuilt.replicas, rebuilt.controller_traffic / 1e3);
-        let time = duration(rebuilt);
-        let row = format!("{name} | {dead} | {replicas} | {time} | {traffic:.0}");
-        eprintln!("  {row}");
-        row
-    });
+    let gossip_ms = (found.epoch.median * 1e3) as u64;
+    let rebuilds = deaths.map(|(dead, costs)| rebuild_row(view, loss, gossip_ms, dead, costs));
     (row, rebuilds)
+}
+
+fn rebuild_row(view: &View, loss: f64, gossip_ms: u64, dead: usize, costs: Costs) -> String {
+    let nodes = view.members.len();
+    let name = format!("{nodes} | {:.0}%", loss * 100.0);
+    let scenario = Scenario {
+        dead,
+        loss,
+        gossip_ms,
+        costs,
+        plans_max: PLANNED_NODES_MAX / nodes,
+    };
+    let rebuilt = rebuild::measure(view, scenario);
+    let (replicas, traffic) = (rebuilt.replicas, rebuilt.controller_traffic / 1e3);
+    let time = duration(rebuilt);
+    let row = format!("{name} | {dead} | {replicas} | {time} | {traffic:.0}");
+    eprintln!("  {row}");
+    row
 }
 
 /// Times the real work of a node on the first step of a rebuild.
@@ -122,10 +140,12 @@ fn costs(view: &View, dead: usize) -> Costs {
     let view = &rebuild::after_removal(view, dead);
     let began = Instant::now();
     let (change, missing) = (ChangeId::default(), Missing::default());
-    let record = reconcile::follow(view, change, (&[], &[]), missing, LIMITS);
+    let record = reconcile::follow(view, change, (&[], &[]), missing, limits(view));
     let plan_ms = began.elapsed().as_millis() as u64;
+    let mut record = record.unwrap().unwrap();
+    record.lists.truncate(LIST_CHANGES_MAX);
     let began = Instant::now();
-    let next = apply(view, &record.unwrap().unwrap()).unwrap();
+    let next = apply(view, &record).unwrap();
     black_box(RangeOwnership::between(view, &next, next.members[0].id));
     black_box(codec::encode(&next));
     let apply_ms = began.elapsed().as_millis() as u64 + SYNC_MS;

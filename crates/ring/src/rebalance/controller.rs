@@ -17,6 +17,9 @@
 //! An unreachable node delays a pass by a full request timeout. Such nodes are therefore retried a
 //! few at a time, and only in some passes. Moves that wait for them cannot finish anyway.
 //!
+//! A pass over a large cluster takes many seconds, so its step may change more lists than one epoch
+//! can. The following passes then propose the rest of that step, without asking or planning.
+//!
 //! The caller performs each [`Effect`] and reports the result.
 
 use super::reconcile;
@@ -26,6 +29,7 @@ use crate::placement::planner::Limits;
 use crate::placement::replicas::{current_lists, next_lists};
 use annulet_protocol::features::SURVEY;
 use annulet_protocol::ids::{ChangeId, NodeId};
+use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX};
 use annulet_protocol::metadata::{
     ChainAnswer, ChainQuestion, Copies, CopiesOver, EpochRecord, ListChange, Offer, Step,
 };
@@ -44,12 +48,11 @@ const SOON_MS: u64 = 50;
 const SILENT_MS: u64 = 10_000;
 /// The time that a node has to answer a question about the metadata log, in milliseconds.
 pub const QUESTION_MS: u64 = 2_000;
-/// The limits on concurrent moves: in the whole cluster, to one node, and from one.
-pub const LIMITS: Limits = Limits {
-    total: 1_024,
-    arriving: 16,
-    giving: 16,
-};
+/// The most concurrent moves in any cluster. Released clients reject a view with more than
+/// [`JOINT_MAX`], and moves that cannot finish need some of those.
+const MOVES_MAX: usize = JOINT_MAX - Limits::TOTAL_BASE;
+/// The most concurrent moves to one node, and from one.
+const NODE_MOVES_MAX: usize = 16;
 /// The same of who had still to hand over, unless configured: nothing else waits for it, and what
 /// only it has would be lost with it. A restart may take minutes.
 const HANDING_MS: u64 = 600_000;
@@ -85,6 +88,8 @@ pub struct Controller {
     still: Option<(u64, Vec<NodeId>)>,
     /// Time until the next look if what is under way is not over.
     soon_ms: u64,
+    /// The rest of a step that exceeds one epoch. It applies only directly after the last part.
+    rest: Option<EpochRecord>,
 }
 
 /// How long a member is known not to answer.
@@ -167,7 +172,17 @@ impl Default for Controller {
             pause_ms: EVERY_MS,
             still: None,
             soon_ms: SOON_MS,
+            rest: None,
         }
+    }
+}
+
+/// The limits on concurrent moves in a cluster: one move per node, within bounds.
+pub fn limits(view: &View) -> Limits {
+    Limits {
+        total: view.members.len().clamp(Limits::TOTAL_BASE, MOVES_MAX),
+        arriving: NODE_MOVES_MAX,
+        giving: NODE_MOVES_MAX,
     }
 }
 
@@ -200,7 +215,30 @@ impl Controller {
     /// since. Gives the time until the next look, in milliseconds.
     pub fn handle_end(&mut self, view: &View, found: bool, took_ms: u64) -> u64 {
         self.pause_ms = self.pause(view, found, took_ms);
-        self.pause_ms
+        if self.rest.is_some() {
+            SOON_MS
+        } else {
+            self.pause_ms
+        }
+    }
+
+    /// Returns the first epoch of a step, and keeps the rest. Members and voters change in the last
+    /// epoch, because list changes name nodes by their index among the members.
+    fn split(&mut self, mut step: EpochRecord) -> EpochRecord {
+        if step.lists.len() <= LIST_CHANGES_MAX {
+            return step;
+        }
+        let first = EpochRecord {
+            generation: step.generation,
+            number: step.number,
+            before: step.before,
+            change: step.change,
+            lists: step.lists.drain(..LIST_CHANGES_MAX).collect(),
+            ..EpochRecord::default()
+        };
+        (step.number, step.before) = (first.number.saturating_add(1), first.point().hash);
+        self.rest = Some(step);
+        first
     }
 
     fn pause(&mut self, view: &View, found: bool, took_ms: u64) -> u64 {
@@ -324,6 +362,11 @@ impl Look {
             done: Vec::new(),
             handed: Vec::new(),
         };
+        let rest = controller.rest.take();
+        if let Some(rest) = rest.filter(|rest| rest.before == look.view.tip.hash) {
+            let record = controller.split(EpochRecord { change, ..rest });
+            return (look, Effect::Done(Some(record)));
+        }
         let question = ChainQuestion::Offer(Offer::question());
         (look, Effect::Ask(joining, question))
     }
@@ -348,7 +391,7 @@ impl Look {
             let is_silent = |node: &NodeId| controller.silent.contains_key(node);
             let is_known = |node: &NodeId| filling.contains_key(node);
             if controller.filling.keys().all(is_known) && !self.asked.iter().any(is_silent) {
-                return Effect::Done(Some(record.clone()));
+                return Effect::Done(Some(controller.split(record.clone())));
             }
         } else {
             if self.asked_ms >= controller.again_ms {
@@ -372,7 +415,8 @@ impl Look {
         };
         let mut owners = owners_moved(&self.view, &record);
         owners.retain(|node| self.owners.insert(*node));
-        if owners.is_empty() {
+        // A long step is split when the answers are handled, even if there are none.
+        if owners.is_empty() && record.lists.len() <= LIST_CHANGES_MAX {
             return Effect::Done(Some(record));
         }
         self.stage = Stage::Owners(record);

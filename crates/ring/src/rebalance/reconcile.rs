@@ -54,6 +54,9 @@ impl Missing<'_> {
 /// moves that are under way. `done`: joint partitions whose copies are over. `handed`: those of
 /// [`emptied`] that have handed over all that they had. `limits`: how much may move at a time.
 ///
+/// With [raised](Limits::is_raised) limits, the record may change more lists than one epoch can.
+/// The [controller](super::controller) splits it.
+///
 /// # Errors
 /// [`PlanError`]: there is no table for the members that are to own something, so nothing moves.
 pub fn follow(
@@ -91,7 +94,12 @@ pub fn follow_uncut(
     let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
     let mut record = begun(view, change, &keepers);
     let mut after = view.clone();
-    record.lists = settle(&mut after, done, missing, record.number);
+    let changes_max = if limits.is_raised() {
+        2 * JOINT_MAX
+    } else {
+        LIST_CHANGES_MAX
+    };
+    record.lists = settle(&mut after, done, missing, record.number, changes_max);
     // They are applied before the lists change.
     record.members = gone(view, &keepers, |node| {
         handed.contains(&node) || missing.is_lost(node)
@@ -99,7 +107,7 @@ pub fn follow_uncut(
     let opened = open(&after, missing, limits)?;
     // What cannot be over now counts for nothing in the limits, and there may be much of it.
     let room = JOINT_MAX.saturating_sub(after.table.joint.len());
-    let room = room.min(LIST_CHANGES_MAX - record.lists.len());
+    let room = room.min(changes_max - record.lists.len());
     record.lists.extend(opened.into_iter().take(room));
     let changes = !record.lists.is_empty() || !record.members.is_empty();
     Ok((changes || !record.keepers.is_empty()).then_some(record))
@@ -146,7 +154,13 @@ pub(crate) fn list_length(view: &View) -> usize {
 /// Makes partitions stable: those that are done, and as they were those that were to go to somebody
 /// who is lost or is to own nothing any more, would have fewer owners than they are to have by
 /// now, or wait for somebody who is lost and can go first, be it out of another region's list.
-fn settle(view: &mut View, done: &[u32], missing: Missing<'_>, epoch: u64) -> Vec<ListChange> {
+fn settle(
+    view: &mut View,
+    done: &[u32],
+    missing: Missing<'_>,
+    epoch: u64,
+    changes_max: usize,
+) -> Vec<ListChange> {
     let stays = |index: &u32| {
         let member = view.members.get(*index as usize);
         member.is_some_and(|m| m.state == MemberState::Active && !missing.is_lost(m.id))
@@ -197,7 +211,7 @@ fn settle(view: &mut View, done: &[u32], missing: Missing<'_>, epoch: u64) -> Ve
             false => None,
         }
     });
-    let changes: Vec<_> = changes.take(LIST_CHANGES_MAX).collect();
+    let changes: Vec<_> = changes.take(changes_max).collect();
     for change in &changes {
         let takes = matches!(change, ListChange::Closed(_));
         view.table.settle(change.partition(), takes, epoch);

@@ -448,3 +448,48 @@ fn partitions_grow_with_the_cluster() {
         assert_eq!(partitions_for(members, length), partitions, "{members}");
     }
 }
+
+/// The partitions that start to move from one table to another. Node 0 is lost, and 1 leaves.
+fn started(have: Vec<u32>, want: Vec<u32>, replicas: u8, total: usize) -> Vec<u32> {
+    let present = [Present {
+        region: "here".into(),
+        length: 3,
+        owners: have,
+    }];
+    let wanted = [RegionPlan {
+        region: "here".into(),
+        length: 3,
+        owners: want,
+        unused: Vec::new(),
+    }];
+    let limits = Limits {
+        total,
+        arriving: 16,
+        giving: usize::MAX,
+    };
+    let status = |node| match node {
+        0 => NodeStatus::Lost,
+        1 => NodeStatus::Leaves,
+        _ => NodeStatus::Stays,
+    };
+    let replicas = BTreeSet::from([replicas]);
+    let moves = moves(&present, &wanted, &[], limits, &replicas, status, |node| {
+        node
+    });
+    moves.into_iter().map(|one| one.partition).collect()
+}
+
+#[test]
+fn a_lost_replica_is_replaced_before_one_that_leaves() {
+    let have = [[1, 2, 3], [0, 2, 3]].concat();
+    assert_eq!(started(have, [4, 2, 3].repeat(2), 3, 1), [1]);
+}
+
+#[test]
+fn a_large_cluster_spreads_moves_over_receivers_and_starts_few_that_are_held_up() {
+    let have = [0, 2, 3].repeat(8_000);
+    let want: Vec<_> = (0..8_000).flat_map(|at| [4 + at / 4, 2, 3]).collect();
+    let one_each: Vec<_> = (0..8_000).step_by(4).collect();
+    assert_eq!(started(have.clone(), want.clone(), 3, 2_000), one_each);
+    assert_eq!(started(have, want, 1, 2_000).len(), Limits::TOTAL_BASE);
+}

@@ -13,7 +13,7 @@ use annulet_ring::metadata::{apply, propose_removals};
 use annulet_ring::peers::survey::BUDGET_MS;
 use annulet_ring::placement::replicas::{current_lists, next_lists};
 use annulet_ring::rebalance::controller::{
-    Controller, Effect, Findings, LIMITS, Look, QUESTION_MS,
+    Controller, Effect, Findings, Look, QUESTION_MS, limits,
 };
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use std::collections::{BTreeSet, HashMap};
@@ -210,7 +210,13 @@ impl Rebuild {
             filling: &found.filling,
         };
         let over = (&found.done[..], &found.handed[..]);
-        let record = reconcile::follow(&self.view, ChangeId::default(), over, missing, LIMITS);
+        let record = reconcile::follow(
+            &self.view,
+            ChangeId::default(),
+            over,
+            missing,
+            limits(&self.view),
+        );
         let record = record.expect("a table for the surviving nodes");
         self.fruitless = record.is_none().then_some(input);
         record
@@ -218,7 +224,9 @@ impl Rebuild {
 
     /// Decides a record, and starts the streams that it opens.
     fn commit(&mut self, record: &EpochRecord) {
-        let bytes = record.encode().len();
+        let encoded = record.encode();
+        EpochRecord::decode(&encoded).expect("a record within the limits");
+        let bytes = encoded.len();
         for bytes in [0, bytes, bytes] {
             self.now_ms += self.majority_ms(bytes);
         }

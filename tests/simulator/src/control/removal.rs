@@ -17,7 +17,7 @@ use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::MemberCommand;
 use annulet_ring::metadata::{propose_member, propose_removals};
 use annulet_ring::rebalance::auto_remove::{AutoRemover, interval_ms};
-use annulet_ring::rebalance::controller::{EVERY_MS, LIMITS, leads};
+use annulet_ring::rebalance::controller::{EVERY_MS, leads, limits};
 use annulet_ring::rebalance::reconcile::{self, Missing};
 use failures::Failures;
 pub use faults::Fault;
@@ -183,7 +183,8 @@ impl Run {
         };
         let done: Vec<_> = view.table.joint.iter().map(|one| one.partition).collect();
         let over = (&done[..], &reconcile::emptied(view)[..]);
-        let record = reconcile::follow_uncut(view, ChangeId::default(), over, missing, LIMITS);
+        let record =
+            reconcile::follow_uncut(view, ChangeId::default(), over, missing, limits(view));
         if let Some(record) = record.expect("a table for the remaining nodes") {
             self.world.commit(at, &record);
         }

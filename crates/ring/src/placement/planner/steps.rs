@@ -39,6 +39,16 @@ pub struct Limits {
     pub giving: usize,
 }
 
+impl Limits {
+    /// The limit on all moves in a small cluster, and on moves that are held up in any cluster.
+    pub const TOTAL_BASE: usize = 1_024;
+
+    /// Whether these are the raised limits of a large cluster.
+    pub fn is_raised(self) -> bool {
+        self.total > Self::TOTAL_BASE
+    }
+}
+
 /// Whether a node should hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeStatus {
@@ -136,6 +146,8 @@ enum Prospect {
 enum Urgency {
     /// The list is too short.
     Lacks,
+    /// A replica is lost.
+    Rebuilds,
     /// An owner is to own nothing any more.
     Leaves,
     /// Load is to be spread.
@@ -215,7 +227,8 @@ pub fn moves<Z: PartialEq>(
             candidates.push((situation.prospect(&one), Urgency::Leaves, have, one));
         }
     }
-    drop_blocked(&mut candidates, under_way.len() < limits.total);
+    let has_room = under_way.len() < limits.total.min(Limits::TOTAL_BASE);
+    drop_blocked(&mut candidates, has_room);
     candidates.sort_by_key(|(prospect, urgency, ..)| (*prospect, *urgency));
     situation.note(&mut budget, under_way);
     let mut chosen = budget.choose(&candidates, true);
@@ -236,10 +249,14 @@ fn drop_blocked(candidates: &mut Vec<Possible<'_>>, has_room: bool) {
         *prospect == Prospect::Waits && *urgency != Urgency::Order
     };
     let reorders = !candidates.iter().any(is_blocked);
+    let mut held_up = 0;
     candidates.retain(|(prospect, urgency, ..)| match prospect {
         _ if *urgency == Urgency::Order && !reorders => false,
         Prospect::Open => true,
-        Prospect::HeldUp => has_room,
+        Prospect::HeldUp => {
+            held_up += 1;
+            has_room && held_up <= Limits::TOTAL_BASE
+        }
         Prospect::Waits => false,
     });
 }
@@ -342,6 +359,8 @@ fn crowds(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> 
 fn urgency(have: &[u32], want: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> Urgency {
     if have.len() < want.len() {
         Urgency::Lacks
+    } else if have.iter().any(|owner| standing(*owner).is_lost()) {
+        Urgency::Rebuilds
     } else if have.iter().any(|owner| !standing(*owner).is_to_own()) {
         Urgency::Leaves
     } else if want.iter().any(|owner| !have.contains(owner)) || have.len() > want.len() {
@@ -415,6 +434,9 @@ fn newcomer<Z: PartialEq>(
 /// A move that could begin, and the list that there is.
 type Possible<'a> = (Prospect, Urgency, &'a [u32], Move);
 
+/// The most rounds of [`Budget::choose`]. The last one allows a receiver its whole limit.
+const ROUNDS_MAX: usize = 8;
+
 /// What may still begin.
 struct Budget {
     limits: Limits,
@@ -446,14 +468,30 @@ impl Budget {
     /// The first of these that may begin, at most one of a partition. `in_order`: only such as give
     /// to who holds too little, since who does not must first give something away: else a plan that
     /// is made anew each time would have the same nodes give and take for long.
+    ///
+    /// A large cluster has more receivers than moves, and a receiver's moves share its bandwidth.
+    /// There, equally urgent moves are chosen in rounds, each of which allows a receiver one more.
     fn choose(&mut self, possible: &[Possible], in_order: bool) -> Vec<Move> {
         let mut taken = HashSet::new();
         let mut chosen = Vec::new();
-        for (_, urgency, have, one) in possible {
+        let Limits {
+            total, arriving, ..
+        } = self.limits;
+        let is_spread = self.limits.is_raised() && self.total + possible.len() > total;
+        let rounds = (1..arriving.min(ROUNDS_MAX))
+            .filter(|_| is_spread)
+            .chain([arriving]);
+        let groups = possible.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1));
+        let passes = groups.flat_map(|group| rounds.clone().map(move |most| (group, most)));
+        let offers = passes.flat_map(|(group, most)| group.iter().map(move |one| (one, most)));
+        for ((_, urgency, have, one), most) in offers {
+            if self.total >= total {
+                break;
+            }
             let lacks = |node: &u32| self.lacking.get(node).is_some_and(|lacking| *lacking > 0);
             let waits = in_order && *urgency != Urgency::Lacks;
             let waits = waits && !arrivals(have, &one.next).all(lacks);
-            if waits || taken.contains(&one.partition) || !self.allows(have, &one.next) {
+            if waits || taken.contains(&one.partition) || !self.allows(have, &one.next, most) {
                 continue;
             }
             taken.insert(one.partition);
@@ -463,20 +501,15 @@ impl Budget {
         chosen
     }
 
-    /// Whether so much may move beside what moves already.
-    fn allows(&self, have: &[u32], next: &[u32]) -> bool {
+    /// Whether the nodes of a move can take another, if a receiver may have `arriving` moves.
+    fn allows(&self, have: &[u32], next: &[u32], arriving: usize) -> bool {
         let below = |counts: &HashMap<u32, usize>, node: &u32, most: usize| {
             counts.get(node).copied().unwrap_or(0) < most
         };
-        let Limits {
-            total,
-            arriving,
-            giving,
-        } = self.limits;
+        let giving = self.limits.giving;
         let mut come = arrivals(have, next).peekable();
         let copies = come.peek().is_some();
-        self.total < total
-            && come.all(|node| below(&self.arriving, node, arriving))
+        come.all(|node| below(&self.arriving, node, arriving))
             && (!copies || have.iter().all(|node| below(&self.giving, node, giving)))
     }
 

@@ -31,13 +31,17 @@ fn member(id: u64) -> Member {
 }
 
 fn first(servers: u64) -> View {
+    partitioned(servers, 4)
+}
+
+fn partitioned(servers: u64, partitions: u32) -> View {
     let plan = Plan {
         cluster: ClusterId([7; 16]),
         name: "test".into(),
         seed: 1,
         epoch: 1,
         value_bytes_max: 1_000,
-        partitions: 4,
+        partitions,
         list_length: 3,
         members: (1..=servers).map(member).collect(),
         buckets: vec![Bucket::new(1, "default")],
@@ -477,4 +481,71 @@ fn a_view_that_nothing_follows_is_not_looked_at_again() {
     let mut few = view.clone();
     few.tip.keepers.truncate(1);
     assert!(!rests(&few, &[]), "others may become keepers yet");
+}
+
+#[test]
+fn the_limit_on_moves_grows_with_the_cluster() {
+    let totals = [3, 2_000, 5_000].map(|nodes| limits(&first(nodes)).total);
+    assert_eq!(totals, [1_024, 2_000, 3_072]);
+}
+
+/// A view, and a step of three epochs that also removes a member and so changes others' indices.
+fn long_step() -> (Arc<View>, EpochRecord) {
+    let change = ChangeId::default();
+    let mut view = Arc::new(partitioned(3, 2_048));
+    for id in [NEWCOMER.0, 5] {
+        view = after(
+            &view,
+            &propose_join(&view, change, &member(id), None).unwrap(),
+        );
+    }
+    let view = leaving_from(&followed(&view));
+    let limits = Limits {
+        total: 1_100,
+        arriving: 1_100,
+        giving: 1_100,
+    };
+    let step = reconcile::follow(
+        &view,
+        change,
+        (&[], &[NEWCOMER]),
+        Missing::default(),
+        limits,
+    );
+    let step = step.unwrap().unwrap();
+    assert_eq!((step.lists.len(), step.members.len()), (1_100, 1));
+    (view, step)
+}
+
+#[test]
+fn a_long_step_is_decided_in_consecutive_epochs_without_further_questions() {
+    let (mut view, step) = long_step();
+    let whole = after(&view, &step);
+    let mut controller = Controller::default();
+    let mut record = controller.split(step);
+    for _ in 0..2 {
+        assert_eq!(controller.handle_end(&view, true, 9_000), SOON_MS);
+        view = after(&view, &EpochRecord::decode(&record.encode()).unwrap());
+        record = look(&mut controller, &view, 0, |_, _| panic!("a node was asked")).unwrap();
+    }
+    view = after(&view, &record);
+    assert_eq!(view.table.joint, whole.table.joint);
+    assert_eq!(view.members, whole.members);
+    assert_eq!(controller.handle_end(&view, true, 9_000), 9_000);
+}
+
+#[test]
+fn the_rest_of_a_long_step_is_dropped_unless_its_last_part_is_the_newest_epoch() {
+    let (view, step) = long_step();
+    let change = ChangeId::default();
+    let mut controller = Controller::default();
+    let next = after(&view, &controller.split(step));
+    let other = after(
+        &next,
+        &propose_join(&next, change, &member(6), None).unwrap(),
+    );
+    for view in [view, other] {
+        let (_, effect) = Look::begin(&mut controller.clone(), view, change, 0);
+        assert!(matches!(effect, Effect::Ask(..)));
+    }
 }
