@@ -32,11 +32,13 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Operation;
 use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
+use annulet_replica::rebalance::throttle::Priority;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
@@ -74,6 +76,7 @@ const PARTS: &[(&str, Part)] = &[
     }),
     ("inherit", |state| Box::pin(repair::inheritance::run(state))),
     ("copy", |state| Box::pin(rebalance::run(state))),
+    ("probe_leaving", |state| Box::pin(rebalance::probe(state))),
     ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
 
@@ -125,7 +128,7 @@ impl Background {
             courier: Mutex::default(),
             copier: Mutex::default(),
             pace: Mutex::default(),
-            gate: rebalance::throttle::StreamThrottle::new(limits.copy_bytes_per_second_min),
+            gate: rebalance::throttle::StreamThrottle::new(limits),
             written: Written::default(),
             listing: Arc::default(),
             compacting: Arc::default(),
@@ -139,6 +142,14 @@ impl Background {
     /// A peer was heard of: what waits for it can go at once.
     pub(crate) fn heard_of(&self, peer: NodeId) {
         self.courier().handle_sign_of_life(peer);
+    }
+
+    /// The priority of the pages that a request asks for. A stream asks for one at a time.
+    pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
+        match operations {
+            [Operation::CopyArc(asked)] => self.copier().rebuilds.priority(asked.from),
+            _ => Priority::Normal,
+        }
     }
 
     /// A panic elsewhere does not tear it, so a poisoned lock is still good.

@@ -7,7 +7,7 @@ use crate::access::{IDENTITIES_MAX, Identity};
 use crate::disk::Bounds;
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_protocol::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
-use annulet_replica::rebalance::throttle::BYTES_PER_SECOND_MIN;
+use annulet_replica::rebalance::throttle::{BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN};
 use annulet_replica::repair::anti_entropy;
 use annulet_replica::repair::corruption::DAMAGE_WAIT_MS;
 use annulet_replica::repair::siblings::CLIENT_HAS_MS;
@@ -181,6 +181,10 @@ pub struct Limits {
     /// 1,000,000. Above that they move as fast as clients hardly notice.
     #[serde(deserialize_with = "size::bytes")]
     pub copy_bytes_per_second_min: u64,
+    /// The minimum rate for partitions that have lost a replica, in bytes a second. It has no
+    /// effect below `copy_bytes_per_second_min`.
+    #[serde(deserialize_with = "size::bytes")]
+    pub rebuild_bytes_per_second_min: u64,
     /// How often what is kept for others is looked at, in milliseconds.
     pub deliver_ms: u64,
     /// How long a client has to send on what was minted here before this server does, in
@@ -225,6 +229,7 @@ impl Default for Limits {
             disk_ballast_bytes: 64 << 20,
             hint_bytes: HINT_BYTES_MAX,
             copy_bytes_per_second_min: BYTES_PER_SECOND_MIN,
+            rebuild_bytes_per_second_min: REBUILD_BYTES_PER_SECOND_MIN,
             deliver_ms: 200,
             spread_after_ms: CLIENT_HAS_MS,
             repair_ms: anti_entropy::INTERVAL_MS,
@@ -415,10 +420,16 @@ impl Config {
             1_000_000,
             usize::MAX,
         );
+        let rebuilds = (
+            "limits.rebuild_bytes_per_second_min",
+            self.limits.rebuild_bytes_per_second_min as usize,
+            1_000_000,
+            usize::MAX,
+        );
         let ranges = cache
             .into_iter()
             .chain(values)
-            .chain([writes, copies])
+            .chain([writes, copies, rebuilds])
             .chain(self.limits.ranges());
         for (name, is, least, most) in ranges {
             if !(least..=most).contains(&is) {

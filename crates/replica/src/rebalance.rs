@@ -6,6 +6,7 @@
 //! - [`stream`]: clears a gained range and fetches it from its current replicas
 //! - [`page`]: reads one page of a range; [`entry`]: decodes and verifies one entry
 //! - [`drain`]: hands a lost range over to its new replicas before it is dropped
+//! - [`rebuild`]: finds the partitions that have lost a replica, which have priority
 //! - [`throttle`]: limits the streaming rate to protect clients; [`rate`]: measures it
 //! - `faults`: deliberate faults for tests
 
@@ -15,5 +16,6 @@ pub(crate) mod faults;
 pub mod ownership;
 pub mod page;
 pub mod rate;
+pub mod rebuild;
 pub mod stream;
 pub mod throttle;

@@ -7,6 +7,7 @@ use super::repair::inheritance;
 use super::request::ask;
 use super::{in_store, note};
 use crate::clock;
+use crate::metadata::reconcile::held_by;
 use crate::state::State;
 use crate::storage::wrap::Plain;
 use annulet_protocol::codec::request_bytes_max;
@@ -14,6 +15,7 @@ use annulet_protocol::message::{Answer, Operation, Refusal, RefusalKind};
 use annulet_protocol::rebalance::Copied;
 use annulet_replica::rebalance::drain::{Drain, Ended, Round};
 use annulet_replica::rebalance::ownership::{OwnershipChange, RangeOwnership};
+use annulet_replica::rebalance::rebuild::PROBE_EVERY_MS;
 use annulet_replica::rebalance::stream::clear::RangeClearer;
 use annulet_replica::rebalance::stream::{PAGE_BYTES, PageRequest, Streamer};
 use annulet_replica::repair::inheritance::Inheritance;
@@ -81,6 +83,23 @@ pub(super) async fn run(state: &Arc<State>) {
             Some(_) = under_way.join_next() => {}
             _ = views.changed() => {}
             () = tokio::time::sleep(EVERY) => {}
+        }
+    }
+}
+
+/// Probes the leaving replicas of this node's moves, to find out which moves are rebuilds.
+pub(super) async fn probe(state: &Arc<State>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(PROBE_EVERY_MS)).await;
+        let suspects = state.upkeep.copier().rebuilds.suspects();
+        let answers = held_by(state, suspects.clone()).await;
+        let rebuilds = &mut state.upkeep.copier().rebuilds;
+        for node in suspects {
+            let has_answered = answers.contains_key(&node);
+            if !has_answered && !rebuilds.is_dead(node) {
+                tracing::info!(%node, "rebuilding the replicas of an unreachable node");
+            }
+            rebuilds.handle_probe(node, has_answered);
         }
     }
 }
@@ -158,12 +177,18 @@ async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
         state,
         errand: Some(errand.clone()),
     };
-    let Some(passed) = state
-        .upkeep
-        .gate
-        .pass(PAGE_BYTES, clock::now() + PAGE)
-        .await
-    else {
+    let (bytes, priority) = {
+        let rebuilds = &state.upkeep.copier().rebuilds;
+        // Retries of a dead source must not make a blocked rebuild slow down other pages.
+        let bytes = if rebuilds.is_dead(owner) {
+            0
+        } else {
+            PAGE_BYTES
+        };
+        (bytes, rebuilds.priority(errand.asked.from))
+    };
+    let gate = &state.upkeep.gate;
+    let Some(passed) = gate.pass_as(bytes, priority, clock::now() + PAGE).await else {
         return;
     };
     let compared = in_store(state, move |state| {

@@ -27,6 +27,7 @@ mod tests;
 pub use crate::rebalance::faults::Fault;
 use crate::rebalance::ownership::OwnershipChange;
 use crate::rebalance::page::Between;
+use crate::rebalance::rebuild::Rebuilds;
 use crate::rules::{Task, is_damage};
 use crate::storage::{Store, StoreError};
 use annulet_protocol::hash::KeyHash;
@@ -68,6 +69,8 @@ pub struct Streamer {
     pub pause_ms: u64,
     /// So often an owner is asked in vain before a majority of the others will do.
     pub failures_max: u32,
+    /// The token ranges that are streamed first.
+    pub rebuilds: Rebuilds,
     jobs: BTreeMap<Job, Progress>,
     /// Owners that are asked and lie in other regions.
     far: BTreeSet<NodeId>,
@@ -116,6 +119,7 @@ impl Default for Streamer {
             under_way_max: UNDER_WAY_MAX,
             pause_ms: PAUSE_MS,
             failures_max: FAILURES_MAX,
+            rebuilds: Rebuilds::default(),
             jobs: BTreeMap::new(),
             far: BTreeSet::new(),
             #[cfg(feature = "faults")]
@@ -150,6 +154,7 @@ impl Streamer {
 
     /// Brings what is to be asked in line with a view. Gives what is to be noted no more.
     pub fn follow(&mut self, view: &View, own: NodeId) -> Vec<Task> {
+        self.rebuilds.follow(view, own);
         let before = std::mem::take(&mut self.jobs);
         for joint in &view.table.joint {
             for job in self.wanted(view, own, joint) {
@@ -234,6 +239,7 @@ impl Streamer {
             (
                 !progress.may_be_well(now_ms),
                 progress.failures,
+                self.rebuilds.priority(job.from),
                 self.far.contains(&job.source),
                 progress.after.is_empty(),
                 xxh3_64(&bytes),

@@ -9,7 +9,9 @@
 //! Streaming always gets a minimum rate, averaged over the pauses, because a cluster that is always
 //! busy must still finish rebalancing. The operator sets that rate.
 //!
-//! One throttle governs all the pages that a node sends and receives.
+//! One throttle governs all the pages that a node sends and receives. While some of them belong to
+//! a [rebuild](super::rebuild), the minimum is higher, clients may be slowed more, and the other
+//! pages get only a small share.
 
 #[cfg(test)]
 mod tests;
@@ -18,6 +20,14 @@ mod tests;
 const RATE_FIRST: f64 = 32e6;
 /// They move at least so fast, unless configured.
 pub const BYTES_PER_SECOND_MIN: u64 = 4_000_000;
+/// The default minimum rate during a rebuild.
+pub const REBUILD_BYTES_PER_SECOND_MIN: u64 = 16_000_000;
+/// A rebuild counts as running for this long after it last asked for a page.
+const REBUILD_LASTS_US: u64 = 3_000_000;
+/// The share of the rate that other pages may take during a rebuild.
+const BESIDE_REBUILD: f64 = 0.125;
+/// Replaces [`SLOWER`] during a rebuild.
+const SLOWER_REBUILDING: f64 = 2.5;
 /// Pages that are behind the least rate catch up at so many times that.
 const CATCHING_UP: f64 = 2.0;
 /// They catch up with so much time at most: there may have been nothing to move.
@@ -81,6 +91,15 @@ pub enum Kind {
     Read,
 }
 
+/// The urgency of a page, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// Its partition has lost a replica.
+    Rebuild,
+    /// Any other streaming or repair.
+    Normal,
+}
+
 /// What requests took, in microseconds, by their kinds.
 type Took = [Vec<u32>; 2];
 
@@ -92,6 +111,12 @@ pub struct Throttle {
     /// What the rate is at least, and by how many bytes pages are behind that.
     least: f64,
     behind: f64,
+    /// The configured minimum rates.
+    normal_min: u64,
+    rebuild_min: u64,
+    /// Until when a rebuild counts as running, and when it next lets another page through.
+    rebuild_until_us: u64,
+    normal_free_us: u64,
     /// When the pages that were let go are paid for.
     free_us: u64,
     /// When a page was let go last.
@@ -141,13 +166,17 @@ pub enum Permit {
 }
 
 impl Throttle {
-    /// One that lets pages move at so many bytes a second at least, which is 1 or more.
-    pub fn new(bytes_per_second_min: u64) -> Self {
-        let least = (bytes_per_second_min as f64).clamp(1.0, RATE_MAX);
+    /// A throttle with these minimum rates, in bytes a second. A rebuild gets the higher one.
+    pub fn new(normal_min: u64, rebuild_min: u64) -> Self {
+        let least = (normal_min as f64).clamp(1.0, RATE_MAX);
         Self {
             rate: RATE_FIRST.max(least),
             least,
             behind: 0.0,
+            normal_min,
+            rebuild_min: rebuild_min.max(normal_min),
+            rebuild_until_us: 0,
+            normal_free_us: 0,
             free_us: 0,
             last_us: None,
             phase: Phase::Paused,
@@ -186,11 +215,22 @@ impl Throttle {
 
     /// Whether a page of at most so many bytes may move. `waiting`: requests of clients are under
     /// way.
-    pub fn turn(&mut self, bytes: usize, waiting: bool, now_us: u64) -> Permit {
+    pub fn turn(&mut self, bytes: usize, priority: Priority, waiting: bool, now_us: u64) -> Permit {
         if now_us >= self.active_until_us() {
-            *self = Self::new(self.least as u64);
+            *self = Self::new(self.normal_min, self.rebuild_min);
             self.began_us = now_us;
         }
+        if priority == Priority::Rebuild {
+            self.rebuild_until_us = now_us + REBUILD_LASTS_US;
+        }
+        let is_rebuilding = now_us < self.rebuild_until_us;
+        let least = if is_rebuilding {
+            self.rebuild_min
+        } else {
+            self.normal_min
+        };
+        self.least = (least as f64).clamp(1.0, RATE_MAX);
+        self.rate = self.rate.max(self.least);
         let last_us = self.last_us.replace(now_us).unwrap_or(now_us);
         let behind = self.behind + self.least * now_us.saturating_sub(last_us) as f64 / 1e6;
         self.behind = behind.min(self.least * BEHIND_MOST_US / 1e6);
@@ -199,10 +239,21 @@ impl Throttle {
             let over_us = self.began_us + self.lasts_us().0;
             return Permit::Wait(over_us.saturating_sub(now_us).max(PAUSED_AGAIN_US));
         }
-        if self.free_us > now_us + AHEAD_US {
-            return Permit::Wait(self.free_us - now_us - AHEAD_US);
+        // Other pages have their own schedule, so that a rebuild cannot starve them.
+        let yields = is_rebuilding && priority == Priority::Normal;
+        let free_us = if yields {
+            self.normal_free_us
+        } else {
+            self.free_us
+        };
+        if free_us > now_us + AHEAD_US {
+            return Permit::Wait(free_us - now_us - AHEAD_US);
         }
-        self.free_us = self.free_us.max(now_us) + (bytes as f64 / self.pace() * 1e6) as u64;
+        let cost_us = bytes as f64 / self.pace() * 1e6;
+        if yields {
+            self.normal_free_us = free_us.max(now_us) + (cost_us / BESIDE_REBUILD) as u64;
+        }
+        self.free_us = self.free_us.max(now_us) + cost_us as u64;
         self.bytes += bytes as f64;
         Permit::Go
     }
@@ -281,7 +332,7 @@ impl Throttle {
                 self.phase = Phase::Moving { until_us };
             }
             Phase::Moving { until_us } => {
-                self.adapt(seen, used);
+                self.adapt(seen, used, now_us);
                 let due = now_us >= until_us && seen != Seen::Nobody;
                 if (due || self.slow >= SLOW_MAX) && !self.is_behind() {
                     self.phase = Phase::Paused;
@@ -301,10 +352,15 @@ impl Throttle {
         }
     }
 
-    fn adapt(&mut self, seen: Seen, used: f64) {
+    fn adapt(&mut self, seen: Seen, used: f64, now_us: u64) {
+        let slower = if now_us < self.rebuild_until_us {
+            SLOWER_REBUILDING
+        } else {
+            SLOWER
+        };
         let ratio = |(now, base): (&Option<f64>, &Option<f64>)| {
             let (now, base) = ((*now)?, (*base)?);
-            Some(now / (base * SLOWER + SLOWER_US))
+            Some(now / (base * slower + SLOWER_US))
         };
         let worst = match seen {
             Seen::Nobody => None,

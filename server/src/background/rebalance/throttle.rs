@@ -1,7 +1,8 @@
 //! Throttles rebalance streaming to protect the latency of client requests.
 
 use crate::clock;
-use annulet_replica::rebalance::throttle::{Kind, Permit, Throttle};
+use crate::config::Limits;
+use annulet_replica::rebalance::throttle::{Kind, Permit, Priority, Throttle};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -40,11 +41,14 @@ pub(crate) struct Passed<'a> {
 }
 
 impl StreamThrottle {
-    /// One that lets so many bytes a second through at least.
-    pub(crate) fn new(bytes_per_second_min: u64) -> Self {
+    /// A throttle with the configured minimum rates.
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             began: clock::now(),
-            throttle: Mutex::new(Throttle::new(bytes_per_second_min)),
+            throttle: Mutex::new(Throttle::new(
+                limits.copy_bytes_per_second_min,
+                limits.rebuild_bytes_per_second_min,
+            )),
             active_until_us: AtomicU64::new(0),
             under_way: AtomicUsize::new(0),
             ended_us: AtomicU64::new(0),
@@ -70,7 +74,17 @@ impl StreamThrottle {
     /// Waits until pages of at most so many bytes may move. Where there are none, it does not wait.
     /// `None`: that is not before `deadline`.
     pub(crate) async fn pass(&self, most: usize, deadline: Instant) -> Option<Passed<'_>> {
-        while let Permit::Wait(us) = self.turn(most) {
+        self.pass_as(most, Priority::Normal, deadline).await
+    }
+
+    /// Like [`Self::pass`], for pages of any priority.
+    pub(crate) async fn pass_as(
+        &self,
+        most: usize,
+        priority: Priority,
+        deadline: Instant,
+    ) -> Option<Passed<'_>> {
+        while let Permit::Wait(us) = self.turn(most, priority) {
             let wait = Duration::from_micros(us);
             if clock::now() + wait > deadline {
                 return None;
@@ -84,13 +98,13 @@ impl StreamThrottle {
         })
     }
 
-    fn turn(&self, most: usize) -> Permit {
+    fn turn(&self, most: usize, priority: Priority) -> Permit {
         if most == 0 {
             return Permit::Go;
         }
         let waiting = self.under_way.load(Ordering::Relaxed) > 0;
         let mut throttle = self.throttle();
-        let turn = throttle.turn(most, waiting, self.now_us());
+        let turn = throttle.turn(most, priority, waiting, self.now_us());
         let until_us = throttle.active_until_us();
         self.active_until_us.store(until_us, Ordering::Relaxed);
         turn

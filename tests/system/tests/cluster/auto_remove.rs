@@ -77,6 +77,7 @@ async fn a_dead_node_is_rebuilt_elsewhere_unless_it_is_exempt_or_too_many_are_do
     let has_left = async || client.newest_view().await.unwrap().members.len() == NODES - 1;
     until_within(MOVES, "the dead node has left", has_left).await;
     assert_eq!(logged(&cluster, "decommissioning a dead node"), 1);
+    assert!(logged(&cluster, "rebuilding the replicas of an unreachable node") > 1);
     let view = client.view();
     assert_eq!(view.member(NodeId(1)), None);
     assert_eq!(view.member(NodeId(7)).unwrap().state, MemberState::Active);

@@ -5,6 +5,7 @@ mod drain;
 mod kinds;
 mod pages;
 mod quarantine;
+mod rebuild;
 mod turns;
 
 use super::clear::RangeClearer;

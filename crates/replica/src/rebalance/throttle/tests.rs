@@ -22,12 +22,13 @@ struct Machine {
     /// Bytes of the pages of each of the last steps.
     moved: VecDeque<f64>,
     total: f64,
+    priority: Priority,
 }
 
 impl Machine {
     fn new(every_us: u64, took_us: fn(f64) -> f64) -> Self {
         Self {
-            throttle: Throttle::new(BYTES_PER_SECOND_MIN),
+            throttle: Throttle::new(BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN),
             now_us: 1_000_000,
             most: 400e6,
             every_us,
@@ -35,6 +36,7 @@ impl Machine {
             under_way: Vec::new(),
             moved: std::iter::repeat_n(0.0, LASTING).collect(),
             total: 0.0,
+            priority: Priority::Normal,
         }
     }
 
@@ -67,7 +69,10 @@ impl Machine {
             let waiting = !self.under_way.is_empty();
             let mut moved = 0.0;
             while self.rate() + moved * 10.0 < self.most
-                && self.throttle.turn(PAGE, waiting, self.now_us) == Permit::Go
+                && self
+                    .throttle
+                    .turn(PAGE, self.priority, waiting, self.now_us)
+                    == Permit::Go
             {
                 self.throttle.moved(PAGE, PAGE, self.now_us);
                 moved += PAGE as f64;
@@ -118,7 +123,7 @@ fn pages_move_as_fast_as_requests_hardly_take_longer() {
 fn where_requests_are_slow_because_of_pages_alone_these_move_at_the_least_rate() {
     for least in [BYTES_PER_SECOND_MIN, 100_000_000] {
         let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
-        machine.throttle = Throttle::new(least);
+        machine.throttle = Throttle::new(least, REBUILD_BYTES_PER_SECOND_MIN);
         machine.run(10);
         let part = machine.run(30) / least as f64;
         assert!((0.98..3.0).contains(&part), "{least}: {part}");
@@ -128,7 +133,7 @@ fn where_requests_are_slow_because_of_pages_alone_these_move_at_the_least_rate()
 #[test]
 fn pages_that_cannot_reach_the_least_rate_do_not_pause() {
     let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
-    machine.throttle = Throttle::new(2 * machine.most as u64);
+    machine.throttle = Throttle::new(2 * machine.most as u64, REBUILD_BYTES_PER_SECOND_MIN);
     machine.run(2);
     assert!(machine.run(20) > 0.98 * machine.most);
 }
@@ -178,13 +183,13 @@ fn of_requests_of_which_nothing_is_known_yet_none_makes_pages_faster() {
 
 #[test]
 fn a_page_is_paid_for_by_what_it_had() {
-    let mut throttle = Throttle::new(BYTES_PER_SECOND_MIN);
-    let first = throttle.turn(PAGE, false, 0);
+    let mut throttle = Throttle::new(BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN);
+    let first = throttle.turn(PAGE, Priority::Normal, false, 0);
     assert!(matches!(first, Permit::Wait(_)), "a pause comes first");
     let at_us = WINDOW_US + SETTLING_US;
     let count = |throttle: &mut Throttle, bytes, at_us| {
         let mut count = 0;
-        while throttle.turn(PAGE, false, at_us) == Permit::Go {
+        while throttle.turn(PAGE, Priority::Normal, false, at_us) == Permit::Go {
             throttle.moved(PAGE, bytes, at_us);
             count += 1;
         }
@@ -198,7 +203,7 @@ fn a_page_is_paid_for_by_what_it_had() {
     );
     let later_us = at_us + 100_000;
     assert_eq!(count(&mut throttle, 100 * PAGE, later_us), 1);
-    let Permit::Wait(us) = throttle.turn(PAGE, false, later_us) else {
+    let Permit::Wait(us) = throttle.turn(PAGE, Priority::Normal, false, later_us) else {
         panic!("a long page was not paid for");
     };
     assert!((500_000..=DEBT_MOST_US as u64).contains(&us), "{us}");
@@ -212,8 +217,48 @@ fn what_was_measured_is_forgotten_once_no_page_moves() {
     assert!(machine.throttle.rate() < RATE_FIRST);
     let later = machine.throttle.active_until_us();
     assert!(matches!(
-        machine.throttle.turn(PAGE, false, later),
+        machine.throttle.turn(PAGE, Priority::Normal, false, later),
         Permit::Wait(_)
     ));
     assert_eq!(machine.throttle.rate(), RATE_FIRST);
+}
+
+#[test]
+fn the_higher_minimum_applies_only_during_a_rebuild() {
+    let mut machine = Machine::new(500, |rate| if rate > 0.0 { 90_000.0 } else { 1_000.0 });
+    for priority in [Priority::Normal, Priority::Rebuild, Priority::Normal] {
+        machine.priority = priority;
+        machine.run(10);
+        let share = machine.run(30) / REBUILD_BYTES_PER_SECOND_MIN as f64;
+        assert_eq!(share > 0.98, priority == Priority::Rebuild, "{share}");
+    }
+}
+
+#[test]
+fn a_rebuild_may_slow_clients_more_but_less_than_threefold() {
+    let took = |rate: f64| 4_000.0 * (1.0 + rate / 50e6);
+    let mut machine = Machine::new(2_000, took);
+    machine.priority = Priority::Rebuild;
+    machine.run(30);
+    let slowdown = took(machine.run(30)) / took(0.0);
+    assert!((2.0..3.0).contains(&slowdown), "{slowdown}");
+}
+
+#[test]
+fn other_pages_get_a_small_share_during_a_rebuild_whichever_asks_first() {
+    use Priority::{Normal, Rebuild};
+    for order in [[Rebuild, Normal], [Normal, Rebuild]] {
+        let mut throttle = Throttle::new(BYTES_PER_SECOND_MIN, REBUILD_BYTES_PER_SECOND_MIN);
+        let mut pages = [0; 2];
+        for now_us in (0..20_000).map(|step| step * STEP_US) {
+            for priority in order {
+                while throttle.turn(PAGE, priority, true, now_us) == Permit::Go {
+                    throttle.moved(PAGE, PAGE, now_us);
+                    pages[priority as usize] += 1;
+                }
+            }
+        }
+        let [rebuild, normal] = pages;
+        assert!((6 * normal..8 * normal).contains(&rebuild), "{pages:?}");
+    }
 }

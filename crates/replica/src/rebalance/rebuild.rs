@@ -1,0 +1,71 @@
+//! Finds the moving partitions that have lost a replica. Their pages have priority.
+//!
+//! A view does not tell a dead node from one that is decommissioned while it runs. Senders and
+//! receivers therefore each probe the leaving replicas of their own moves. The result affects only
+//! the order and the rate of pages.
+
+use super::stream::{current_owners, is_next_owner};
+use super::throttle::Priority;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::view::View;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The pause between two probes, in milliseconds.
+pub const PROBE_EVERY_MS: u64 = 1_000;
+
+/// One node's knowledge of the rebuilds that it takes part in.
+#[derive(Clone, Debug, Default)]
+pub struct Rebuilds {
+    /// The leaving replicas of each moving token range, by its first position.
+    leaving: BTreeMap<KeyHash, Vec<NodeId>>,
+    /// The leaving nodes that did not answer their last probe.
+    dead: BTreeSet<NodeId>,
+}
+
+impl Rebuilds {
+    /// Takes a new view.
+    pub fn follow(&mut self, view: &View, own: NodeId) {
+        let leaves = |node: &NodeId| view.member(*node).is_some_and(|m| m.state.is_to_go());
+        self.dead.retain(leaves);
+        self.leaving.clear();
+        for joint in &view.table.joint {
+            let replicas = current_owners(view, joint.partition);
+            if replicas.contains(&own) || is_next_owner(view, own, joint) {
+                let (from, _) = KeyHash::arc(joint.partition, view.table.partitions);
+                let others = replicas.into_iter().filter(|node| *node != own);
+                self.leaving.insert(from, others.filter(leaves).collect());
+            }
+        }
+    }
+
+    /// The nodes to probe.
+    pub fn suspects(&self) -> Vec<NodeId> {
+        let nodes: BTreeSet<_> = self.leaving.values().flatten().copied().collect();
+        nodes.into_iter().collect()
+    }
+
+    /// Takes the result of a probe.
+    pub fn handle_probe(&mut self, node: NodeId, has_answered: bool) {
+        if has_answered {
+            self.dead.remove(&node);
+        } else {
+            self.dead.insert(node);
+        }
+    }
+
+    /// Whether a node is leaving and did not answer its last probe.
+    pub fn is_dead(&self, node: NodeId) -> bool {
+        self.dead.contains(&node)
+    }
+
+    /// The priority of the moving token range that begins at `from`.
+    pub fn priority(&self, from: KeyHash) -> Priority {
+        let mut leaving = self.leaving.get(&from).into_iter().flatten();
+        if leaving.any(|node| self.is_dead(*node)) {
+            Priority::Rebuild
+        } else {
+            Priority::Normal
+        }
+    }
+}

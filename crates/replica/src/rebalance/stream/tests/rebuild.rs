@@ -1,0 +1,50 @@
+//! Node 4 replaces the leaving node 3 in one of two partitions, and node 2 in the other.
+
+use super::*;
+use crate::rebalance::throttle::Priority;
+
+const LEAVING: NodeId = NodeId(3);
+
+fn streamer(own: u64, degraded: u32) -> Streamer {
+    let mut view = view();
+    let mut members = view.members.to_vec();
+    members[2].state = MemberState::Leaving;
+    view.members = members.into_iter().collect();
+    view.table.halve();
+    for (partition, replaced) in [(degraded, 2), (1 - degraded, 1)] {
+        view.table.regions[0].set(partition, &[0, replaced]);
+        let joint = Joint {
+            partition,
+            region: view.table.regions[0].region.clone(),
+            next: vec![0, 3],
+        };
+        view.table.open(joint, view.epoch);
+    }
+    let mut streamer = Streamer::default();
+    streamer.follow(&view, NodeId(own));
+    streamer
+}
+
+#[test]
+fn sender_and_receiver_give_priority_only_while_the_leaving_replica_is_unreachable() {
+    for own in [1, 4] {
+        let mut rebuilds = streamer(own, 0).rebuilds;
+        assert_eq!(rebuilds.suspects(), [LEAVING]);
+        for (has_answered, expected) in [(false, Priority::Rebuild), (true, Priority::Normal)] {
+            rebuilds.handle_probe(LEAVING, has_answered);
+            let found = [0, 1].map(|partition| rebuilds.priority(KeyHash::arc(partition, 2).0));
+            assert_eq!(found, [expected, Priority::Normal]);
+        }
+    }
+    assert!(streamer(2, 0).rebuilds.suspects().is_empty());
+}
+
+#[test]
+fn a_partition_that_has_lost_a_replica_is_streamed_first() {
+    for degraded in [0, 1] {
+        let mut streamer = streamer(4, degraded);
+        streamer.rebuilds.handle_probe(LEAVING, false);
+        let first = streamer.next(NodeId(4), &[], NOW_MS).unwrap();
+        assert_eq!(first.asked.from.partition(2), degraded);
+    }
+}
