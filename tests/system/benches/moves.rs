@@ -15,12 +15,17 @@
 //!    servers as with one, and what differs is what moves. `MOVES_RECORDS=n` takes fewer, for a
 //!    slow machine. With the argument `copies` only this is measured, with `alone`, `beside` or
 //!    `hurried` one part of it.
+//! 3. One of four nodes dies and is removed, and the others rebuild its replicas: once idle and
+//!    once under load. The targets are half the idle rate, and a p99 within three times that of the
+//!    surviving nodes without a rebuild. The argument `rebuild` measures only this.
+//!    `MOVES_RECORDS` applies too, and `MOVES_LIMITS` adds lines to the nodes' `[limits]`.
 #![allow(clippy::unwrap_used)] // A benchmark that cannot go on ends.
 
 use annulet::admin::RebalancePlan;
 use annulet::{Bucket, BucketOptions, Client, Mode};
-use annulet_tests::cluster::Cluster;
+use annulet_protocol::ids::NodeId;
 use annulet_tests::cluster::load::{self, Figures};
+use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use rand::{RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -35,6 +40,8 @@ const KEYS: u64 = 10_000;
 const VALUE: &[u8] = &[7; 1_024];
 /// Records that are only copied, unless the environment says how many.
 const RECORDS: usize = 240_000;
+/// The same for a rebuild, where each record has three replicas.
+const REBUILT_RECORDS: usize = 100_000;
 const RECORD_BYTES: usize = 10_000;
 /// Records stored by one call, and such calls under way.
 const STORED_AT_ONCE: usize = 200;
@@ -69,15 +76,23 @@ fn main() {
         .build();
     let asked = |part: &str| std::env::args().any(|argument| argument == part);
     let copies = Copying::ALL.into_iter();
-    let all = !(asked("servers") || asked("copies") || copies.clone().any(|one| asked(one.name())));
+    let parts = ["servers", "copies", "rebuild"];
+    let all = !(parts.into_iter().any(asked) || copies.clone().any(|one| asked(one.name())));
     let copies = copies.filter(|one| all || asked("copies") || asked(one.name()));
     runtime.unwrap().block_on(async {
         if all || asked("servers") {
             grow_and_shrink().await;
         }
-        let records = std::env::var("MOVES_RECORDS").map_or(RECORDS, |text| text.parse().unwrap());
+        let records = std::env::var("MOVES_RECORDS").ok();
+        let records = records.map(|text| text.parse().unwrap());
         for copying in copies {
-            copied(records, copying).await;
+            copied(records.unwrap_or(RECORDS), copying).await;
+        }
+        if all || asked("rebuild") {
+            let records = records.unwrap_or(REBUILT_RECORDS);
+            let idle = rebuild(records, false).await;
+            let share = rebuild(records, true).await / idle;
+            println!("  rate under load, of idle: {share:.2}; at least 0.5");
         }
     });
 }
@@ -292,10 +307,12 @@ async fn grow_and_shrink() {
 }
 
 /// Lets the server at this address leave.
-async fn leave(admin: &Client, address: &str) {
+async fn leave(admin: &Client, address: &str) -> NodeId {
     let view = admin.newest_view().await.unwrap();
     let member = view.members.iter().find(|m| m.address == address);
-    admin.remove_member(member.unwrap().id).await.unwrap();
+    let id = member.unwrap().id;
+    admin.remove_member(id).await.unwrap();
+    id
 }
 
 /// Has records come to a server that joins.
@@ -339,6 +356,73 @@ async fn copied(records: usize, copying: Copying) {
         bytes / 1e6,
         took.as_secs_f64()
     );
+}
+
+/// Kills and removes one of four nodes. Returns the rate of the rebuild, in MB a second.
+async fn rebuild(records: usize, is_loaded: bool) -> f64 {
+    let name = if is_loaded { "under load" } else { "idle" };
+    println!("Three nodes rebuild a fourth, {name}: {records} records of {RECORD_BYTES} bytes");
+    let options = Options {
+        limits: std::env::var("MOVES_LIMITS").unwrap_or_default(),
+        ..Options::servers(4)
+    };
+    let mut cluster = Cluster::start_with(options).await;
+    let admin = cluster.admin().await;
+    // A bucket with one replica would block the rebuild.
+    admin.delete_bucket("single").await.unwrap();
+    let bucket = cluster.client().await.bucket("default");
+    store(&bucket, records).await;
+    let load = if is_loaded {
+        Some(Load::prepare(bucket, SHARE_COPYING).await)
+    } else {
+        None
+    };
+    let address = cluster.address(3);
+    cluster.kill(3);
+    let before = match &load {
+        Some(load) => load.run(BEFORE).await,
+        None => Both::default(),
+    };
+    let dead = leave(&admin, &address).await;
+    let over = AtomicBool::new(false);
+    let timed = async {
+        let rebuilt = all_rebuilt(&admin, dead).await;
+        over.store(true, Ordering::Relaxed);
+        rebuilt
+    };
+    let clients = async {
+        let Some(load) = &load else { return };
+        let during = load.run_until(&over).await;
+        before.print("before");
+        during.print("moving");
+        during.print_ratios("before", &before, 3);
+    };
+    let ((took, part), ()) = tokio::join!(timed, clients);
+    let megabytes = (records * RECORD_BYTES) as f64 * part / 1e6;
+    let seconds = took.as_secs_f64();
+    let rate = megabytes / seconds;
+    println!("  {megabytes:.0} MB were rebuilt in {seconds:.1} s: {rate:.1} MB/s");
+    rate
+}
+
+/// Waits until a node holds no replica, or for [`MOVE_MAX`]. Returns the time since the first move,
+/// and the share of all partitions that were rebuilt. Later reordering of lists does not count.
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
+async fn all_rebuilt(client: &Client, dead: NodeId) -> (Duration, f64) {
+    let mut first = None;
+    loop {
+        let view = client.newest_view().await.unwrap();
+        let (index, places) = (view.place(dead), view.table.regions[0].places());
+        let left = places.filter(|at| Some(*at as usize) == index).count();
+        if first.is_some() || !view.table.joint.is_empty() {
+            let (began, held) = *first.get_or_insert((tokio::time::Instant::now(), left));
+            if left == 0 || began.elapsed() > MOVE_MAX {
+                let share = (held - left) as f64 / f64::from(view.table.partitions);
+                return (began.elapsed(), share);
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// Stores what is to be copied.
