@@ -260,10 +260,16 @@ impl Throttle {
 
     /// A page that was let go for `most` bytes had so many, which may be more: a record is told as
     /// a whole.
-    pub fn moved(&mut self, most: usize, bytes: usize, now_us: u64) {
+    pub fn moved(&mut self, priority: Priority, most: usize, bytes: usize, now_us: u64) {
         let more = bytes.max(most / COMPARED) as f64 - most as f64;
-        let free_us = self.free_us as f64 + more / self.pace() * 1e6;
-        self.free_us = free_us.clamp(0.0, now_us as f64 + DEBT_MOST_US) as u64;
+        let more_us = more / self.pace() * 1e6;
+        let settled = |free_us: u64, more_us: f64| {
+            (free_us as f64 + more_us).clamp(0.0, now_us as f64 + DEBT_MOST_US) as u64
+        };
+        self.free_us = settled(self.free_us, more_us);
+        if priority == Priority::Normal && now_us < self.rebuild_until_us {
+            self.normal_free_us = settled(self.normal_free_us, more_us / BESIDE_REBUILD);
+        }
         self.bytes += more;
         self.behind = (self.behind - most as f64 - more).max(0.0);
     }

@@ -6,6 +6,8 @@ use annulet_replica::rebalance::throttle::{Kind, Permit, Priority, Throttle};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::{timeout, timeout_at};
 
 /// So long after a request there may be another one.
 const BETWEEN_US: u64 = 1_000_000;
@@ -15,6 +17,11 @@ const BETWEEN_US: u64 = 1_000_000;
 pub(crate) struct StreamThrottle {
     began: Instant,
     throttle: Mutex<Throttle>,
+    /// Callers of each priority take turns. Otherwise retries against a dead node, which fail at
+    /// once, would starve anti-entropy and crash recovery.
+    queues: [tokio::sync::Mutex<()>; 2],
+    /// Admitted pages have ended, which may shorten the wait.
+    refunded: Notify,
     /// Until when pages move, so that other times cost no request anything.
     active_until_us: AtomicU64,
     /// Requests of clients that are under way.
@@ -37,6 +44,7 @@ pub(crate) struct Timed<'a> {
 pub(crate) struct Passed<'a> {
     gate: &'a StreamThrottle,
     most: usize,
+    priority: Priority,
     bytes: usize,
 }
 
@@ -49,6 +57,8 @@ impl StreamThrottle {
                 limits.copy_bytes_per_second_min,
                 limits.rebuild_bytes_per_second_min,
             )),
+            queues: Default::default(),
+            refunded: Notify::new(),
             active_until_us: AtomicU64::new(0),
             under_way: AtomicUsize::new(0),
             ended_us: AtomicU64::new(0),
@@ -84,24 +94,34 @@ impl StreamThrottle {
         priority: Priority,
         deadline: Instant,
     ) -> Option<Passed<'_>> {
-        while let Permit::Wait(us) = self.turn(most, priority) {
-            let wait = Duration::from_micros(us);
-            if clock::now() + wait > deadline {
-                return None;
-            }
-            tokio::time::sleep(wait).await;
+        if most > 0 {
+            self.wait(most, priority, deadline).await?;
         }
         Some(Passed {
             gate: self,
             most,
+            priority,
             bytes: 0,
         })
     }
 
-    fn turn(&self, most: usize, priority: Priority) -> Permit {
-        if most == 0 {
-            return Permit::Go;
+    async fn wait(&self, most: usize, priority: Priority, deadline: Instant) -> Option<()> {
+        let queue = &self.queues[priority as usize];
+        let _first = timeout_at(deadline.into(), queue.lock()).await.ok()?;
+        loop {
+            let refunded = self.refunded.notified();
+            let Permit::Wait(us) = self.turn(most, priority) else {
+                return Some(());
+            };
+            let wait = Duration::from_micros(us);
+            if clock::now() + wait > deadline {
+                return None;
+            }
+            drop(timeout(wait, refunded).await);
         }
+    }
+
+    fn turn(&self, most: usize, priority: Priority) -> Permit {
         let waiting = self.under_way.load(Ordering::Relaxed) > 0;
         let mut throttle = self.throttle();
         let turn = throttle.turn(most, priority, waiting, self.now_us());
@@ -153,7 +173,30 @@ impl Drop for Passed<'_> {
         if self.most > 0 {
             let now_us = self.gate.now_us();
             let mut throttle = self.gate.throttle();
-            throttle.moved(self.most, self.bytes, now_us);
+            throttle.moved(self.priority, self.most, self.bytes, now_us);
+            self.gate.refunded.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use std::pin::pin;
+
+    #[tokio::test]
+    async fn a_refund_goes_to_the_caller_that_has_waited_longest() {
+        let gate = StreamThrottle::new(&Limits::default());
+        let deadline = clock::now() + Duration::from_secs(3_600);
+        let failed = gate.pass(256 << 20, deadline).await;
+        let mut first = pin!(gate.pass(1, deadline));
+        assert!(first.as_mut().now_or_never().is_none());
+        drop(failed);
+        tokio::select! {
+            biased;
+            _ = gate.pass(1, deadline) => panic!("a later caller went first"),
+            passed = first => assert!(passed.is_some()),
         }
     }
 }

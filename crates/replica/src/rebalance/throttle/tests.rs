@@ -74,7 +74,7 @@ impl Machine {
                     .turn(PAGE, self.priority, waiting, self.now_us)
                     == Permit::Go
             {
-                self.throttle.moved(PAGE, PAGE, self.now_us);
+                self.throttle.moved(self.priority, PAGE, PAGE, self.now_us);
                 moved += PAGE as f64;
             }
             self.total += moved;
@@ -190,7 +190,7 @@ fn a_page_is_paid_for_by_what_it_had() {
     let count = |throttle: &mut Throttle, bytes, at_us| {
         let mut count = 0;
         while throttle.turn(PAGE, Priority::Normal, false, at_us) == Permit::Go {
-            throttle.moved(PAGE, bytes, at_us);
+            throttle.moved(Priority::Normal, PAGE, bytes, at_us);
             count += 1;
         }
         count
@@ -253,7 +253,7 @@ fn other_pages_get_a_small_share_during_a_rebuild_whichever_asks_first() {
         for now_us in (0..20_000).map(|step| step * STEP_US) {
             for priority in order {
                 while throttle.turn(PAGE, priority, true, now_us) == Permit::Go {
-                    throttle.moved(PAGE, PAGE, now_us);
+                    throttle.moved(priority, PAGE, PAGE, now_us);
                     pages[priority as usize] += 1;
                 }
             }
