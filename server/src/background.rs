@@ -43,11 +43,12 @@ use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, select_all};
+use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinSet;
 
 /// Pages of copies in the write lane. Those that are there together share a sync, which takes as
 /// long for many as for one.
@@ -171,11 +172,17 @@ impl Background {
 /// Runs all tasks until one of them panics or returns, and gives its name. The server must then
 /// stop, because it would look healthy without the task.
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
-    let tasks = PARTS
-        .iter()
-        .map(|(_, part)| AssertUnwindSafe(part(&state)).catch_unwind());
-    let (_, ended, _) = select_all(tasks).await;
-    PARTS[ended].0
+    // Separate tasks, so that a busy one does not starve the others.
+    let mut tasks = JoinSet::new();
+    for &(name, part) in PARTS {
+        let state = Arc::clone(&state);
+        tasks.spawn(async move {
+            drop(AssertUnwindSafe(part(&state)).catch_unwind().await);
+            name
+        });
+    }
+    let ended = tasks.join_next().await;
+    ended.and_then(Result::ok).unwrap_or("background")
 }
 
 /// Notes what was found out, however long the write lane is full. If the store fails, nothing more

@@ -84,6 +84,9 @@ pub(super) async fn run(state: &Arc<State>) {
             _ = views.changed() => {}
             () = tokio::time::sleep(EVERY) => {}
         }
+        // Requests to a dead node fail at once, so this loop may never have to wait.
+        tokio::task::yield_now().await;
+        while under_way.try_join_next().is_some() {}
     }
 }
 
