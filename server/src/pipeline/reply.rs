@@ -125,7 +125,7 @@ mod tests {
         tokio::task::yield_now().await;
         tokio::task::spawn_blocking(finish);
         let received = tokio::time::timeout(Duration::from_secs(20), receiving).await;
-        assert_eq!(received.unwrap().unwrap(), expected);
+        assert_eq!(received.expect("in time").expect("a reply"), expected);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
