@@ -32,20 +32,23 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::hints::{ASIDE_LISTED_MAX, HintAside, HintsReport, HintsWaiting};
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::message::Operation;
 use annulet_protocol::status::{DAMAGED_MAX, NodeHealth, StatusReply, StatusReport};
 use annulet_replica::hints::replay::Replayer;
 use annulet_replica::hints::store::{self, StoredHint, Tally};
 use annulet_replica::rebalance::rate::RateMeter;
 use annulet_replica::rebalance::stream::Streamer;
+use annulet_replica::rebalance::throttle::Priority;
 use annulet_replica::rules::Mutation;
 use annulet_replica::storage::{Store, StoreError};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, select_all};
+use futures_util::future::BoxFuture;
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinSet;
 
 /// Pages of copies in the write lane. Those that are there together share a sync, which takes as
 /// long for many as for one.
@@ -74,6 +77,7 @@ const PARTS: &[(&str, Part)] = &[
     }),
     ("inherit", |state| Box::pin(repair::inheritance::run(state))),
     ("copy", |state| Box::pin(rebalance::run(state))),
+    ("probe_leaving", |state| Box::pin(rebalance::probe(state))),
     ("hand_over", |state| Box::pin(rebalance::hand_over(state))),
 ];
 
@@ -125,7 +129,7 @@ impl Background {
             courier: Mutex::default(),
             copier: Mutex::default(),
             pace: Mutex::default(),
-            gate: rebalance::throttle::StreamThrottle::new(limits.copy_bytes_per_second_min),
+            gate: rebalance::throttle::StreamThrottle::new(limits),
             written: Written::default(),
             listing: Arc::default(),
             compacting: Arc::default(),
@@ -139,6 +143,14 @@ impl Background {
     /// A peer was heard of: what waits for it can go at once.
     pub(crate) fn heard_of(&self, peer: NodeId) {
         self.courier().handle_sign_of_life(peer);
+    }
+
+    /// The priority of the pages that a request asks for. A stream asks for one at a time.
+    pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
+        match operations {
+            [Operation::CopyArc(asked)] => self.copier().rebuilds.priority(asked.from),
+            _ => Priority::Normal,
+        }
     }
 
     /// A panic elsewhere does not tear it, so a poisoned lock is still good.
@@ -160,11 +172,17 @@ impl Background {
 /// Runs all tasks until one of them panics or returns, and gives its name. The server must then
 /// stop, because it would look healthy without the task.
 pub(crate) async fn run(state: Arc<State>) -> &'static str {
-    let tasks = PARTS
-        .iter()
-        .map(|(_, part)| AssertUnwindSafe(part(&state)).catch_unwind());
-    let (_, ended, _) = select_all(tasks).await;
-    PARTS[ended].0
+    // Separate tasks, so that a busy one does not starve the others.
+    let mut tasks = JoinSet::new();
+    for &(name, part) in PARTS {
+        let state = Arc::clone(&state);
+        tasks.spawn(async move {
+            drop(AssertUnwindSafe(part(&state)).catch_unwind().await);
+            name
+        });
+    }
+    let ended = tasks.join_next().await;
+    ended.and_then(Result::ok).unwrap_or("background")
 }
 
 /// Notes what was found out, however long the write lane is full. If the store fails, nothing more
