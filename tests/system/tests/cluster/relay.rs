@@ -167,6 +167,10 @@ async fn what_is_on_the_way_when_the_link_is_cut_is_lost() {
 async fn refused_connections_are_reset_and_so_is_what_a_target_refuses() {
     let (listener, relay) = target().await;
     let (mut near, mut far) = ends(&listener, &relay).await;
+    // The target can accept before the relay sees its own connect finish. A connect that is
+    // cancelled then ends with a normal close, so wait until the relay carries data.
+    near.write_all(b"first").await.unwrap();
+    assert_eq!(read(&mut far, 5).await, b"first");
     relay.set(Passage::Refused);
     assert!(is_reset(&mut near).await && is_reset(&mut far).await);
     assert!(turns_away(&relay).await);
