@@ -100,6 +100,12 @@ bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1
 	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
 
+.PHONY: bench-redis
+bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,rocksdb)
+bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
+	$(if $(BIN_DIR)$(ANNULET_BIN),,cargo build --release -p annulet-cli)
+	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
+
 .PHONY: bench-memory
 bench-memory: release-bindings ## Client memory over two million operations
 	@$(COMPARE).bindings memory
@@ -148,7 +154,7 @@ by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 .PHONY: test test-long
 QUICK_STAGES := test-unit test-cluster test-python test-node test-compat test-bench
 LONG_STAGES := test-adapters-python test-adapters-node test-doc test-swift test-semver \
-    test-openapi test-deploy test-packages lint-doc docs
+    test-openapi test-redis test-deploy test-packages lint-doc docs
 test: setup $(QUICK_STAGES) test-simulator ## The quick tier: what every change must pass
 # Tests of real processes mostly wait, so the simulator runs beside them at the lowest priority.
 test-long: setup built ## Every test, from a random seed; FIRST_SEED=n repeats a run
@@ -230,6 +236,11 @@ test-semver: setup-rust ## The Rust API against those of the releases
 .PHONY: test-openapi
 test-openapi: built ## The gateway against its OpenAPI document, with schemathesis
 	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/openapi.sh
+
+.PHONY: test-redis
+test-redis: setup built ## The gateway's Redis protocol, with real clients and beside Valkey
+	$(STAGE) $@-lint scripts/redis.sh lint
+	ANNULET_BIN=$(BUILT)/annulet $(STAGE) $@ scripts/redis.sh test
 
 PACKAGE_TESTS := tests/deploy/packages
 .PHONY: test-deploy

@@ -5,6 +5,7 @@
 #   scripts/node.sh copy PROFILE     the same with the module that cargo has already built
 #   scripts/node.sh run CMD...       run a command in the package's folder
 #   scripts/node.sh adapters CMD...  install the adapters' frameworks, and run a command beside them
+#   scripts/node.sh prepare DIR      install the locked npm packages of another directory
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -19,7 +20,7 @@ prepare() { # folder
 }
 
 # The native module needs no npm packages, so an install from git fetches none.
-[[ ${1:-} == install ]] || prepare "$package"
+[[ ${1:-} == install || ${1:-} == prepare ]] || prepare "$package"
 export PATH=$package/node_modules/.bin:$PATH
 case "${1:-}" in
 install | copy)
@@ -33,6 +34,9 @@ install | copy)
     rm -f "$package"/annulet.*.node
     # Not over a file that a process may have loaded.
     cp "$library" "$package/annulet.$name.node"
+    ;;
+prepare)
+    prepare "$2"
     ;;
 run)
     shift
@@ -48,7 +52,7 @@ adapters)
     PATH=$PWD/node_modules/.bin:$PATH exec "$@"
     ;;
 *)
-    sed -n '2,7s/^# \{0,1\}//p' "$0" >&2
+    sed -n '2,8s/^# \{0,1\}//p' "$0" >&2
     exit 2
     ;;
 esac

@@ -13,6 +13,9 @@ if [[ ${1:-} == --find ]]; then
     shift
 fi
 program=${1:-}
+home=$cache/$program
+# The Debian packages of an interpreter's libraries, and arguments that fail without them.
+libraries=() probe=()
 
 case $program in
 buildah | chromium | lintian) source=debian package=$program ;;
@@ -25,7 +28,15 @@ systemd-analyze) source=debian package=systemd ;;
 mdbook) source=conda package=mdbook=0.5 ;;
 minio) source=conda package=minio-server ;;
 python3.13) source=conda package=python=3.13 ;;
-valkey-server) source=conda package=valkey-server=9.1 ;;
+valkey-server | valkey-cli | valkey-benchmark)
+    source=conda package=valkey-server=9.1 home=$cache/valkey-server
+    ;;
+tclsh) source=debian package=tcl ;;
+php) source=debian package=php-cli libraries=(php-redis) probe=(--ri redis) ;;
+ruby)
+    source=debian package=ruby libraries=(ruby-activesupport ruby-redis)
+    probe=(-r active_support -r redis -e '')
+    ;;
 kvrocks) source=conda package=kvrocks=2.14 ;;
 kubernetes-validate) source=pypi package=kubernetes-validate==1.37.0 ;;
 *)
@@ -42,32 +53,41 @@ missing() {
 install_tool() {
     case $source in
     debian)
-        [[ $(id -u) -eq 0 ]] || missing "run \`sudo apt-get install $package\`"
+        local packages=("$package" "${libraries[@]}")
+        [[ $(id -u) -eq 0 ]] || missing "run \`sudo apt-get install ${packages[*]}\`"
         apt-get update
         DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-            -o DPkg::Lock::Timeout=600 "$package"
+            -o DPkg::Lock::Timeout=600 "${packages[@]}"
         ;;
     unpacked)
         [[ $(id -u) -ne 0 ]] || apt-get update
-        mkdir -p "$cache/$program"
-        (cd "$cache/$program" && apt-get download "$package" && dpkg-deb -x ./*.deb . && rm ./*.deb)
+        mkdir -p "$home"
+        (cd "$home" && apt-get download "$package" && dpkg-deb -x ./*.deb . && rm ./*.deb)
         ;;
     conda)
         command -v micromamba >/dev/null || missing "install it, or install micromamba"
-        micromamba create --yes --quiet --prefix "$cache/$program" --channel conda-forge "$package"
+        micromamba create --yes --quiet --prefix "$home" --channel conda-forge "$package"
         ;;
     pypi)
-        python3 -m venv --clear "$cache/$program"
-        "$cache/$program/bin/pip" install --quiet --disable-pip-version-check "$package"
+        python3 -m venv --clear "$home"
+        "$home/bin/pip" install --quiet --disable-pip-version-check "$package"
         ;;
     esac
 }
 
+is_installed() {
+    command -v "$program" >/dev/null || return
+    ((${#probe[@]} == 0)) || "$program" "${probe[@]}" &>/dev/null
+}
+
 # pyenv puts a shim on the PATH that fails unless its version is selected.
 if [[ $program == python* ]] && ! "$program" --version &>/dev/null; then
-    PATH=$cache/$program/bin:$PATH
-    [[ -x $cache/$program/bin/$program ]] || { ! $find_only && install_tool >&2; } || exit 1
+    PATH=$home/bin:$PATH
+    [[ -x $home/bin/$program ]] || { ! $find_only && install_tool >&2; } || exit 1
 fi
-PATH=$PATH:$cache/$program/bin:$cache/$program/usr/bin
-command -v "$program" >/dev/null || $find_only || install_tool >&2
+PATH=$PATH:$home/bin:$home/usr/bin
+if ! is_installed; then
+    $find_only && exit 1
+    install_tool >&2
+fi
 command -v "$program"
