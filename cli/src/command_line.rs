@@ -48,7 +48,7 @@ pub(crate) enum Command {
     Init(InitArgs),
     /// Run a node
     Serve(ServeArgs),
-    /// Serve keys and values over HTTP, for curl and for languages without a client package
+    /// Serve keys and values over HTTP or the Redis protocol
     Gateway(GatewayArgs),
     /// Serve a web dashboard of the cluster on this machine
     Ui(UiArgs),
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     Mput(MputArgs),
     /// List the keys and values in a bucket
     Scan(ScanArgs),
-    /// Import a CSV, JSON or JSON Lines file or a directory into a bucket
+    /// Import a CSV, JSON or JSON Lines file, a directory or a Redis database into a bucket
     Import(ImportArgs),
     /// Export a bucket to a file or a directory
     Export(ExportArgs),

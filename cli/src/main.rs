@@ -186,11 +186,13 @@ fn log_if_asked() {
 
 /// Help, the version, or a command line that cannot be.
 fn refused(error: &clap::Error) -> ExitCode {
-    if error.use_stderr() && std::env::args_os().any(|arg| arg == "--json") {
-        let text = error.render().to_string();
+    let rendered = error.render().to_string();
+    let text = hide_passwords(rendered.clone());
+    let json = std::env::args_os().any(|arg| arg == "--json");
+    if error.use_stderr() && (json || text != rendered) {
         let text = text.trim_start_matches("error: ").trim_end();
         let failure = Failure::usage(text);
-        output::failure(&failure, true);
+        output::failure(&failure, json);
         return failure.exit().into();
     }
     // Nothing is left to do if standard output or standard error is gone.
@@ -201,4 +203,16 @@ fn refused(error: &clap::Error) -> ExitCode {
         Exit::Done
     };
     exit.into()
+}
+
+/// Removes the credentials of any URL on the command line from a text that quotes it.
+fn hide_passwords(mut text: String) -> String {
+    for argument in std::env::args_os() {
+        if let Some((_, rest)) = argument.to_string_lossy().split_once("://")
+            && let Some((credentials, _)) = rest.rsplit_once('@')
+        {
+            text = text.replace(&format!("://{credentials}@"), "://***@");
+        }
+    }
+    text
 }

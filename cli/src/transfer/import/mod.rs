@@ -1,6 +1,5 @@
-//! `annulet import`: the rows of a file, or the files of a folder, as keys and values. They go in
-//! chunks, one after the other, while the next chunk is being read: memory holds three of them,
-//! however much there is.
+//! `annulet import`: stores the rows of a file, the files of a directory or the keys of a Redis
+//! database. One chunk is stored while the next is read, so memory holds at most three chunks.
 
 mod reach;
 mod rows;
@@ -10,6 +9,7 @@ mod summary;
 mod warnings;
 
 use self::reach::Reach;
+use self::rows::redis::{RedisArgs, RedisRows};
 use self::rows::{Broken, Fields, Layout, Row, Rows, Shape};
 use self::silent::Silent;
 use self::store::{Destination, Outcome};
@@ -27,6 +27,7 @@ use crate::{clock, output, units};
 use annulet::{Mode, Ttl};
 use clap::Args;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::Read;
 use std::path::PathBuf;
@@ -38,7 +39,7 @@ use tokio::sync::mpsc;
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct ImportArgs {
-    /// File or directory to import, or `-` for standard input
+    /// File, directory or `redis://` URL to import, or `-` for standard input
     path: PathBuf,
     /// Input format. Defaults to the format that the path implies, or JSON Lines on standard input.
     /// `jsonl` also reads a JSON array
@@ -57,8 +58,8 @@ pub(crate) struct ImportArgs {
     /// Stop at the first row that cannot be stored
     #[arg(long)]
     strict: bool,
-    /// TTL, such as 90s or 1h, or `never`. Defaults to each record's expiry for an exported file,
-    /// and to the bucket's TTL otherwise
+    /// TTL, such as 90s or 1h, or `never`. Defaults to each record's expiry for an exported file
+    /// or Redis, and to the bucket's TTL otherwise
     #[arg(long, value_name = "D", value_parser = units::ttl)]
     ttl: Option<Ttl>,
     /// Save progress in this state file, and resume from it if it exists
@@ -66,6 +67,8 @@ pub(crate) struct ImportArgs {
     resume: Option<PathBuf>,
     #[command(flatten)]
     layout: Layout,
+    #[command(flatten)]
+    redis: RedisArgs,
     #[command(flatten)]
     target: Target,
 }
@@ -77,19 +80,14 @@ Names given to --key and --value match regardless of case and surrounding spaces
 skipped.
 For a directory, each file below it becomes a value, with its relative path as the key. Symbolic \
 links are not followed.
+For redis://[USER@]HOST[:PORT][/DATABASE], or rediss:// with TLS, strings and hashes are copied \
+with their TTLs, and other keys are skipped and counted. The password comes from $REDISCLI_AUTH. \
+Stop the writers first, because the import is not a snapshot.
 With --resume, the next run restarts at the first row that failed because nodes were unreachable, \
 so no such row is skipped.";
 
 pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failure> {
-    if let Some(state) = &args.resume {
-        if args.is_standard_input() {
-            return Err(
-                Failure::usage("cannot resume an import from standard input")
-                    .advise("import from a file, or omit --resume"),
-            );
-        }
-        state::refuse_overlap(state, &args.path)?;
-    }
+    args.check()?;
     let mut source = Source::open(&args)?;
     if let Some(note) = source.rows.note().filter(|_| !common.json) {
         output::note(&format!("note: {note}"));
@@ -98,6 +96,7 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     confirm_intent(input_warning.as_deref(), common.json)?;
     let session = connect::session(common, &args.target).await?;
     session.check_bucket().await?;
+    source.fit_to(&session)?;
     // Not before: where no server answers, Ctrl-C ends it at once.
     let mut signals = StopSignals::catch()?;
     let (state, done) = open_state(&args, &source, &session)?;
@@ -107,11 +106,14 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let mut summary = Summary::new(done, args.strict);
     summary.note = source.rows.note().map(str::to_owned);
     summary.input_warning = input_warning;
+    let is_redis = matches!(source.rows, Rows::Redis(_));
+    summary.skipped = is_redis.then(BTreeMap::new);
+    let unit = if is_redis { "keys" } else { "rows" };
     let mut import = Import {
         session,
         state,
         summary,
-        progress: Progress::start("rows", source.bytes, common.json),
+        progress: Progress::start(unit, source.length, common.json),
         bytes_read: source.rows.bytes_read(),
         goes_on,
         reach: Reach::default(),
@@ -125,14 +127,19 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
     let (sender, chunks) = mpsc::channel(CHUNKS_READ_AHEAD);
     // Not a blocking task: the runtime would wait for it, and a pipe can block forever.
     let reader = std::thread::spawn(move || {
-        let skipped = source.rows.skip(rows, last_path, last_line);
-        skipped.map(|()| read_chunks(source.rows, &sender))
+        source.rows.skip(rows, last_path, last_line)?;
+        read_chunks(&mut source.rows, &sender);
+        Ok(source.rows.into_failure())
     });
     let mut ended = import.all(chunks, &mut signals).await;
     if ended.is_ok() && !import.summary.stopped {
         // The channel also closes if the reader fails.
         match reader.join() {
-            Ok(Ok(())) => {}
+            Ok(Ok(None)) => {}
+            Ok(Ok(Some(failure))) => {
+                import.summary.stopped = true;
+                ended = Err(failure);
+            }
             Ok(Err(broken)) => import.summary.add(Judged::broken(broken), &import.progress),
             Err(_) => ended = Err(Failure::failed("the thread that reads the input failed")),
         }
@@ -145,10 +152,10 @@ pub(crate) async fn run(args: ImportArgs, common: &Common) -> Result<Exit, Failu
 
 /// What is imported.
 struct Source {
-    format: Format,
+    format: &'static str,
     rows: Rows,
-    /// Length of the file; `None` for a directory or standard input.
-    bytes: Option<u64>,
+    /// The bytes of a file or the keys of a Redis database, if their number is known.
+    length: Option<u64>,
     /// When the file was changed last, in milliseconds since the Unix epoch.
     modified_ms: Option<u64>,
 }
@@ -156,6 +163,15 @@ struct Source {
 impl Source {
     fn open(args: &ImportArgs) -> Result<Self, Failure> {
         let path = args.path.as_path();
+        if args.is_url() {
+            let rows = RedisRows::open(&path.to_string_lossy(), &args.redis, &args.prefix)?;
+            return Ok(Self {
+                format: "redis",
+                length: rows.keys,
+                rows: Rows::Redis(Box::new(rows)),
+                modified_ms: None,
+            });
+        }
         let format = format_of(args)?;
         if format != Format::Csv && args.layout != Layout::default() {
             return Err(Failure::usage(
@@ -174,9 +190,9 @@ impl Source {
             let rows = Rows::folder(path, &args.prefix)
                 .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
             return Ok(Self {
-                format,
+                format: format.name(),
                 rows,
-                bytes: None,
+                length: None,
                 modified_ms: None,
             });
         }
@@ -189,10 +205,27 @@ impl Source {
                 .advise("specify a file, or use --format folder"));
         }
         Ok(Self {
-            bytes: Some(about.len()),
+            length: Some(about.len()),
             modified_ms: modified_ms(&about),
             ..Self::of_stream(file, &path.to_string_lossy(), format, args)?
         })
+    }
+
+    /// Checks that the gateway can serve the bucket, and passes on the cluster's size limit.
+    fn fit_to(&mut self, session: &Session) -> Result<(), Failure> {
+        let Rows::Redis(rows) = &mut self.rows else {
+            return Ok(());
+        };
+        let (view, name) = (session.client.view(), &session.bucket_name);
+        rows.value_bytes_max = view.value_bytes_max as usize;
+        if view
+            .bucket_named(name)
+            .is_some_and(|bucket| bucket.mode == Mode::Siblings)
+        {
+            let why = format!("bucket {name} has mode siblings, which Redis clients cannot use");
+            return Err(Failure::usage(why).advise("import into a strong or lww bucket"));
+        }
+        Ok(())
     }
 
     fn of_stream(
@@ -207,15 +240,44 @@ impl Source {
             Format::Folder => Err("--format folder requires a directory".to_owned()),
         };
         Ok(Self {
-            format,
+            format: format.name(),
             rows: rows.map_err(|why| Failure::usage(format!("{name}: {why}")))?,
-            bytes: None,
+            length: None,
             modified_ms: None,
         })
     }
 }
 
 impl ImportArgs {
+    /// Refuses flags that do not apply to the source.
+    fn check(&self) -> Result<(), Failure> {
+        if self.is_url() {
+            let has_file_flags = self.format.is_some()
+                || self.key.is_some()
+                || self.resume.is_some()
+                || self.layout != Layout::default();
+            if has_file_flags {
+                let why = "--format, --key, --resume and the CSV flags do not apply to a URL";
+                return Err(Failure::usage(why));
+            }
+        } else if self.redis != RedisArgs::default() {
+            return Err(Failure::usage("the --redis flags require a Redis URL"));
+        }
+        match &self.resume {
+            Some(_) if self.is_standard_input() => {
+                let why = "cannot resume an import from standard input";
+                Err(Failure::usage(why).advise("import from a file, or omit --resume"))
+            }
+            Some(state) => state::refuse_overlap(state, &self.path),
+            None => Ok(()),
+        }
+    }
+
+    /// Any scheme counts, because the error for a missing file would print the URL's password.
+    fn is_url(&self) -> bool {
+        self.path.to_string_lossy().contains("://") && !self.path.exists()
+    }
+
     fn is_standard_input(&self) -> bool {
         self.path.as_os_str() == "-"
     }
@@ -283,10 +345,10 @@ fn open_state(
     let Some(path) = &args.resume else {
         return Ok((None, None));
     };
-    let from = (args.path.as_path(), source.format.name());
+    let from = (args.path.as_path(), source.format);
     let mut of = state::of("import", session, from);
     let mut add = |name: &str, value: Value| of.insert(name.to_owned(), value);
-    add("length", source.bytes.into());
+    add("length", source.length.into());
     add("modified_ms", source.modified_ms.into());
     add("key", args.key.as_deref().into());
     add("value", args.value.as_deref().into());
@@ -312,7 +374,7 @@ struct Chunk {
     warnings: Warnings,
 }
 
-fn read_chunks(mut rows: Rows, sender: &mpsc::Sender<Chunk>) {
+fn read_chunks(rows: &mut Rows, sender: &mpsc::Sender<Chunk>) {
     loop {
         let mut chunk = Chunk::default();
         let mut ended = false;

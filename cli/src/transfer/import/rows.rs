@@ -1,16 +1,18 @@
-//! Rows out of a file or a folder: keys and values where they are sound, where it is and why where
-//! they are not.
+//! The rows of a file, a directory or a Redis database. An invalid row has a position and a reason.
 
 mod folder;
 mod lines;
+pub(super) mod redis;
 mod source;
 mod table;
 
 use self::folder::FolderRows;
 use self::lines::JsonRows;
+use self::redis::RedisRows;
 use self::source::Source;
 use self::table::CsvRows;
 use super::warnings::Warnings;
+use crate::failure::Failure;
 use crate::output;
 use crate::transfer::record::Record;
 use bytes::Bytes;
@@ -103,6 +105,8 @@ pub(super) enum Place {
     Lines(u64, u64),
     /// Its path in the folder.
     File(Bytes),
+    /// Its key in Redis.
+    Key(Bytes),
 }
 
 /// A row that cannot be stored.
@@ -112,6 +116,8 @@ pub(super) struct Broken {
     pub(super) why: String,
     /// Whether nothing after it can be read.
     pub(super) is_last: bool,
+    /// The name under which a skipped Redis key is counted.
+    pub(super) category: Option<&'static str>,
 }
 
 impl Broken {
@@ -131,6 +137,7 @@ impl Broken {
             place,
             why: why.into(),
             is_last: false,
+            category: None,
         }
     }
 }
@@ -141,6 +148,7 @@ impl fmt::Display for Place {
             Self::Line(line) => write!(f, "line {line}"),
             Self::Lines(first, last) => write!(f, "line {first} to {last}"),
             Self::File(path) => f.write_str(&output::brief(path)),
+            Self::Key(key) => write!(f, "key {}", output::brief(key)),
         }
     }
 }
@@ -163,15 +171,20 @@ impl Place {
                 let (path, path_base64) = output::key_json(path);
                 json!({ "path": path, "path_base64": path_base64, "message": why })
             }
+            Self::Key(key) => {
+                let (key, key_base64) = output::key_json(key);
+                json!({ "key": key, "key_base64": key_base64, "message": why })
+            }
         }
     }
 }
 
-/// The rows of one file or folder.
+/// The rows of one source.
 pub(super) enum Rows {
     Csv(Box<CsvRows>),
     Jsonl(JsonRows),
     Folder(FolderRows),
+    Redis(Box<RedisRows>),
 }
 
 impl Rows {
@@ -194,6 +207,7 @@ impl Rows {
     pub(super) fn note(&self) -> Option<&str> {
         match self {
             Self::Csv(rows) => rows.note.as_deref(),
+            Self::Redis(rows) => rows.note.as_deref(),
             Self::Jsonl(_) | Self::Folder(_) => None,
         }
     }
@@ -202,16 +216,17 @@ impl Rows {
     pub(super) fn take_warnings(&mut self) -> Warnings {
         match self {
             Self::Csv(rows) => std::mem::take(&mut rows.warnings),
-            Self::Jsonl(_) | Self::Folder(_) => Warnings::default(),
+            Self::Jsonl(_) | Self::Folder(_) | Self::Redis(_) => Warnings::default(),
         }
     }
 
-    /// How many bytes were read so far.
+    /// How many bytes, or Redis keys, were read so far.
     pub(super) fn bytes_read(&self) -> Arc<AtomicU64> {
         match self {
             Self::Csv(rows) => Arc::clone(&rows.bytes_read),
             Self::Jsonl(rows) => Arc::clone(&rows.bytes_read),
             Self::Folder(rows) => Arc::clone(&rows.bytes_read),
+            Self::Redis(rows) => Arc::clone(&rows.keys_read),
         }
     }
 
@@ -221,6 +236,15 @@ impl Rows {
             Self::Csv(rows) => rows.next(),
             Self::Jsonl(rows) => rows.next(),
             Self::Folder(rows) => rows.next(),
+            Self::Redis(rows) => rows.next(),
+        }
+    }
+
+    /// The failure that ended the rows early, if it belongs to no row.
+    pub(super) fn into_failure(self) -> Option<Failure> {
+        match self {
+            Self::Redis(rows) => rows.failure,
+            Self::Csv(_) | Self::Jsonl(_) | Self::Folder(_) => None,
         }
     }
 
@@ -232,6 +256,7 @@ impl Rows {
         last_line: Option<u64>,
     ) -> Result<(), Broken> {
         match self {
+            Self::Redis(_) => {}
             Self::Folder(folder) => folder.skip_to(last_path),
             Self::Csv(table) => table.skip(rows, last_line)?,
             Self::Jsonl(_) => {

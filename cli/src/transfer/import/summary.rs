@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +68,8 @@ pub(super) struct Summary {
     pub(super) warnings: Warnings,
     /// The first refusal by the bucket's quota, which stops the import.
     pub(super) quota_error: Option<annulet::Error>,
+    /// The skipped keys by category, if the source is Redis.
+    pub(super) skipped: Option<BTreeMap<&'static str, u64>>,
     problems: Vec<Value>,
     started: Instant,
     seconds: f64,
@@ -129,6 +132,7 @@ impl Summary {
             input_warning: None,
             warnings: Warnings::default(),
             quota_error: None,
+            skipped: None,
             problems: Vec::new(),
             started: clock::now(),
             seconds: 0.0,
@@ -139,6 +143,11 @@ impl Summary {
     pub(super) fn add(&mut self, row: Judged, progress: &Progress) {
         let Judged { place, fate } = row;
         self.counts.add(&fate);
+        if let (Fate::Broken(broken), Some(skipped)) = (&fate, &mut self.skipped)
+            && let Some(category) = broken.category
+        {
+            *skipped.entry(category).or_default() += 1;
+        }
         let (problem, passes) = match &fate {
             Fate::Tried(Outcome::Stored | Outcome::Expired, _) => (None, true),
             Fate::Tried(outcome @ Outcome::Failed(error), _) => {
@@ -152,6 +161,7 @@ impl Summary {
             match &place {
                 Place::Line(line) | Place::Lines(line, _) => self.done.last_line = Some(*line),
                 Place::File(path) => self.done.last_path_base64 = Some(BASE64.encode(path)),
+                Place::Key(_) => {}
             }
         }
         let Some(why) = problem else {
@@ -170,7 +180,7 @@ impl Summary {
         if self.problems.len() < PROBLEMS_SHOWN {
             progress.say(&match place {
                 Place::Lines(..) => format!("{place}, read as one row and not stored: {why}"),
-                Place::Line(_) | Place::File(_) => format!("{place}: {why}"),
+                Place::Line(_) | Place::File(_) | Place::Key(_) => format!("{place}: {why}"),
             });
             self.problems.push(place.problem_json(&why));
         }
@@ -218,7 +228,7 @@ impl Summary {
     fn warning_messages(&self) -> Vec<String> {
         let mut messages = self.warnings.messages();
         if self.counts.rows == 0 && !self.stopped {
-            messages.push("the input has no rows".to_owned());
+            messages.push(format!("the input has no {}s", self.unit()));
         }
         messages
     }
@@ -234,7 +244,7 @@ impl Summary {
         } = self.counts;
         let mut warnings = self.warning_messages();
         warnings.extend(self.input_warning.clone());
-        json!({
+        let mut report = json!({
             "rows": rows,
             "rows_before": self.before.rows,
             "stored": stored,
@@ -248,7 +258,15 @@ impl Summary {
             "problems": self.problems,
             "note": self.note,
             "warnings": warnings,
-        })
+        });
+        if let Some(skipped) = &self.skipped {
+            report["skipped"] = json!(skipped);
+        }
+        report
+    }
+
+    fn unit(&self) -> &'static str {
+        if self.skipped.is_some() { "key" } else { "row" }
     }
 
     fn to_text(&self) -> String {
@@ -260,9 +278,19 @@ impl Summary {
             failed,
             ..
         } = self.counts;
+        let invalid = match &self.skipped {
+            None => "invalid".to_owned(),
+            Some(skipped) if skipped.is_empty() => "skipped".to_owned(),
+            Some(skipped) => {
+                let counts = skipped
+                    .iter()
+                    .map(|(name, count)| format!("{name}: {count}"));
+                format!("skipped ({})", counts.collect::<Vec<_>>().join(", "))
+            }
+        };
         let mut text = format!(
-            "stored {stored} of {} in {:.1} s ({:.0}/s), {broken} invalid, {failed} failed",
-            counted(rows, "row"),
+            "stored {stored} of {} in {:.1} s ({:.0}/s), {broken} {invalid}, {failed} failed",
+            counted(rows, self.unit()),
             self.seconds,
             self.rate()
         );

@@ -19,7 +19,7 @@ pub(super) fn shape(key: &str, value: Option<&str>) -> Shape {
 fn line(place: &Place) -> u64 {
     match place {
         Place::Line(line) | Place::Lines(line, _) => *line,
-        Place::File(path) => panic!("{path:?} in a file"),
+        Place::File(path) | Place::Key(path) => panic!("{path:?} in a file"),
     }
 }
 

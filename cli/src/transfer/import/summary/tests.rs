@@ -22,6 +22,7 @@ fn broken(line: u64, is_last: bool) -> Judged {
         place: Place::Line(line),
         why: String::from("why"),
         is_last,
+        category: None,
     })
 }
 

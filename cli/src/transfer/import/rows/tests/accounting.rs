@@ -104,7 +104,7 @@ impl File {
         let span = |place: &Place| match *place {
             Place::Line(line) => line..=line,
             Place::Lines(first, last) => first..=last,
-            Place::File(_) => unreachable!(),
+            Place::File(_) | Place::Key(_) => unreachable!(),
         };
         while let Some(item) = rows.next() {
             let warnings = rows.take_warnings().messages().concat();

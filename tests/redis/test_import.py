@@ -1,0 +1,246 @@
+"""`annulet import redis://`, from a real Valkey."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import time
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import PATIENCE, Cluster, execute, reserve_port, running, wait_for
+from servers import HOST, Server, create_bucket, run_gateway, run_valkey
+
+MIB = 1 << 20
+SECRET = "hunter2"
+PASSWORD = f"{SECRET}/@:#{SECRET}"
+# The rights that the manual names.
+RIGHTS = ["+@read", "+@connection", "+@transaction", "+info"]
+# A child's peak memory starts at that of its parent, so the parent must be small.
+PEAK_KIB = """
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:])
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
+"""
+
+
+@dataclass
+class Importer:
+    cluster: Cluster
+    bucket: str
+
+    def command(self, *args: object) -> list[str]:
+        return self.cluster.build.command("import", *args, "--bucket", self.bucket, "--timeout", 30)
+
+    def env(self) -> dict[str, str]:
+        return self.cluster.build.env(self.cluster.profile) | {"REDISCLI_AUTH": ""}
+
+    def text(self, *args: object, code: int = 0, **env: str) -> str:
+        """Returns all output, which must not contain the password."""
+        done = execute(self.command(*args), self.env() | env, code)
+        assert SECRET not in done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def report(self, *args: object, code: int = 0, **env: str) -> Any:
+        return json.loads(self.text(*args, "--json", code=code, **env))
+
+
+@pytest.fixture
+def importer(cluster: Cluster, bucket: str) -> Importer:
+    return Importer(cluster, bucket)
+
+
+def call(server: Server, *command: object, **options: object) -> Any:
+    client: Any = server.client(protocol=2, **options)
+    with client:
+        return client.execute_command(*command)
+
+
+@pytest.mark.parametrize("mode", ["strong", "lww"])
+def test_the_gateway_serves_the_same_values_and_expiry_times(
+    cluster: Cluster, valkey: Server, mode: str
+) -> None:
+    bucket = f"imported-{mode}"
+    cluster.cli("bucket", "create", bucket, "--mode", mode, "--ttl", "1h")
+    strings = {b"k%d" % number: b"%d" % number for number in range(2500)}
+    strings |= {b"\xff\r\n\0": bytes(range(256)), b"empty": b"", b"k" * 4096: os.urandom(2 * MIB)}
+    hashes = {b"h%d" % number: {b"": b"\xff", b"f": b""} for number in range(100)}
+    hashes[b"wide"] = {b"%d" % number: b"v" for number in range(50_000)}
+    with valkey.client() as source:
+        source.mset(strings)
+    for key, fields in hashes.items():
+        call(valkey, "HSET", key, *(part for pair in fields.items() for part in pair))
+    started_ms = time.time_ns() // 10**6
+    expiry_ms = started_ms + 86_400_000
+    for key in [b"k1", b"h1"]:
+        call(valkey, "PEXPIREAT", key, expiry_ms)
+
+    report = Importer(cluster, bucket).report(valkey.url)
+
+    elapsed_ms = time.time_ns() // 10**6 - started_ms
+    assert (report["stored"], report["skipped"]) == (len(strings) + len(hashes), {})
+    with run_gateway(cluster, "--db", f"0={bucket}") as gateway, gateway.client() as client:
+        assert client.mget(list(strings)) == list(strings.values())
+        assert {key: client.hgetall(key) for key in hashes} == hashes
+        assert (client.pttl("k2"), client.pttl("h2")) == (-1, -1)
+        for key in [b"k1", b"h1"]:
+            assert 0 <= expiry_ms - call(gateway, "PEXPIRETIME", key) <= elapsed_ms
+    native = cluster.build.run("get", "k7", "--bucket", bucket, profile=cluster.profile)
+    assert native.stdout == "7"
+
+
+def test_a_string_that_looks_like_a_stored_hash_stays_a_string(
+    importer: Importer, valkey: Server, gateway: Server, tmp_path: Path
+) -> None:
+    call(gateway, "HSET", "h", "f", "v")
+    command = importer.cluster.build.command("get", "h", "--bucket", importer.bucket)
+    with running(command, tmp_path / "get", importer.env()) as process:
+        assert process.wait(PATIENCE) == 0
+    stored = (tmp_path / "get.out").read_bytes()
+    call(valkey, "SET", "s", stored)
+    importer.text(valkey.url)
+    assert call(gateway, "GET", "s") == stored
+
+
+def test_skipped_keys_are_named_and_counted(importer: Importer, valkey: Server) -> None:
+    for command in ["SET k v", "RPUSH l\x1b v", "RPUSH l v", "SADD s v", "ZADD z 1 v"]:
+        call(valkey, *command.split())
+    call(valkey, "XADD", "x", "*", "f", "v")
+    call(valkey, "MSET", "", "v", "k" * 4097, "v")
+    call(valkey, "SETRANGE", "string", 16 * MIB, "v")
+    call(valkey, "HSET", "hash", "f", bytes(MIB))
+    report = importer.report(valkey.url, code=3)
+    expected = {"key_length": 2, "list": 2, "oversized": 2, "set": 1, "stream": 1, "zset": 1}
+    assert (report["stored"], report["skipped"], report["stopped"]) == (1, expected, False)
+    assert {"string", "hash", "l"} < {problem["key"] for problem in report["problems"]}
+    text = importer.text(valkey.url, code=3)
+    assert "stored 1 of 10 keys" in text
+    assert "9 skipped (key_length: 2, list: 2," in text
+    assert "key l\\u{1b}: list values are not supported" in text
+    assert importer.report(valkey.url, "--strict", code=3)["stopped"]
+
+
+def test_flags_select_keys_and_a_note_names_data_that_is_not_copied(
+    importer: Importer, valkey: Server, gateway: Server
+) -> None:
+    call(valkey, "SET", "a0", "v")
+    call(valkey, "MSET", "a", "v", "b", "v", db=3)
+    call(valkey, "HSETEX", "h", "EX", 9000, "FIELDS", 1, "f", "v", db=3)
+    flags = ["--redis-match", "a*", "--prefix", "p:", "--ttl", "1h"]
+    note = importer.report(f"{valkey.url}/3", *flags)["note"]
+    assert "TTLs of hash fields are not copied" in note
+    assert note.endswith("these have keys: 0")
+    assert call(gateway, "KEYS", "*") == [b"p:a"]
+    assert 0 < call(gateway, "TTL", "p:a") <= 3600
+    assert "the input has no keys" in importer.text(f"{valkey.url}/1")
+    assert "SELECT failed" in importer.text(f"{valkey.url}/99", code=3)
+
+
+def test_passwords_and_acl_users_work(importer: Importer, valkey: Server) -> None:
+    address = f"{HOST}:{valkey.port}"
+    call(valkey, "MSET", "a", "v", "b", "v")
+    call(valkey, "HSET", "ah", "f", "v")
+    call(valkey, "ACL", "SETUSER", "reader", "on", f">{PASSWORD}", "~*", *RIGHTS)
+    call(valkey, "ACL", "SETUSER", "limited", "on", f">{PASSWORD}", "~a*", *RIGHTS, "-hgetall")
+    call(valkey, "CONFIG", "SET", "requirepass", PASSWORD)
+    assert "requires a password" in importer.text(valkey.url, code=3)
+    assert "refused the user or" in importer.text(valkey.url, code=3, REDISCLI_AUTH=SECRET)
+    assert "stored 3 of" in importer.text(f"redis://:{PASSWORD}@{address}", RUST_LOG="trace")
+    for url in [valkey.url, f"redis://reader@{address}"]:
+        assert importer.report(url, REDISCLI_AUTH=PASSWORD)["stored"] == 3
+    report = importer.report(f"redis://limited:{PASSWORD}@{address}", code=3)
+    assert (report["stored"], report["skipped"]) == (1, {"unreadable": 2})
+
+
+def test_no_error_shows_the_password(importer: Importer, tmp_path: Path) -> None:
+    # The error for an unknown command quotes its arguments.
+    with run_valkey(tmp_path, "--rename-command", "AUTH", "LOGIN") as valkey:
+        url = f"redis://:{PASSWORD}@{HOST}:{valkey.port}"
+        assert "refused the user or" in importer.text(url, code=3)
+        for invalid in [f"x{url}", f"{url}x", f"{url}/x", f"{valkey.url}?password={SECRET}"]:
+            assert "invalid Redis URL" in importer.text(invalid, code=2)
+        assert "do not apply" in importer.text(url, "--resume", tmp_path / "state", code=2)
+        assert "unexpected argument" in importer.text("from", url, code=2)
+        assert "error" in importer.report("from", url, code=2)
+        valkey.process.kill()
+        valkey.process.wait(PATIENCE)
+        assert "cannot connect" in importer.text(url, code=3)
+
+
+def test_tls_verifies_the_server(importer: Importer, tmp_path: Path) -> None:
+    certs = importer.cluster.root / "certs"
+    ca = ["--redis-ca", certs / "ca.pem"]
+    identity = ["--redis-cert", certs / "admin.pem", "--redis-key", certs / "admin.key"]
+    with ExitStack() as stack:
+        port = reserve_port(stack)
+        flags = ["--tls-port", port, "--tls-ca-cert-file", certs / "ca.pem"]
+        flags += ["--tls-cert-file", certs / "node-1.pem", "--tls-key-file", certs / "node-1.key"]
+        valkey = stack.enter_context(run_valkey(tmp_path, *flags))
+        call(valkey, "SET", "k", bytes(MIB))
+        url = f"rediss://{HOST}:{port}"
+        assert importer.report(url, *ca, *identity)["bytes"] == MIB
+        assert "invalid peer certificate" in importer.text(url, *identity, code=3)
+        assert "--redis-cert" in importer.text(url, *ca, code=3)
+        assert "rediss://" in importer.text(f"redis://{HOST}:{port}", code=3)
+        assert "require a rediss://" in importer.text(valkey.url, *ca, code=2)
+        if sys.platform == "linux":
+            assert importer.report(url, *identity, SSL_CERT_FILE=str(ca[1]))["stored"] == 1
+
+
+def test_a_cluster_node_needs_a_flag_even_without_info(importer: Importer, tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        flags = ["--cluster-enabled", "yes", "--cluster-port", reserve_port(stack)]
+        valkey = stack.enter_context(run_valkey(tmp_path, *flags))
+        call(valkey, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        wait_for("the slots", lambda: b"cluster_state:ok" in call(valkey, "CLUSTER", "INFO"))
+        for key in "abc":
+            call(valkey, "SET", key, "v")
+        for right in ["+info", "-info"]:
+            call(valkey, "ACL", "SETUSER", "default", right)
+            assert "--redis-shard" in importer.text(valkey.url, code=3)
+        assert importer.report(valkey.url, "--redis-shard")["stored"] == 3
+
+
+def test_a_siblings_bucket_and_a_stale_replica_are_refused(
+    importer: Importer, cluster: Cluster, valkey: Server
+) -> None:
+    siblings = Importer(cluster, create_bucket(cluster, "siblings"))
+    assert "strong or lww" in siblings.text(valkey.url, code=2)
+    with ExitStack() as stack:
+        call(valkey, "REPLICAOF", HOST, reserve_port(stack))
+        assert "not in sync" in importer.text(valkey.url, code=3)
+
+
+def test_a_connection_that_is_lost_during_the_scan_fails_the_import(
+    importer: Importer, valkey: Server
+) -> None:
+    call(valkey, "SET", "k", bytes(8 * MIB))
+    call(valkey, "CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
+    text = importer.text(valkey.url, code=3)
+    assert "stopped early" in text
+    assert "run the import again" in text
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the unit of ru_maxrss differs")
+def test_memory_is_bounded_in_the_import_and_in_valkey(cluster: Cluster, valkey: Server) -> None:
+    importer = Importer(cluster, create_bucket(cluster, "lww"))
+
+    def measure(url: str) -> Any:
+        command = [sys.executable, "-c", PEAK_KIB, *importer.command(url, "--json")]
+        report, peak_kib = execute(command, importer.env()).stdout.splitlines()
+        assert int(peak_kib) << 10 < 200 * MIB
+        return json.loads(report)
+
+    for number in range(256):
+        call(valkey, "HSET", "huge", number, bytes(MIB))
+    assert measure(valkey.url)["skipped"] == {"oversized": 1}
+    call(valkey, "DEL", "huge")
+    for number in range(256):
+        call(valkey, "SETRANGE", number, MIB - 1, "v")
+    call(valkey, "CONFIG", "SET", "client-output-buffer-limit", "normal 64mb 0 0")
+    assert measure(valkey.url)["bytes"] == 256 * MIB
