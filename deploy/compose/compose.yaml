@@ -6,9 +6,8 @@
 # See docs/operations/containers.md.
 name: annulet
 
-x-node: &node
+x-container: &container
   image: annulet:${ANNULET_VERSION:-0.3.0}
-  command: [serve, --config, /etc/annulet/server.toml]
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -16,6 +15,10 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   ulimits:
     nofile: 65536
+
+x-node: &node
+  <<: *container
+  command: [serve, --config, /etc/annulet/server.toml]
   environment:
     # By default, each node would take an eighth of the host's memory.
     ANNULET_SERVER_CACHE_BYTES: "268435456"
@@ -39,6 +42,25 @@ services:
     profiles: [scale-out]
     ports: ["127.0.0.1:7404:7400"]
     volumes: ["./cluster/servers/kv-4:/etc/annulet:ro", "kv-4:/var/lib/annulet"]
+  # HTTP and the Redis protocol. Started only by name: see docs/operations/gateway-containers.md.
+  gateway:
+    <<: *container
+    profiles: [gateway]
+    command:
+      - gateway
+      - --listen=0.0.0.0:7480
+      - --redis=0.0.0.0:6379
+      - --db=0=${ANNULET_REDIS_BUCKET:-sessions}
+      - --tls-cert=/etc/annulet/web.pem
+      - --tls-key=/etc/annulet/web.key
+      - --token-file=/etc/annulet/tokens
+    environment:
+      ANNULET_SEEDS: kv-1:7400,kv-2:7400,kv-3:7400
+      ANNULET_CA: /etc/annulet/ca.pem
+      ANNULET_CERT: /etc/annulet/gateway.pem
+      ANNULET_KEY: /etc/annulet/gateway.key
+    ports: ["127.0.0.1:7480:7480", "127.0.0.1:${ANNULET_REDIS_PORT:-6379}:6379"]
+    volumes: ["./cluster/gateway:/etc/annulet:ro"]
 
 volumes:
   kv-1:

@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
+import re
+import socket
 import ssl
 import subprocess
 from collections.abc import Iterable
@@ -15,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness import PATIENCE, Build, execute, reserve_port, running
+from harness import PATIENCE, ROOT, Build, execute, reserve_port, running
 
 # The machine's disk may be small or nearly full.
 SMALL_DISK = {"disk_ballast_bytes": 0, "disk_reserve_bytes": 16 << 20, "disk_soft_percent": 100}
@@ -53,8 +56,9 @@ class Engine:
 
     def translate(self, container: Container, text: str) -> str:
         """Replaces the addresses and paths in a text with those of this machine."""
-        port = container.address.rpartition(":")[2]
-        listen = {f"0.0.0.0:{port}": self.local[container.address]}
+        host = container.address.rpartition(":")[0]
+        own = (address for address in self.local if address.startswith(f"{host}:"))
+        listen = {address.replace(host, "0.0.0.0"): self.local[address] for address in own}
         for inside, outside in (self.local | listen | container.mounts).items():
             text = text.replace(inside, str(outside))
         return text
@@ -101,6 +105,30 @@ class Engine:
                 return connection.getresponse().status
         except (OSError, http.client.HTTPException):
             return None
+
+
+def follow_gateway_manual(engine: Engine, section: str, prelude: str = "") -> None:
+    """Runs the first block of commands in a section of the manual, after `prelude`."""
+    page = (ROOT / "docs/operations/gateway-containers.md").read_text()
+    block = re.findall(r"(?s)```sh\n(.*?)```", page.split(f"## {section}\n")[1])[0]
+    env = engine.build.env()
+    env["PATH"] = f"{engine.build.binary.parent}{os.pathsep}{env['PATH']}"
+    execute(["bash", "-euc", prelude + block], env, cwd=engine.root)
+
+
+def check_redis(engine: Engine, address: str, ca: Path, tokens: Path) -> None:
+    """Sets the key `r` to `v` through a gateway, which must have TLS and require the password."""
+    tls = ssl.create_default_context(cafile=ca)
+    host, port = engine.local[address].split(":")
+    password = tokens.read_text().strip()
+    with (
+        socket.create_connection((host, int(port)), PATIENCE) as plain,
+        tls.wrap_socket(plain, server_hostname=address.split(":")[0]) as connection,
+        connection.makefile("rb") as replies,
+    ):
+        connection.sendall(f"GET r\r\nAUTH default {password}\r\nSET r v\r\n".encode())
+        lines = [replies.readline() for _ in range(3)]
+    assert [line.split()[0] for line in lines] == [b"-NOAUTH", b"+OK", b"+OK"], lines
 
 
 def wait_arguments(nodes: int) -> list[str]:

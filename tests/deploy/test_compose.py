@@ -6,7 +6,15 @@ import json
 import shutil
 from pathlib import Path
 
-from containers import SMALL_DISK, Container, Engine, member_ids, wait_arguments
+from containers import (
+    SMALL_DISK,
+    Container,
+    Engine,
+    check_redis,
+    follow_gateway_manual,
+    member_ids,
+    wait_arguments,
+)
 from harness import ROOT, execute, wait_for
 
 
@@ -29,7 +37,24 @@ def container(service, name, engine):
     return made
 
 
-def test_the_services_start_restart_and_scale_out(current, tool, tmp_path: Path):
+def check_gateway(service, engine, cli):
+    follow_gateway_manual(engine, "Docker Compose")
+    cli("bucket", "create", "sessions", "--mode", "strong")
+    published = [(port["host_ip"], port["target"]) for port in service["ports"]]
+    assert published == [("127.0.0.1", 7480), ("127.0.0.1", 6379)]
+    (volume,) = service["volumes"]
+    files = Path(volume["source"])
+    assert not (files / "ca.key").exists()
+    mounts = {volume["target"]: files}
+    gateway = Container("gateway:7480", service["command"], service["environment"], mounts)
+    engine.start(gateway)
+    wait_for("readiness", lambda: engine.get(gateway, "/readyz", 5) == 200)
+    check_redis(engine, "gateway:6379", engine.root / "cluster/web/ca.pem", files / "tokens")
+    assert cli("get", "r", "--bucket", "sessions") == "v"
+    engine.stop(gateway, int(service["stop_grace_period"].removesuffix("s")))
+
+
+def test_the_services_start_restart_scale_out_and_serve_redis(current, tool, tmp_path: Path):
     file = shutil.copy(ROOT / "deploy/compose/compose.yaml", tmp_path)
 
     def services(*flags):
@@ -42,7 +67,8 @@ def test_the_services_start_restart_and_scale_out(current, tool, tmp_path: Path)
     assert len({service["ports"][0]["published"] for service in every.values()}) == 4
     current.run("init", *first, "--dir", tmp_path / "cluster")
 
-    with Engine(current, tmp_path, [f"{name}:7400" for name in every]) as engine:
+    addresses = [*(f"{name}:7400" for name in every), "gateway:7480", "gateway:6379"]
+    with Engine(current, tmp_path, addresses) as engine:
         profile = tmp_path / "cluster/admin.toml"
         text = profile.read_text()
         for inside, outside in engine.local.items():
@@ -69,3 +95,5 @@ def test_the_services_start_restart_and_scale_out(current, tool, tmp_path: Path)
         engine.start(container(every["kv-4"], "kv-4", engine))
         assert member_ids(cli(*wait_arguments(4))) > ids
         assert cli("get", "k", "--level", "all") == "v"
+
+        check_gateway(services("--profile", "gateway")["gateway"], engine, cli)

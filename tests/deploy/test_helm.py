@@ -12,11 +12,26 @@ from pathlib import Path
 
 import pytest
 
-from containers import SMALL_DISK, Container, Engine, member_ids, wait_arguments
+from containers import (
+    SMALL_DISK,
+    Container,
+    Engine,
+    check_redis,
+    follow_gateway_manual,
+    member_ids,
+    wait_arguments,
+)
 from harness import ROOT, execute, wait_for
 
 CHART = str(ROOT / "deploy/helm/annulet")
 DOMAIN = "annulet.shop.svc.cluster.local"
+GATEWAY = "annulet-gateway.shop.svc"
+# Stands in for `kubectl --namespace N create secret generic NAME --from-file=KEY=PATH...`.
+KUBECTL = """kubectl() {
+    mkdir "$6"
+    for flag in "${@:7}"; do IFS== read -r _ key path <<<"$flag"; cp "$path" "$6/$key"; done
+}
+"""
 DNS_CACHE_SECONDS = 30
 EVERY_VALUE = {
     "readinessDelaySeconds": 65,
@@ -35,6 +50,18 @@ EVERY_VALUE = {
     "nodeSelector": {"disk": "ssd"},
     "tolerations": [{"key": "storage", "operator": "Exists"}],
     "podAnnotations": {"team": "shop"},
+    "gateway": {
+        "enabled": True,
+        "replicas": 3,
+        "databases": {"0": "sessions", "1": "pages,approximate"},
+        "clientSecret": "a",
+        "tlsSecret": "b",
+        "tokensSecret": "c",
+        "extraArgs": ["--connections", 4096],
+        "nodeSelector": {"pool": "web"},
+        "tolerations": [{"key": "web", "operator": "Exists"}],
+        "podAnnotations": {"team": "web"},
+    },
 }
 
 
@@ -50,7 +77,7 @@ def yaml():
 
 @pytest.fixture
 def render(tool, yaml, tmp_path):
-    """A function that lints the chart, and returns its validated manifests by kind."""
+    """A function that lints the chart, and returns its validated manifests by `kind_of`."""
 
     def render(values):
         file, rendered = tmp_path / "values.json", tmp_path / "rendered.yaml"
@@ -59,11 +86,20 @@ def render(tool, yaml, tmp_path):
         execute([tool("helm"), "lint", "--strict", *flags])
         rendered.write_text(execute([tool("helm"), "template", "annulet", *flags]).stdout)
         validated = execute([tool("kubernetes-validate"), "--strict", str(rendered)]).stdout
-        manifests = {one["kind"]: one for one in yaml.safe_load_all(rendered.read_text())}
+        manifests = {kind_of(one): one for one in yaml.safe_load_all(rendered.read_text())}
         assert validated.count("passed for resource") == len(manifests), validated
         return manifests
 
     return render
+
+
+def kind_of(manifest):
+    """Such as `Service` for the nodes, and `Service-gateway` for the gateway."""
+    return manifest["kind"] + manifest["metadata"]["name"].removeprefix("annulet")
+
+
+def gateway_template(manifests):
+    return manifests["Deployment-gateway"]["spec"]["template"]
 
 
 def pod_spec(manifests):
@@ -97,6 +133,23 @@ def test_every_value_renders(render):
     assert env["ANNULET_SERVER_LIMITS_STREAMS"] == "5"
     assert len(manifests["ConfigMap"]["data"]["ANNULET_SERVER_PEERS"].split(",")) == 64
     assert readiness_delay(manifests) == 65
+    gateway = gateway_template(manifests)["spec"]
+    flags = "--redis=[::]:6379 --db=0=sessions --db=1=pages,approximate --connections 4096"
+    assert gateway["containers"][0]["args"][-5:] == flags.split()
+    assert [volume["secret"]["secretName"] for volume in gateway["volumes"]] == ["a", "b", "c"]
+
+
+def test_the_gateway_is_optional_and_never_counts_as_a_node(render):
+    nodes, both = render({}), render({"gateway": {"enabled": True, "replicas": None}})
+    assert render({"gateway": None}) == nodes
+    assert nodes.items() < both.items()
+    assert [port["name"] for port in both["Service-gateway"]["spec"]["ports"]] == ["https"]
+    pods = {"": nodes["StatefulSet"]["spec"]["template"], "-gateway": gateway_template(both)}
+    labels = {suffix: pod["metadata"]["labels"].items() for suffix, pod in pods.items()}
+    for suffix in pods:
+        budget = both[f"PodDisruptionBudget{suffix}"]["spec"]["selector"]["matchLabels"]
+        for selector in [budget, both[f"Service{suffix}"]["spec"]["selector"]]:
+            assert [one for one in pods if selector.items() <= labels[one]] == [suffix]
 
 
 def test_values_of_an_older_chart_get_the_default_readiness_delay(render):
@@ -116,7 +169,8 @@ def test_a_larger_volume_changes_only_the_claim_template(render):
 
 
 @pytest.mark.parametrize(
-    "value", ["settings.bootstrap=true", "replicas=0", "readinessDelaySeconds=0"]
+    "value",
+    ["settings.bootstrap=true", "replicas=0", "readinessDelaySeconds=0", "gateway.databases.x=b"],
 )
 def test_an_unsafe_value_is_refused(tool, value):
     done = execute([tool("helm"), "template", "annulet", CHART, "--set", value], code=1)
@@ -159,6 +213,21 @@ class Kubelet:
         (port,) = container["ports"]
         return Container(f"{name}.{DOMAIN}:{port['containerPort']}", container["args"], env, mounts)
 
+    def gateway(self):
+        spec = gateway_template(self.manifests)["spec"]
+        (container,) = spec["containers"]
+        seeds, *others = container["env"]
+        config, source = self.manifests["ConfigMap"], seeds["valueFrom"]["configMapKeyRef"]
+        assert source["name"] == config["metadata"]["name"]
+        env = {one["name"]: one["value"] for one in others}
+        env[seeds["name"]] = config["data"][source["key"]]
+        secrets = {one["name"]: one["secret"]["secretName"] for one in spec["volumes"]}
+        mounts = {
+            mount["mountPath"]: self.engine.root / secrets[mount["name"]]
+            for mount in container["volumeMounts"]
+        }
+        return Container(f"{GATEWAY}:7480", container["args"], env, mounts)
+
     def volume(self, number) -> Path:
         return self.pod(number).mounts["/var/lib/annulet"]
 
@@ -191,6 +260,7 @@ class Kubelet:
 @pytest.fixture
 def kubelet(current, render, tmp_path):
     addresses = [f"annulet-{number}.{DOMAIN}:7400" for number in range(5)]
+    addresses += [f"{GATEWAY}:7480", f"{GATEWAY}:6379"]
     with Engine(current, tmp_path, addresses) as engine:
         yield Kubelet(engine, render({"settings": {"limits": SMALL_DISK}}))
 
@@ -232,6 +302,31 @@ def test_the_pods_start_restart_scale_out_and_survive_a_lost_volume(kubelet, ren
     assert (len(replaced), len(replaced & grown)) == (5, 4)
     for key in ["k", *(f"missed-by-{number}" for number in range(3))]:
         assert kubelet.exec("get", key, "--level", "all") == "v"
+
+
+def test_the_gateway_serves_redis_with_the_secrets_of_the_manual(kubelet, render):
+    engine, root = kubelet.engine, kubelet.engine.root
+    kubelet.start(0, 1, 2)
+    kubelet.exec(*wait_arguments(3))
+    seed = engine.local[kubelet.pod(0).address]
+    engine.build.run("cert", "admin", "alice", "--seed", seed, "--dir", root / "certs")
+    create = ["bucket", "create", "sessions", "--mode", "strong"]
+    engine.build.run(*create, profile=root / "certs/alice.toml")
+    follow_gateway_manual(engine, "Kubernetes", KUBECTL)
+
+    kubelet.manifests = render({"gateway": {"enabled": True, "databases": {"0": "sessions"}}})
+    (container,) = gateway_template(kubelet.manifests)["spec"]["containers"]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    served = kubelet.manifests["Service-gateway"]["spec"]["ports"]
+    assert {port["port"]: ports[port["targetPort"]] for port in served} == {7480: 7480, 6379: 6379}
+    gateway = kubelet.gateway()
+    engine.start(gateway)
+    for kind in ["livenessProbe", "readinessProbe"]:
+        request = container[kind]["httpGet"]
+        assert (request["scheme"], ports[request["port"]]) == ("HTTPS", 7480)
+        wait_for(kind, lambda path=request["path"]: engine.get(gateway, path, 5) == 200)
+    check_redis(engine, f"{GATEWAY}:6379", root / "web/ca.pem", root / "web/tokens")
+    assert kubelet.exec("get", "r", "--bucket", "sessions") == "v"
 
 
 def test_successive_evictions_keep_the_quorum_for_a_client_with_a_dns_cache(kubelet):

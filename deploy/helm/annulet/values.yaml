@@ -59,3 +59,31 @@ readinessDelaySeconds: 35
 minReadySeconds: 15
 # Keep this at least 5 seconds above limits.stop_ms.
 terminationGracePeriodSeconds: 30
+
+# The gateway, as the Service NAME-gateway. See docs/operations/gateway-containers.md.
+gateway:
+  enabled: false
+  replicas: 2
+  # The bucket of each Redis database. Without any, the gateway serves only HTTP.
+  #   databases:
+  #     "0": sessions
+  #     "1": pages,approximate
+  databases: {}
+  # A Secret with the cluster's ca.crt, and a `client` certificate as tls.crt and tls.key.
+  # The default is NAME-gateway-client.
+  clientSecret: ""
+  # A Secret with the tls.crt and tls.key that callers see. The default is NAME-gateway-tls.
+  tlsSecret: ""
+  # A Secret with the file `tokens`, which holds the passwords. The default is NAME-gateway-tokens.
+  tokensSecret: ""
+  # Further flags, such as --connections=4096.
+  extraArgs: []
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+    limits:
+      memory: 2Gi
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}

@@ -27,6 +27,18 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
+{{/* A different name keeps gateways out of the nodes' Service, budget and anti-affinity. */}}
+{{- define "annulet.gatewaySelector" -}}
+app.kubernetes.io/name: annulet-gateway
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "annulet.gatewayLabels" -}}
+{{ include "annulet.gatewaySelector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
 {{/* One variable per setting. Numbers go through JSON, or large ones would get an exponent. */}}
 {{- define "annulet.variables" -}}
 {{- range $key, $value := .settings }}
