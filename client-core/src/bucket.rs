@@ -9,10 +9,12 @@
 //! - `text`, `json`: encodings of values; `reapply`: quarantined hints as new writes
 //! - `pacing`: bursts; `retry`: calls that failed because the client was out of date
 //! - `breaker`: calls that fail fast in an outage; `near_cache`: gets served from memory
+//! - `gateway`: unstable calls that only the gateway makes
 //! - this file: the steps that these share
 
 mod basic;
 mod breaker;
+mod gateway;
 pub(crate) mod increment;
 #[cfg(feature = "json")]
 mod json;
@@ -150,11 +152,25 @@ impl Bucket {
         Ok(self.submit_one(options, key).await?.map(Entry::from))
     }
 
-    async fn try_get(&self, key: Bytes, options: &ReadOptions) -> Result<Option<Entry>> {
+    fn try_get(
+        &self,
+        key: Bytes,
+        options: &ReadOptions,
+    ) -> impl Future<Output = Result<Option<Entry>>> {
+        self.try_get_limited(key, None, options)
+    }
+
+    async fn try_get_limited(
+        &self,
+        key: Bytes,
+        bytes_max: Option<u32>,
+        options: &ReadOptions,
+    ) -> Result<Option<Entry>> {
         let key = &key;
         let attempt = |timeout| async move {
             let options = options.with_timeout(timeout);
             let mut start = self.begin_read(key.clone(), &options).await?;
+            start.read_bytes_max = bytes_max;
             let paced = self.pace_read(&mut start, timeout, 1).await?;
             let entry = self.run_get(start, &options).await;
             let values = entry.iter().flatten().flat_map(|entry| &entry.siblings);
@@ -177,8 +193,8 @@ impl Bucket {
     }
 
     /// The bucket's mode. It contacts a node only if the cached view lacks the bucket.
-    #[cfg(feature = "tower-sessions")]
-    pub(crate) async fn mode(&self) -> Result<Mode> {
+    #[doc(hidden)]
+    pub async fn mode(&self) -> Result<Mode> {
         self.client.shared().check_open()?;
         let (level, timeout_ms) = (Some(Level::One), self.timeout_ms(None));
         let start = self.begin(timeout_ms, |core, now| {

@@ -1,10 +1,8 @@
 //! Reads and writes of one key.
 
 use super::Bucket;
-use super::route::Kind;
 use crate::options::{Entry, ReadOptions, WriteOptions, Written};
 use annulet_coordinator::Result;
-use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
@@ -220,43 +218,5 @@ impl Bucket {
     /// ```
     pub fn name(&self) -> &str {
         &self.name
-    }
-
-    /// A get for the gateway, which reserves memory before it fetches a value. If a replica has
-    /// more than `bytes_max`, the call fails with `Error::is_over_read_limit`. Not a stable API.
-    #[doc(hidden)]
-    pub async fn get_limited(
-        &self,
-        key: &[u8],
-        bytes_max: u32,
-        options: &ReadOptions,
-    ) -> Result<Option<Entry>> {
-        let key = &Bytes::copy_from_slice(key);
-        let attempt = |timeout| async move {
-            let options = options.with_timeout(timeout);
-            let mut start = self.begin_read(key.clone(), &options).await?;
-            start.read_bytes_max = Some(bytes_max);
-            let paced = self.pace_read(&mut start, timeout, 1).await?;
-            let entry = self.run_get(start, &options).await;
-            let values = entry.iter().flatten().flat_map(|entry| &entry.siblings);
-            paced.finish(&entry, values.map(Bytes::len).sum());
-            entry
-        };
-        self.retrying(Side::Read, options.timeout, attempt).await
-    }
-
-    /// The version of a key in an `lww` or `strong` bucket, without its value. Not a stable API.
-    #[doc(hidden)]
-    pub async fn version_of(&self, key: &[u8], options: &ReadOptions) -> Result<Option<String>> {
-        let key = &Bytes::copy_from_slice(key);
-        let attempt = |timeout| async move {
-            let options = options.with_timeout(timeout);
-            let mut start = self.begin_read(key.clone(), &options).await?;
-            let paced = self.pace_read(&mut start, timeout, 1).await?;
-            let read = self.run_read(start, &options, true).await;
-            paced.finish(&read, 0);
-            Ok(read?.live.map(|live| live.version))
-        };
-        self.retrying(Side::Read, options.timeout, attempt).await
     }
 }

@@ -58,7 +58,9 @@ impl Bucket {
     pub async fn remove_with(&self, key: impl AsRef<[u8]>, options: &WriteOptions) -> Result<bool> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let _writing = self.writing(&key);
-        let attempt = |timeout| self.remove_if_strong(key.clone(), options.with_timeout(timeout));
+        let attempt = |timeout| {
+            self.change_if_strong(key.clone(), Change::Remove, options.with_timeout(timeout))
+        };
         let removed = self.retrying(Side::Write, options.timeout, attempt).await;
         if let Some(removed) = removed.transpose() {
             return self.counted_write(removed);
@@ -74,8 +76,13 @@ impl Bucket {
         Ok(existed)
     }
 
-    /// `None` if the bucket has another mode.
-    async fn remove_if_strong(&self, key: Bytes, options: WriteOptions) -> Result<Option<bool>> {
+    /// Whether a remove or a touch found a value. `None` if the bucket has another mode.
+    pub(super) async fn change_if_strong(
+        &self,
+        key: Bytes,
+        change: Change,
+        options: WriteOptions,
+    ) -> Result<Option<bool>> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let mut start = self.begin_write(key, &options).await?;
         if start.bucket().mode != Mode::Strong {
@@ -86,14 +93,14 @@ impl Bucket {
             .pace_writes(&mut [&mut start], options.timeout, (1, 0))
             .await?;
         let _turn = self.turn(&start).await.map_err(refused)?;
-        let task = Task::Write(Change::Remove);
+        let task = Task::Write(change);
         let done = self.run_strong(start.clone(), task).await;
         paced.finish(&done, 0);
         let done = done?;
         if let Some(head) = done.head {
             self.note(&start, By::Write, || Known::Register(head.version));
         }
-        Ok(Some(done.written.is_some()))
+        Ok(Some(done.written.is_some() || done.superseded))
     }
 
     /// Deletes every key that starts with `prefix`, and returns how many it found.

@@ -10,7 +10,7 @@
 mod batch;
 pub(crate) mod gather;
 pub(crate) mod group;
-mod kinds;
+pub(crate) mod kinds;
 
 use super::Bucket;
 use super::pacing::Paced;

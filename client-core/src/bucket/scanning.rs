@@ -183,7 +183,8 @@ impl Bucket {
     }
 
     /// The time by which expiry is set, in milliseconds since the Unix epoch.
-    pub(crate) fn now_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> u64 {
         let shared = self.client.shared();
         let now = shared.clock.now();
         shared.core().clock.corrected_ms(now)

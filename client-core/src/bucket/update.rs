@@ -3,7 +3,7 @@
 use super::Bucket;
 use super::strong::{parse, refuse_level};
 use crate::driver::key_lock::{KeyLock, Lent};
-use crate::options::{Entry, ReadOptions, WriteOptions, Written};
+use crate::options::{Entry, ReadOptions, Ttl, WriteOptions, Written};
 use annulet_coordinator::strong::update::{Step, Update as Loop};
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::hash::KeyHash;
@@ -130,6 +130,7 @@ impl Bucket {
             options: options.clone(),
             state: Loop::new(start.deadline_ms),
             is_read: false,
+            expires_at_ms: None,
             turn: None,
         })
     }
@@ -168,6 +169,8 @@ pub struct Update {
     state: Loop,
     /// The value was read, and nothing came of it yet.
     is_read: bool,
+    /// The expiry time of the value that was read.
+    expires_at_ms: Option<u64>,
     /// Among the updates of the key by this client, since the value was read.
     turn: Option<Lent>,
 }
@@ -220,16 +223,30 @@ impl Update {
     /// # Errors
     /// As [`Bucket::get`]; `Timeout` if the time of the whole update is over.
     pub async fn value(&mut self) -> Result<Option<Entry>> {
+        self.read(None).await
+    }
+
+    /// [`Update::value`] with the size limit of `Bucket::get_limited`. Not a stable API.
+    #[doc(hidden)]
+    pub async fn value_limited(&mut self, bytes_max: u32) -> Result<Option<Entry>> {
+        self.read(Some(bytes_max)).await
+    }
+
+    async fn read(&mut self, bytes_max: Option<u32>) -> Result<Option<Entry>> {
         let turn = self.turn().await?;
         let options = ReadOptions {
             timeout: Some(self.left()?),
             ..ReadOptions::default()
         };
-        let read = self.bucket.get_with(&self.key, &options).await;
+        let read = match bytes_max {
+            Some(limit) => self.bucket.get_limited(&self.key, limit, &options).await,
+            None => self.bucket.get_with(&self.key, &options).await,
+        };
         let read = read.map_err(|error| self.state.explain(error));
         let entry = read.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let version = entry.as_ref().map(|entry| parse(&entry.version));
         self.state.saw(version.transpose()?);
+        self.expires_at_ms = entry.as_ref().and_then(|entry| entry.expires_at_ms);
         self.is_read = true;
         self.lend(turn);
         Ok(entry)
@@ -257,21 +274,43 @@ impl Update {
     /// As [`Bucket::put_if_version`], but for `Conflict`; `InvalidInput` if the value was not read
     /// before.
     pub async fn commit(&mut self, value: Option<Bytes>) -> Result<Committed> {
+        self.commit_if(value, self.options.ttl, self.state.condition())
+            .await
+    }
+
+    /// [`Update::commit`] with a TTL. It also requires that the expiry time is unchanged, so it
+    /// never undoes a concurrent touch. Not a stable API.
+    #[doc(hidden)]
+    pub async fn commit_with_ttl(&mut self, value: Option<Bytes>, ttl: Ttl) -> Result<Committed> {
+        let condition = match self.state.condition() {
+            Condition::Version(version) => Condition::VersionAndExpiry(version, self.expires_at_ms),
+            other => other,
+        };
+        self.commit_if(value, ttl, condition).await
+    }
+
+    async fn commit_if(
+        &mut self,
+        value: Option<Bytes>,
+        ttl: Ttl,
+        condition: Condition,
+    ) -> Result<Committed> {
         if !self.is_read {
             let why = "the update has not read the current value: read it before committing";
             let error = Error::new(ErrorKind::InvalidInput, why);
             return Err(error.with_outcome(Outcome::NotApplied));
         }
-        if value.is_none() && self.state.condition() == Condition::Absent {
+        if value.is_none() && condition == Condition::Absent {
             self.turn = None;
             return Ok(Committed::Done(None));
         }
         let turn = self.turn.take().and_then(|lent| lent.take());
         let options = WriteOptions {
             timeout: Some(self.left()?),
+            ttl,
             ..self.options.clone()
         };
-        let (key, condition) = (self.key.clone(), self.state.condition());
+        let key = self.key.clone();
         let result = self.bucket.write_if(key, value, condition, &options).await;
         let step = self.state.after(result)?;
         self.is_read = false;

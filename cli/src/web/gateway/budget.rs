@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::timeout;
 
 /// The connection limit bounds values up to this size, so they never wait behind large ones.
@@ -34,12 +35,17 @@ impl Budget {
         }))
     }
 
-    /// Waits for memory. A value that is larger than the whole budget takes all of it.
-    pub(super) async fn reserve(&self, bytes: usize, wait: Duration) -> Result<Reservation> {
-        let mut reservation = Reservation {
+    pub(super) fn empty(&self) -> Reservation {
+        Reservation {
             account: Arc::clone(&self.0),
             bytes: 0,
-        };
+            is_in_use: false,
+        }
+    }
+
+    /// Waits for memory. A value that is larger than the whole budget takes all of it.
+    pub(super) async fn reserve(&self, bytes: usize, wait: Duration) -> Result<Reservation> {
+        let mut reservation = self.empty();
         let grown = timeout(wait, reservation.grow(bytes, bytes)).await;
         grown.map(|()| reservation).map_err(|_| self.refuse())
     }
@@ -68,6 +74,11 @@ impl Budget {
         Error::new(ErrorKind::Overloaded, why)
     }
 
+    /// Completes at the first release of memory after this call.
+    pub(super) fn released(&self) -> Notified<'_> {
+        self.0.released.notified()
+    }
+
     pub(super) fn limit_bytes(&self) -> usize {
         self.0.limit
     }
@@ -85,6 +96,8 @@ impl Budget {
 pub(super) struct Reservation {
     account: Arc<Account>,
     bytes: usize,
+    /// Whether it covers data that has arrived, so that its release is a delivery.
+    is_in_use: bool,
 }
 
 impl Reservation {
@@ -92,35 +105,91 @@ impl Reservation {
     /// size would fit. The value that grew last can therefore always be completed, and growing
     /// values cannot deadlock.
     pub(super) async fn grow(&mut self, bytes: usize, final_bytes_max: usize) {
+        while !self.try_grow(bytes, final_bytes_max) {
+            let account = Arc::clone(&self.account);
+            // Created before another attempt, so that no release is missed.
+            let released = account.released.notified();
+            if !self.try_grow(bytes, final_bytes_max) {
+                released.await;
+            }
+        }
+    }
+
+    /// Like [`Self::grow`], but returns `false` instead of waiting.
+    pub(super) fn try_grow(&mut self, bytes: usize, final_bytes_max: usize) -> bool {
         let (account, held, wanted) = (&self.account, self.bytes, self.charge(bytes));
         if wanted <= held {
-            return;
+            return true;
         }
         let others_max = account.limit - self.charge(final_bytes_max.max(bytes));
         let take = |used: usize| (used - held <= others_max).then(|| used - held + wanted);
+        if account.used.fetch_update(SeqCst, SeqCst, take).is_err() {
+            return false;
+        }
+        self.bytes = wanted;
+        true
+    }
+
+    /// Grows a reply that is built from values in memory, overdrawing the budget by at most a
+    /// quarter. Reads cannot reserve that part, so they never block the replies that free memory.
+    pub(super) fn try_overdraw(&mut self, bytes: usize) -> bool {
+        let (limit, more) = (
+            self.account.limit,
+            self.charge(bytes).saturating_sub(self.bytes),
+        );
+        let take =
+            |used: usize| ((used + more).saturating_sub(limit) <= limit / 4).then_some(used + more);
+        if more > 0
+            && self
+                .account
+                .used
+                .fetch_update(SeqCst, SeqCst, take)
+                .is_err()
+        {
+            return false;
+        }
+        self.bytes += more;
+        self.resize(bytes);
+        true
+    }
+
+    /// Waits until [`Self::try_overdraw`] succeeds.
+    pub(super) async fn overdraw(&mut self, bytes: usize) {
+        let account = Arc::clone(&self.account);
         loop {
-            // Created first, so that a release during the attempt is not missed.
             let released = account.released.notified();
-            if account.used.fetch_update(SeqCst, SeqCst, take).is_ok() {
-                break;
+            if self.try_overdraw(bytes) {
+                return;
             }
             released.await;
         }
-        self.bytes = wanted;
+    }
+
+    /// Releases all but the charge for `bytes`.
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        if self.charge(bytes) < self.bytes {
+            self.set(self.charge(bytes));
+        }
     }
 
     /// Charges the size of `value` until its last clone is dropped. The value is in memory already,
     /// so this overdraws the budget if an encoding has made it longer than the reservation.
     pub(super) fn attach(mut self, value: Bytes) -> Bytes {
-        self.set(self.charge(value.len()));
+        self.resize(value.len());
         if self.bytes == 0 {
             // A slice could keep a much larger reply in memory.
             return Bytes::copy_from_slice(&value);
         }
         Bytes::from_owner(Charged {
             value,
-            reservation: self,
+            _reservation: self,
         })
+    }
+
+    /// Charges for data that is in memory already, even if that overdraws the budget.
+    pub(super) fn resize(&mut self, bytes: usize) {
+        self.is_in_use = true;
+        self.set(self.charge(bytes));
     }
 
     fn charge(&self, bytes: usize) -> usize {
@@ -135,7 +204,7 @@ impl Reservation {
         if bytes < held {
             self.account.used.fetch_sub(held - bytes, SeqCst);
             self.account.released.notify_waiters();
-        } else {
+        } else if bytes > held {
             self.account.used.fetch_add(bytes - held, SeqCst);
         }
     }
@@ -143,19 +212,16 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
+        if self.is_in_use && self.bytes > 0 {
+            self.account.delivered.notify_waiters();
+        }
         self.set(0);
     }
 }
 
 struct Charged {
     value: Bytes,
-    reservation: Reservation,
-}
-
-impl Drop for Charged {
-    fn drop(&mut self) {
-        self.reservation.account.delivered.notify_waiters();
-    }
+    _reservation: Reservation,
 }
 
 impl AsRef<[u8]> for Charged {

@@ -4,7 +4,7 @@
 //! no reservation. If the replicas withhold the value, it reserves more memory and reads again.
 
 use super::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
-use annulet::{Bucket, Client, Entry, Error, ErrorKind, ReadOptions, Result};
+use annulet::{Bucket, Client, Entry, Error, ErrorKind, ReadOptions, Result, Update};
 use annulet_protocol::codec::merged_bytes_max;
 use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -28,6 +28,12 @@ impl Reads {
         }
     }
 
+    /// Admits enough small reads at a time for pipelines to fill the client's batches.
+    pub(super) fn for_pipelines(self) -> Self {
+        let small = Semaphore::new(PIPELINED_READS_MAX);
+        Self { small, ..self }
+    }
+
     /// A key's entry with the memory that covers it. A get holds no memory while it waits.
     pub(super) async fn get(
         &self,
@@ -35,19 +41,22 @@ impl Reads {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<(Entry, Reservation)>> {
-        let longest = self.client.view().value_bytes_max as usize;
-        let mut admitted = Some(self.admit(&self.small).await?);
-        for limit in [UNCOUNTED_BYTES_MAX, MEDIUM_BYTES_MAX.min(longest), longest] {
-            let memory = self.reserve(limit).await?;
-            match bucket.get_limited(key, limit as u32, options).await {
-                Err(error) if error.is_over_read_limit() => drop(admitted.take()),
-                read => return Ok(read?.map(|entry| (entry, memory))),
-            }
+        match self.read(Source::Bucket(bucket, key, options)).await {
+            Err(error) if error.is_over_read_limit() => {}
+            read => return read,
         }
         // Siblings together can be longer than any one value.
-        let memory = self.reserve(merged_bytes_max(longest)).await?;
+        let memory = self.reserve(merged_bytes_max(self.longest())).await?;
         let entry = Box::pin(bucket.get_with(key, options)).await?;
         Ok(entry.map(|entry| (entry, memory)))
+    }
+
+    /// Like [`Self::get`], for the read of a compare-and-set loop.
+    pub(super) async fn get_for_update(
+        &self,
+        update: &mut Update,
+    ) -> Result<Option<(Entry, Reservation)>> {
+        self.read(Source::Update(update)).await
     }
 
     /// Needs no memory, so a write can call it while it holds its own reservation.
@@ -58,7 +67,7 @@ impl Reads {
         options: &ReadOptions,
     ) -> Result<Option<String>> {
         let _admitted = self.admit(&self.small).await?;
-        bucket.version_of(key, options).await
+        Ok(bucket.head(key, options).await?.map(|head| head.version))
     }
 
     /// A page's size is unknown until it is in memory, so the number of listings is limited.
@@ -67,12 +76,51 @@ impl Reads {
     }
 
     pub(super) async fn reserve(&self, bytes: usize) -> Result<Reservation> {
-        self.budget
-            .reserve_unless_stalled(bytes, self.wait, STALL_MAX)
-            .await
+        if bytes <= UNCOUNTED_BYTES_MAX {
+            return Ok(self.budget.empty());
+        }
+        Box::pin(
+            self.budget
+                .reserve_unless_stalled(bytes, self.wait, STALL_MAX),
+        )
+        .await
+    }
+
+    async fn read(&self, mut source: Source<'_>) -> Result<Option<(Entry, Reservation)>> {
+        let mut admitted = match source {
+            Source::Bucket(..) => Some(self.admit(&self.small).await?),
+            // Updates that queue for a hot key would hold all permits.
+            Source::Update(_) => None,
+        };
+        let mut limit = UNCOUNTED_BYTES_MAX;
+        loop {
+            let memory = self.reserve(limit).await?;
+            let read = match &mut source {
+                Source::Bucket(bucket, key, options) => {
+                    bucket.get_limited(key, limit as u32, options).await
+                }
+                Source::Update(update) => Box::pin(update.value_limited(limit as u32)).await,
+            };
+            match read {
+                Err(error) if error.is_over_read_limit() && limit < self.longest() => {}
+                read => return Ok(read?.map(|entry| (entry, memory))),
+            }
+            drop(admitted.take());
+            limit = match limit {
+                UNCOUNTED_BYTES_MAX => MEDIUM_BYTES_MAX.min(self.longest()),
+                _ => self.longest(),
+            };
+        }
+    }
+
+    fn longest(&self) -> usize {
+        self.client.view().value_bytes_max as usize
     }
 
     async fn admit<'a>(&self, permits: &'a Semaphore) -> Result<SemaphorePermit<'a>> {
+        if let Ok(permit) = permits.try_acquire() {
+            return Ok(permit);
+        }
         let Ok(Ok(permit)) = tokio::time::timeout(self.wait, permits.acquire()).await else {
             let why = "the gateway is busy with other reads: retry later";
             return Err(Error::new(ErrorKind::Overloaded, why));
@@ -81,9 +129,15 @@ impl Reads {
     }
 }
 
+enum Source<'a> {
+    Bucket(&'a Bucket, &'a [u8], &'a ReadOptions),
+    Update(&'a mut Update),
+}
+
 /// Without this step, a read of 100 KiB would have to reserve the maximum value size.
 const MEDIUM_BYTES_MAX: usize = 1 << 20;
 /// How long a read waits for memory while no large response finishes.
 const STALL_MAX: Duration = Duration::from_secs(5);
 const SMALL_READS_MAX: usize = 64;
+const PIPELINED_READS_MAX: usize = 512;
 const LISTINGS_MAX: usize = 8;

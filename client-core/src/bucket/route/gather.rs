@@ -5,6 +5,7 @@
 //! Any other write, and `close`, starts them first, which keeps the order of the calls.
 
 use super::group::{Caller, Group, Place};
+use super::kinds::LimitedRead;
 use super::{Kind, lock};
 use crate::bucket::Bucket;
 use crate::client::Client;
@@ -46,6 +47,7 @@ pub(crate) struct Gather {
 pub(crate) struct Waiting {
     writes: Groups<WriteOptions>,
     reads: Groups<ReadOptions>,
+    limited: Groups<LimitedRead>,
     /// Whether a task is about to start them.
     is_scheduled: bool,
 }
@@ -62,6 +64,12 @@ pub(crate) trait Gathered: Kind {
 impl Gathered for ReadOptions {
     fn groups(waiting: &mut Waiting) -> &mut Groups<Self> {
         &mut waiting.reads
+    }
+}
+
+impl Gathered for LimitedRead {
+    fn groups(waiting: &mut Waiting) -> &mut Groups<Self> {
+        &mut waiting.limited
     }
 }
 
@@ -213,10 +221,15 @@ impl Client {
         }
         let (gather, runtime) = (self.gather(), &self.shared().runtime);
         let (_thread, _turn) = (Starting, lock(&gather.starting));
-        let Waiting { writes, reads, .. } = std::mem::take(&mut *lock(&gather.waiting));
+        let Waiting {
+            writes,
+            reads,
+            limited,
+            ..
+        } = std::mem::take(&mut *lock(&gather.waiting));
         let _runtime = runtime.enter();
         let (writes, reads) = (writes.into_iter().map(run), reads.into_iter().map(run));
-        for mut group in writes.chain(reads) {
+        for mut group in writes.chain(reads).chain(limited.into_iter().map(run)) {
             let begun = group.poll_unpin(&mut Context::from_waker(Waker::noop()));
             if begun.is_pending() {
                 runtime.spawn(group);

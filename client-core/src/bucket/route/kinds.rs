@@ -11,6 +11,7 @@ use annulet_coordinator::batch::read::BatchRead;
 use annulet_coordinator::batch::write::BatchWrite;
 use annulet_coordinator::client::OpContext;
 use annulet_coordinator::lww::write::WriteDone;
+use annulet_coordinator::policy::admission::ALONE_BYTES;
 use annulet_coordinator::read::ReadDone;
 use annulet_coordinator::{Error, Outcome, Result};
 use annulet_protocol::level::Level;
@@ -81,32 +82,86 @@ impl Kind for ReadOptions {
         Ok(entry.map(|entry| RawEntry::Whole(Box::new(entry))))
     }
 
-    async fn run_batch(
+    fn run_batch(
         &self,
         bucket: &Bucket,
         keys: Vec<Bytes>,
-        mut tell: Tell<Self::Output>,
+        tell: Tell<Self::Output>,
         cancelled: impl Stream<Item = usize> + Send,
-    ) -> Paced {
-        let (count, mut cancelled) = (keys.len(), pin!(cancelled));
-        let begun = async {
-            let mut start = begin_reads(bucket, count, self)?;
-            // The batch is admitted by the replicas of its first key.
-            start.hash = start.view.hash(start.bucket().number, &keys[0]);
-            let paced = bucket.pace_read(&mut start, self.timeout, count).await?;
-            Ok::<_, Error>((start, paced))
-        };
-        let (begun, gone) = heeding(begun, cancelled.as_mut(), &mut tell).await;
-        let (start, paced) = match begun {
-            Ok(begun) => begun,
-            Err(error) => return fail(count, &error, tell),
-        };
-        let tell = move |index, done: Result<ReadDone>| tell(index, done.map(RawEntry::of));
-        let (shared, deadline_ms) = (bucket.client.shared(), start.deadline_ms);
-        let batch = BatchRead::new(start, keys, Box::new(tell));
-        let cancelled = stream::iter(gone).chain(cancelled);
-        run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
-        paced
+    ) -> impl Future<Output = Paced> + Send {
+        read_batch(bucket, keys, self, None, tell, cancelled)
+    }
+}
+
+/// A get that fails instead of fetching a value of more than `bytes_max`. It is not counted,
+/// because its caller repeats it with a higher limit.
+#[derive(PartialEq)]
+pub(crate) struct LimitedRead {
+    pub(crate) options: ReadOptions,
+    pub(crate) bytes_max: u32,
+}
+
+impl Kind for LimitedRead {
+    type Request = Bytes;
+    type Output = Option<RawEntry>;
+
+    const SIDE: Side = Side::Read;
+
+    fn level(&self) -> Option<Level> {
+        self.options.level
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        self.options.timeout
+    }
+
+    fn with_timeout(&self, timeout: Option<Duration>) -> Self {
+        let options = self.options.with_timeout(timeout);
+        Self { options, ..*self }
+    }
+
+    /// Shared messages carry values up to this size. They could exceed a lower limit, and a higher
+    /// one means that the value is known to be too long for them.
+    fn allows_batch(&self) -> bool {
+        self.options.allows_batch() && self.bytes_max as usize == ALONE_BYTES
+    }
+
+    fn key(key: &Bytes) -> &Bytes {
+        key
+    }
+
+    fn written_bytes(_: &Bytes) -> usize {
+        0
+    }
+
+    fn read_bytes(entry: &Self::Output) -> usize {
+        ReadOptions::read_bytes(entry)
+    }
+
+    fn counted(_: &Bucket, result: Result<Self::Output>) -> Result<Self::Output> {
+        result
+    }
+
+    fn refuse(_: &Bucket, error: Error) -> Result<Self::Output> {
+        Err(error)
+    }
+
+    async fn run_one(&self, bucket: &Bucket, key: Bytes) -> Result<Self::Output> {
+        let entry = bucket
+            .try_get_limited(key, Some(self.bytes_max), &self.options)
+            .await?;
+        Ok(entry.map(|entry| RawEntry::Whole(Box::new(entry))))
+    }
+
+    fn run_batch(
+        &self,
+        bucket: &Bucket,
+        keys: Vec<Bytes>,
+        tell: Tell<Self::Output>,
+        cancelled: impl Stream<Item = usize> + Send,
+    ) -> impl Future<Output = Paced> + Send {
+        let bytes_max = Some(self.bytes_max);
+        read_batch(bucket, keys, &self.options, bytes_max, tell, cancelled)
     }
 }
 
@@ -195,6 +250,36 @@ impl Kind for WriteOptions {
         run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
         paced
     }
+}
+
+async fn read_batch(
+    bucket: &Bucket,
+    keys: Vec<Bytes>,
+    options: &ReadOptions,
+    bytes_max: Option<u32>,
+    mut tell: Tell<Option<RawEntry>>,
+    cancelled: impl Stream<Item = usize> + Send,
+) -> Paced {
+    let (count, mut cancelled) = (keys.len(), pin!(cancelled));
+    let begun = async {
+        let mut start = begin_reads(bucket, count, options)?;
+        start.read_bytes_max = bytes_max;
+        // The batch is admitted by the replicas of its first key.
+        start.hash = start.view.hash(start.bucket().number, &keys[0]);
+        let paced = bucket.pace_read(&mut start, options.timeout, count).await?;
+        Ok::<_, Error>((start, paced))
+    };
+    let (begun, gone) = heeding(begun, cancelled.as_mut(), &mut tell).await;
+    let (start, paced) = match begun {
+        Ok(begun) => begun,
+        Err(error) => return fail(count, &error, tell),
+    };
+    let tell = move |index, done: Result<ReadDone>| tell(index, done.map(RawEntry::of));
+    let (shared, deadline_ms) = (bucket.client.shared(), start.deadline_ms);
+    let batch = BatchRead::new(start, keys, Box::new(tell));
+    let cancelled = stream::iter(gone).chain(cancelled);
+    run_parts(span(bucket, count), shared, batch, deadline_ms, cancelled).await;
+    paced
 }
 
 /// Waits until a batch may start, and meanwhile answers the requests that are cancelled. Returns

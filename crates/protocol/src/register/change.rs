@@ -14,6 +14,8 @@ pub enum Condition {
     Always,
     /// If the key has a value of this version.
     Version(Ballot),
+    /// If the key has a value of this version and expiry time. A touch changes only the latter.
+    VersionAndExpiry(Ballot, Option<u64>),
     /// If the key has no value.
     Absent,
 }
@@ -137,6 +139,9 @@ impl Register {
         let holds = |condition: &Condition| match condition {
             Condition::Always => true,
             Condition::Version(version) => live && self.head.version == *version,
+            Condition::VersionAndExpiry(version, expires_at_ms) => {
+                live && self.head.version == *version && self.head.expires_at_ms == *expires_at_ms
+            }
             Condition::Absent => !live,
         };
         match change {

@@ -116,6 +116,19 @@ fn conditions_are_judged_by_value_and_version() {
 }
 
 #[test]
+fn a_condition_on_version_and_expiry_notices_a_touch() {
+    let mut key = Key::new();
+    let put = |number, at_ms| set("b", Condition::VersionAndExpiry(ballot(number), at_ms));
+    key.turn(&first(1), &set("a", Condition::Always));
+    let expires_at_ms = Some(u64::MAX);
+    key.turn(&first(2), &Change::Touch { expires_at_ms });
+    assert_eq!(key.turn(&first(3), &put(1, None)), Verdict::Failed);
+    assert_eq!(key.turn(&first(4), &put(2, expires_at_ms)), Verdict::Failed);
+    let verdict = key.turn(&first(5), &put(1, expires_at_ms));
+    assert_eq!(verdict, Verdict::Applied(ballot(5)));
+}
+
+#[test]
 fn an_operation_is_looked_for_before_its_condition() {
     let mut key = Key::new();
     let put = set("a", Condition::Absent);

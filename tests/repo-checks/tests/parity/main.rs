@@ -135,7 +135,18 @@ const NOT_GIVEN: [&str; 5] = ["None", "False", "nil", "false", "#isolation"];
 /// What the packages leave to Rust and to the program `annulet`; `docs/internals/bindings.md` says
 /// why.
 const RUST_ONLY: [(&str, &[&str]); 4] = [
-    ("Bucket", &["get_limited", "name", "put_json", "version_of"]),
+    (
+        "Bucket",
+        &[
+            "get_limited",
+            "head",
+            "mode",
+            "name",
+            "now_ms",
+            "put_json",
+            "set_expiry",
+        ],
+    ),
     ("Entry", &["siblings_with_expiry", "text", "json"]),
     ("ScanEntry", &["siblings_with_expiry", "text", "json"]),
     (

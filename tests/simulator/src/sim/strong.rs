@@ -93,11 +93,11 @@ impl Ask {
             Self::Set { condition, .. } => match condition {
                 Condition::Always => "put",
                 Condition::Absent => "put_if_absent",
-                Condition::Version(_) => "put_if_version",
+                Condition::Version(_) | Condition::VersionAndExpiry(..) => "put_if_version",
             },
             Self::Delete { condition } => match condition {
                 Condition::Always => "delete",
-                Condition::Absent | Condition::Version(_) => "delete_if_version",
+                _ => "delete_if_version",
             },
             Self::Increment { .. } => "increment",
             Self::Touch { .. } => "touch",
@@ -663,6 +663,7 @@ fn what_of(ask: &Ask, task: &Task) -> What {
                 });
             }
             Condition::Absent => Wanted::Absent,
+            Condition::VersionAndExpiry(..) => unreachable!("no workload uses this condition"),
             Condition::Version(version) => Wanted::Version(version.to_string()),
         };
         What::Write(Op::Cas { condition, value })

@@ -1,0 +1,60 @@
+//! Calls that only the gateway makes. They are not a stable API.
+
+use super::Bucket;
+use super::route::Kind;
+use super::route::kinds::LimitedRead;
+use crate::options::{Entry, ReadOptions, WriteOptions};
+use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_protocol::register::Change;
+use annulet_ring::quorum::Side;
+use bytes::Bytes;
+
+impl Bucket {
+    /// A get for a caller that reserves memory before it fetches a value. If a replica has more
+    /// than `bytes_max`, the call fails with `Error::is_over_read_limit`.
+    #[doc(hidden)]
+    pub async fn get_limited(
+        &self,
+        key: &[u8],
+        bytes_max: u32,
+        options: &ReadOptions,
+    ) -> Result<Option<Entry>> {
+        let (key, options) = (Bytes::copy_from_slice(key), *options);
+        let kind = LimitedRead { options, bytes_max };
+        Ok(self.submit_one(&kind, key).await?.map(Entry::from))
+    }
+
+    /// The version and expiry time of a key in an `lww` or `strong` bucket, with an empty value.
+    #[doc(hidden)]
+    pub async fn head(&self, key: &[u8], options: &ReadOptions) -> Result<Option<Entry>> {
+        let key = &Bytes::copy_from_slice(key);
+        let attempt = |timeout| async move {
+            let options = options.with_timeout(timeout);
+            let mut start = self.begin_read(key.clone(), &options).await?;
+            let paced = self.pace_read(&mut start, timeout, 1).await?;
+            let read = self.run_read(start, &options, true).await;
+            paced.finish(&read, 0);
+            Ok(read?
+                .live
+                .map(|live| super::plain_entry(Bytes::new(), live)))
+        };
+        self.retrying(Side::Read, options.timeout, attempt).await
+    }
+
+    /// A touch in a strong bucket that returns exactly whether it was applied. [`Bucket::touch`]
+    /// may return `None` if the key was deleted right afterwards.
+    #[doc(hidden)]
+    pub async fn set_expiry(&self, key: &[u8], expires_at_ms: u64) -> Result<bool> {
+        let (key, expires_at_ms) = (Bytes::copy_from_slice(key), Some(expires_at_ms));
+        let _writing = self.writing(&key);
+        let attempt = |timeout| {
+            let options = WriteOptions::default().with_timeout(timeout);
+            self.change_if_strong(key.clone(), Change::Touch { expires_at_ms }, options)
+        };
+        let touched = self.retrying(Side::Write, None, attempt).await;
+        self.counted_write(touched)?.ok_or_else(|| {
+            let why = format!("bucket `{}` is not strong", self.name);
+            Error::new(ErrorKind::InvalidInput, why).with_outcome(Outcome::NotApplied)
+        })
+    }
+}
