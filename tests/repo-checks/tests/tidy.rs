@@ -551,12 +551,13 @@ const FILE_LINES_MAX: usize = 800;
 const LINE_COLUMNS_MAX: usize = 100;
 const GENERATED_SWIFT: &str = "bindings/swift/Sources/AnnuletCore/";
 
-const PURE_CRATES: [&str; 5] = [
+const PURE_CRATES: [&str; 6] = [
     "annulet-coordinator",
     "annulet-protocol",
     "annulet-ring",
     "annulet-replica",
     "annulet-history",
+    "annulet-redis",
 ];
 
 /// All that the pure crates may be built with. Whoever adds a line looks first what the crate
@@ -566,6 +567,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "annulet-coordinator",
     "annulet-history",
     "annulet-protocol",
+    "annulet-redis",
     "annulet-replica",
     "annulet-ring",
     // Data and its encoding.
