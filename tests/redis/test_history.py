@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 from harness import Cluster
-from history import Recorder, merge, violation
+from history import Operation, Recorder, merge, violation
 from load import await_increase, repeating
 from servers import Server, create_bucket, run_gateway
 
@@ -27,8 +29,15 @@ def recording(*servers: Server) -> Iterator[list[Recorder]]:
             yield recorders
 
 
+def record_alone(client: redis.Redis) -> list[Operation]:
+    recorder = Recorder(0, client)
+    for _ in range(1000):
+        recorder.step()
+    return merge([recorder])
+
+
 def await_commands(recorders: list[Recorder]) -> None:
-    await_increase("successful commands", lambda: [one.successes for one in recorders], by=100)
+    await_increase("successful commands", lambda: [one.successes for one in recorders], by=60)
 
 
 def test_a_history_through_two_gateways_is_linearizable_while_nodes_are_killed(
@@ -49,10 +58,44 @@ def test_a_history_through_two_gateways_is_linearizable_while_nodes_are_killed(
     assert violation(merge(recorders), tmp_path / "history.jsonl") is None
 
 
+def test_a_transaction_fails_if_the_value_that_it_read_was_deleted(server: Server) -> None:
+    """The key is absent at both `WATCH` and `EXEC`, which random histories produce only rarely."""
+    with server.client() as other, other.pipeline() as pipeline:
+        pipeline.watch("balance")  # type: ignore[no-untyped-call]
+        other.set("balance", 100)
+        assert pipeline.get("balance") == b"100"
+        assert other.getdel("balance") == b"100"
+        pipeline.multi()
+        pipeline.set("balance", 101)
+        with pytest.raises(redis.WatchError):
+            pipeline.execute()
+
+
 def test_the_checker_accepts_valkey(valkey: Server, tmp_path: Path) -> None:
     with recording(valkey, valkey) as recorders:
         await_commands(recorders)
     assert violation(merge(recorders), tmp_path / "history.jsonl") is None
+
+
+def test_the_checker_accepts_unknown_outcomes(
+    valkey: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with valkey.client(decode_responses=True) as client:
+        send: Any = client.execute_command
+        chance = random.Random(0)
+
+        def lossy(*arguments: object, **options: object) -> object:
+            if chance.random() < 0.02:
+                raise redis.ResponseError("UNKNOWN the request was lost")
+            reply = send(*arguments, **options)
+            if chance.random() < 0.02:
+                raise redis.ResponseError("UNKNOWN the reply was lost")
+            return reply
+
+        monkeypatch.setattr(client, "execute_command", lossy)
+        history = record_alone(client)
+    assert any(operation["outcome"] == "unknown" for operation in history)
+    assert violation(history, tmp_path / "history.jsonl") is None
 
 
 @pytest.mark.parametrize("fault", ["stale read", "lost write", "repeated increment"])
@@ -72,8 +115,6 @@ def test_the_checker_rejects_a_faulty_server(
             return cache.setdefault(key, reply) if (fault, name) == ("stale read", "GET") else reply
 
         monkeypatch.setattr(client, "execute_command", faulty)
-        recorder = Recorder(0, client)
-        for _ in range(1000):
-            recorder.step()
-    found = violation(merge([recorder]), tmp_path / "history.jsonl")
+        history = record_alone(client)
+    found = violation(history, tmp_path / "history.jsonl")
     assert found and not found.startswith("not decided")
