@@ -1,0 +1,160 @@
+//! The commands that describe the server.
+
+use super::Host;
+use super::local::{self, is, unknown_subcommand};
+use crate::Reply;
+use crate::pattern::Pattern;
+use crate::resp::Protocol;
+use bytes::Bytes;
+
+pub(super) fn hello(id: u64, protocol: Protocol) -> Reply {
+    let fields = [
+        ("server", Reply::bulk("redis")),
+        ("version", Reply::bulk(REDIS_VERSION)),
+        ("proto", Reply::Integer(protocol as i64)),
+        ("id", Reply::Integer(id as i64)),
+        ("mode", Reply::bulk("standalone")),
+        ("role", Reply::bulk("master")),
+        ("modules", Reply::Array(Vec::new())),
+    ];
+    Reply::Map(
+        fields
+            .map(|(name, value)| (Reply::bulk(name), value))
+            .into(),
+    )
+}
+
+pub(super) fn time(_: &[Bytes], host: &dyn Host) -> Reply {
+    let now = host.status().since_epoch;
+    let parts = [now.as_secs(), now.subsec_micros().into()];
+    Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
+}
+
+pub(super) fn info(wanted: &[Bytes], host: &dyn Host) -> Reply {
+    let (status, settings) = (host.status(), host.settings());
+    let server = format!(
+        "redis_version:{REDIS_VERSION}\nredis_mode:standalone\nserver_name:annulet\n\
+         annulet_version:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",
+        env!("CARGO_PKG_VERSION"),
+        settings.port,
+        status.uptime.as_secs(),
+    );
+    let clients = format!(
+        "connected_clients:{}\nmaxclients:{}\n",
+        status.connections, settings.connections_max
+    );
+    let stats = format!("total_commands_processed:{}\n", status.commands);
+    let sections = [
+        ("Server", server.as_str()),
+        ("Clients", &clients),
+        ("Memory", "maxmemory:0\n"),
+        ("Persistence", "loading:0\n"),
+        ("Stats", &stats),
+        ("Replication", "role:master\nconnected_slaves:0\n"),
+        ("Cluster", "cluster_enabled:0\n"),
+        // Counting the keys would take a scan.
+        ("Keyspace", ""),
+    ];
+    let is_named = |name| wanted.iter().any(|given| is(given, name));
+    let wants_all = wanted.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
+    let texts: Vec<_> = sections
+        .into_iter()
+        .filter(|(name, _)| wants_all || is_named(name))
+        .map(|(name, fields)| format!("# {name}\n{fields}"))
+        .collect();
+    Reply::Text(texts.join("\n").replace('\n', "\r\n"))
+}
+
+pub(super) fn config(arguments: &[Bytes], host: &dyn Host) -> Reply {
+    if !is(&arguments[0], "get") {
+        return unknown_subcommand(&arguments[0], "CONFIG GET");
+    }
+    if arguments.len() == 1 {
+        return Reply::wrong_arity("config|get");
+    }
+    let settings = host.settings();
+    let databases = settings.databases.last().map_or(0, |last| last + 1);
+    let mut remaining = vec![
+        ("appendonly", "yes".to_owned()),
+        ("databases", databases.to_string()),
+        ("maxclients", settings.connections_max.to_string()),
+        ("maxmemory", "0".to_owned()),
+        ("notify-keyspace-events", String::new()),
+        ("save", String::new()),
+        ("timeout", "0".to_owned()),
+    ];
+    let mut found = Vec::new();
+    for pattern in &arguments[1..] {
+        let matcher = match Pattern::parse(&pattern.to_ascii_lowercase().into()) {
+            Ok(pattern) => pattern.compile(),
+            Err(error) => return error,
+        };
+        let matching = remaining.extract_if(.., |(name, _)| matcher.matches(name.as_bytes()));
+        found.extend(matching.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))));
+    }
+    Reply::Map(found)
+}
+
+/// `COMMAND DOCS` is refused, so that `redis-cli` falls back to its built-in help.
+pub(super) fn command(arguments: &[Bytes], _: &dyn Host) -> Reply {
+    let all = || Reply::Array(descriptions().map(Reply::from).collect());
+    match arguments {
+        [] => all(),
+        [word] if is(word, "info") => all(),
+        [word] if is(word, "count") => Reply::count(descriptions().count()),
+        [word] if is(word, "list") => {
+            Reply::Array(descriptions().map(|one| Reply::bulk(one.name)).collect())
+        }
+        [word, names @ ..] if is(word, "info") => {
+            let find = |name: &Bytes| descriptions().find(|one| is(name, one.name));
+            let describe = |name| find(name).map_or(Reply::Null, Reply::from);
+            Reply::Array(names.iter().map(describe).collect())
+        }
+        [word, ..] => unknown_subcommand(word, "COMMAND COUNT, INFO and LIST without a filter"),
+    }
+}
+
+struct Description {
+    name: &'static str,
+    arity: i32,
+    flag: &'static str,
+    /// The positions of the first and the last key, and the step between keys.
+    keys: (i32, i32, i32),
+}
+
+fn descriptions() -> impl Iterator<Item = Description> {
+    let data = crate::command::COMMANDS.iter().map(|spec| Description {
+        name: spec.name,
+        arity: spec.arity,
+        flag: if spec.is_write { "write" } else { "readonly" },
+        keys: spec.keys,
+    });
+    data.chain(local::COMMANDS.iter().map(|&(name, arity, _)| Description {
+        name,
+        arity,
+        flag: "fast",
+        keys: if name == "watch" {
+            (1, -1, 1)
+        } else {
+            (0, 0, 0)
+        },
+    }))
+}
+
+impl From<Description> for Reply {
+    fn from(command: Description) -> Self {
+        let (first, last, step) = command.keys;
+        let mut fields = vec![
+            Self::bulk(command.name),
+            Self::Integer(command.arity.into()),
+            Self::Array(vec![Self::Status(command.flag)]),
+        ];
+        fields.extend([first, last, step].map(|position| Self::Integer(position.into())));
+        // ACL categories, tips, key specifications and subcommands.
+        fields.extend(vec![Self::Array(Vec::new()); 4]);
+        Self::Array(fields)
+    }
+}
+
+/// Clients choose their commands by this version.
+const REDIS_VERSION: &str = "7.2.4";
