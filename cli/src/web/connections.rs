@@ -1,7 +1,7 @@
 //! Accepts connections, bounds their number and their time, and closes them at shutdown.
 #![expect(
     clippy::disallowed_methods,
-    reason = "this is the socket module of the HTTP servers"
+    reason = "this is the socket module of the gateway and the dashboard"
 )]
 
 use super::reply::Response;
@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
+use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -25,12 +26,42 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-/// The application behind a listener.
+/// The protocol behind a listener.
+pub(crate) trait Service: Send + Sync + 'static {
+    /// Connections that are accepted beyond the limit, so that the service can refuse them.
+    const REFUSALS_MAX: usize = 0;
+
+    /// The TLS settings for a new connection; `None`: no TLS.
+    fn tls(&self) -> Option<Arc<ServerConfig>>;
+
+    fn serve(&self, stream: impl Stream, connection: Connection)
+    -> impl Future<Output = ()> + Send;
+}
+
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+
+/// An HTTP application.
 pub(crate) trait Handler: Send + Sync + 'static {
     fn handle(&self, request: Request<Incoming>) -> impl Future<Output = Response> + Send;
 
     /// The TLS settings for a new connection; `None`: plain HTTP.
     fn tls(&self) -> Option<Arc<ServerConfig>>;
+}
+
+impl<H: Handler> Service for H {
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        Handler::tls(self)
+    }
+
+    fn serve(
+        &self,
+        stream: impl Stream,
+        connection: Connection,
+    ) -> impl Future<Output = ()> + Send {
+        connection.serve_http(stream, self)
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -39,9 +70,9 @@ pub(crate) struct Limits {
     pub(crate) request_timeout: Duration,
 }
 
-pub(crate) async fn resolve(address: &str) -> Result<SocketAddr, Failure> {
+pub(crate) async fn resolve(address: &str, flag: &str) -> Result<SocketAddr, Failure> {
     let invalid = |why: &dyn std::fmt::Display| {
-        Failure::usage(format!("--listen {address}: {why}"))
+        Failure::usage(format!("{flag} {address}: {why}"))
             .advise("specify a host and a port, such as 127.0.0.1:7480")
     };
     let found = tokio::net::lookup_host(address).await;
@@ -55,10 +86,10 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) async fn bind(address: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) async fn bind(address: SocketAddr, flag: &str) -> Result<Self, Failure> {
         let failed = |error| {
             Failure::failed(format!("cannot listen on {address}: {error}"))
-                .advise("choose another address with --listen")
+                .advise(format!("choose another address with {flag}"))
         };
         let socket = TcpListener::bind(address).await.map_err(failed)?;
         let address = socket.local_addr().map_err(failed)?;
@@ -72,21 +103,36 @@ impl Listener {
     /// Serves until a signal arrives, then lets requests finish. A second signal ends that wait.
     pub(crate) async fn serve(
         self,
-        handler: impl Handler,
+        service: impl Service,
         limits: Limits,
         mut signals: StopSignals,
     ) {
-        let (stop, stopping) = watch::channel(());
-        let (handler, mut open) = (Arc::new(handler), JoinSet::new());
-        loop {
+        let (_, closing) = self.serve_until(service, limits, signals.next()).await;
+        tokio::select! {
+            () = closing.finish() => {}
+            _ = signals.next() => {}
+        }
+    }
+
+    /// Serves until `stop` completes, then asks the connections to close.
+    pub(crate) async fn serve_until<S: Service, T>(
+        self,
+        service: S,
+        limits: Limits,
+        stop: impl Future<Output = T>,
+    ) -> (T, Closing) {
+        let (_serving, stopping) = watch::channel(());
+        let (service, mut open, mut stop) = (Arc::new(service), JoinSet::new(), pin!(stop));
+        let open_max = limits.connections + S::REFUSALS_MAX;
+        let result = loop {
             tokio::select! {
-                _ = signals.next() => break,
+                result = &mut stop => break result,
                 Some(_) = open.join_next() => {}
-                accepted = self.socket.accept(), if open.len() < limits.connections => {
+                accepted = self.socket.accept(), if open.len() < open_max => {
                     match accepted {
                         Ok((stream, peer)) => {
-                            let (handler, stopping) = (Arc::clone(&handler), stopping.clone());
-                            open.spawn(Connection { handler, limits, peer, stopping }.run(stream));
+                            let (service, stopping) = (Arc::clone(&service), stopping.clone());
+                            open.spawn(Connection { limits, peer, stopping }.run(stream, service));
                         }
                         Err(error) => {
                             tracing::warn!(%error, "failed to accept a connection");
@@ -95,29 +141,36 @@ impl Listener {
                     }
                 }
             }
-        }
-        drop((self.socket, stop));
-        let finished = async { while open.join_next().await.is_some() {} };
-        tokio::select! {
-            _ = timeout(SHUTDOWN_MAX, finished) => {}
-            _ = signals.next() => {}
-        }
+        };
+        drop(self.socket);
+        (result, Closing(open))
     }
 }
 
-struct Connection<H> {
-    handler: Arc<H>,
-    limits: Limits,
-    peer: SocketAddr,
-    /// Its sender is dropped at shutdown.
-    stopping: watch::Receiver<()>,
+/// The connections that were open at shutdown. Dropping this aborts them.
+pub(crate) struct Closing(JoinSet<()>);
+
+impl Closing {
+    pub(crate) async fn finish(mut self) {
+        let finished = async { while self.0.join_next().await.is_some() {} };
+        timeout(SHUTDOWN_MAX, finished).await.ok();
+    }
 }
 
-impl<H: Handler> Connection<H> {
-    async fn run(mut self, stream: TcpStream) {
+pub(crate) struct Connection {
+    pub(crate) limits: Limits,
+    pub(crate) peer: SocketAddr,
+    /// Its sender is dropped at shutdown.
+    pub(crate) stopping: watch::Receiver<()>,
+}
+
+impl Connection {
+    async fn run(mut self, stream: TcpStream, service: Arc<impl Service>) {
         stream.set_nodelay(true).ok();
-        let Some(tls) = self.handler.tls() else {
-            return self.serve(stream).await;
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
+        SockRef::from(&stream).set_tcp_keepalive(&keepalive).ok();
+        let Some(tls) = service.tls() else {
+            return service.serve(stream, self).await;
         };
         let handshake = timeout(
             self.opening_timeout(),
@@ -128,19 +181,20 @@ impl<H: Handler> Connection<H> {
             _ = self.stopping.changed() => return,
         };
         match handshake {
-            Ok(stream) => self.serve(stream).await,
+            // Boxed, or every future on the way would have space for a copy of the TLS state.
+            Ok(stream) => service.serve(Box::new(stream), self).await,
             Err(error) => tracing::info!(peer = %self.peer, %error, "TLS handshake failed"),
         }
     }
 
-    fn opening_timeout(&self) -> Duration {
+    pub(crate) fn opening_timeout(&self) -> Duration {
         self.limits.request_timeout.min(OPENING_MAX)
     }
 
-    async fn serve(mut self, mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    async fn serve_http(mut self, mut stream: impl Stream, handler: &impl Handler) {
         // The time that the caller has for its next step; `None` while a request is handled.
         let (allowed, caller) = watch::channel(Some(self.opening_timeout()));
-        let (handler, limits, peer, allowed) = (&*self.handler, self.limits, self.peer, &allowed);
+        let (limits, peer, allowed) = (self.limits, self.peer, &allowed);
         let service = service_fn(|request: Request<_>| async move {
             allowed.send_replace(None);
             let method = request.method().clone();
@@ -169,7 +223,7 @@ impl<H: Handler> Connection<H> {
             }
         }
         if !is_idle {
-            timeout(LINGER_MAX, linger(stream)).await.ok();
+            linger(stream).await;
         }
     }
 }
@@ -186,16 +240,20 @@ async fn overdue(mut allowed: watch::Receiver<Option<Duration>>) {
 
 /// Discards what the caller still sends. Closing with unread data would reset the connection, and
 /// the caller could lose the response that explains why its body was refused.
-async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
-    stream.shutdown().await.ok();
-    let mut discarded = tokio::io::sink();
-    tokio::io::copy(&mut stream, &mut discarded).await.ok();
+pub(crate) async fn linger(mut stream: impl Stream) {
+    let discard = async {
+        stream.shutdown().await.ok();
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    timeout(LINGER_MAX, discard).await.ok();
 }
 
 /// The request line and headers together.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// For the TLS handshake, and again for the first request's headers.
+/// For the TLS handshake, and again for the first request's headers or for Redis's `AUTH`.
 const OPENING_MAX: Duration = Duration::from_secs(10);
+/// Probes free the slot of an idle Redis client whose machine has disappeared.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 const LINGER_MAX: Duration = Duration::from_secs(2);
-const SHUTDOWN_MAX: Duration = Duration::from_secs(10);
+pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -1,9 +1,10 @@
-//! `annulet gateway`: a stateless HTTP API in front of the client. See docs/gateway.md.
+//! `annulet gateway`: stateless HTTP and Redis APIs in front of the client. See docs/gateway.md.
 //!
 //! - `credentials`: TLS files and tokens
 //! - `access`: who may send a request; `url`, `conditions`: what a request asks for
 //! - `api`: the operations; `metrics`, `readiness`: what monitoring asks for
 //! - `budget`: the memory for values; `reads`: reads within it. Neither depends on HTTP.
+//! - `redis`: the Redis listener
 
 mod access;
 mod api;
@@ -13,32 +14,40 @@ mod credentials;
 mod metrics;
 mod readiness;
 mod reads;
+mod redis;
 mod url;
 
 use self::access::Rights;
 use self::api::Api;
 use self::budget::Budget;
-use self::credentials::Sources;
+use self::credentials::{Credentials, Sources};
 use self::metrics::Metrics;
 use self::readiness::Readiness;
 use self::reads::Reads;
+pub(crate) use self::redis::LocalRedis;
+use self::redis::{Redis, RedisArgs};
 use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::signals::StopSignals;
-use crate::web::connections::{self, Limits, Listener};
+use crate::web::connections::{self, Limits, Listener, Service};
 use crate::{connect, output, units};
 use clap::Args;
 use serde_json::json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 #[derive(Args, Debug)]
 #[command(after_help = HELP)]
 pub(crate) struct GatewayArgs {
-    /// Host and port to listen on. Any address other than loopback requires TLS and a token
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7480")]
-    listen: String,
+    /// Host and port for HTTP. Any address other than loopback requires TLS and a token
+    /// [default: 127.0.0.1:7480, or no HTTP with --redis]
+    #[arg(long, value_name = "ADDR")]
+    listen: Option<String>,
+    #[command(flatten)]
+    redis: RedisArgs,
     /// Certificate chain that the gateway presents to its callers (PEM)
     #[arg(long, value_name = "F", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -52,17 +61,19 @@ pub(crate) struct GatewayArgs {
     /// Serve only this bucket; can be repeated. By default, all buckets are served
     #[arg(long = "bucket", value_name = "NAME")]
     buckets: Vec<String>,
-    /// Refuse PUT and DELETE
+    /// Refuse PUT, DELETE and Redis commands that write
     #[arg(long)]
     read_only: bool,
-    /// Maximum number of open connections; further ones wait
+    /// Maximum number of open connections per protocol. Further HTTP connections wait, and further
+    /// Redis connections are refused
     #[arg(long, value_name = "N", default_value_t = 1024,
         value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     connections: u32,
-    /// Memory for request and response bodies over 64 KiB
+    /// Memory for request and response bodies over 64 KiB, and for Redis pipelines
     #[arg(long, value_name = "SIZE", default_value = "256MiB", value_parser = units::size)]
     body_memory: usize,
-    /// Time that a caller has to send a body, and to read a response and start its next request
+    /// Time that a caller has to send a body, and to read a response and start its next request.
+    /// Idle Redis connections stay open
     #[arg(long, value_name = "D", default_value = "30s", value_parser = timeout)]
     request_timeout: Duration,
     /// Timeout for each cluster operation. Defaults to the profile's timeout
@@ -79,8 +90,9 @@ pub(crate) struct GatewayArgs {
 
 const HELP: &str = "\
 Example: curl -X PUT --data-binary Ada http://127.0.0.1:7480/v1/kv/default/user:1
-The API is described at /v1/openapi.json. Callers can read and write whatever the profile can, \
-within --bucket and --read-only. Without a token, every user of this machine is a caller.";
+Example: annulet gateway --redis 127.0.0.1:6379 --db 0=sessions
+The HTTP API is described at /v1/openapi.json. Callers can read and write whatever the profile \
+can, within --bucket and --read-only. Without a token, every user of this machine is a caller.";
 
 pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Failure> {
     let sources = Sources {
@@ -89,50 +101,95 @@ pub(crate) async fn run(args: GatewayArgs, common: &Common) -> Result<Exit, Fail
         token: std::env::var_os("ANNULET_GATEWAY_TOKEN"),
     };
     let credentials = sources.watch()?;
-    let (has_tls, has_tokens) = {
-        let loaded = credentials.borrow();
-        (loaded.tls.is_some(), !loaded.tokens.is_empty())
+    let rights = Rights {
+        buckets: args.buckets,
+        read_only: args.read_only,
     };
-    let address = connections::resolve(&args.listen).await?;
-    check_exposure(address, has_tls, has_tokens)?;
-    let listener = Listener::bind(address).await?;
+    let redis_options = args.redis.options(&rights)?;
+    let redis_address = args.redis.redis.as_deref();
+    // HTTP would expose the buckets that no --db names, so with Redis it must be asked for.
+    let default = redis_address.is_none().then_some(DEFAULT_ADDRESS);
+    let http_listener = bind(args.listen.as_deref().or(default), "--listen", &credentials).await?;
+    let redis_listener = bind(redis_address, "--redis", &credentials).await?;
     annulet_server::raise_open_files();
     let mut options = connect::options(common)?;
     // The circuit breaker opens after the client's timeout.
     options.timeout = args.timeout.or(options.timeout);
     let client = options.connect().await?;
     let client = client.with_circuit_breaker(!args.no_circuit_breaker);
-    let signals = StopSignals::catch()?;
-    let scheme = if has_tls { "https" } else { "http" };
-    let url = format!("{scheme}://{}", listener.address());
-    if common.json {
-        output::json(&json!({ "url": url })).map_err(Failure::cut_off)?;
-    } else {
-        output::line(&format!("listening url={url}")).map_err(Failure::cut_off)?;
-    }
     let budget = Budget::new(args.body_memory);
+    let limits = Limits {
+        connections: args.connections as usize,
+        request_timeout: args.request_timeout,
+    };
+    let mut redis = None;
+    if let Some(listener) = &redis_listener {
+        let (port, credentials) = (listener.address().port(), credentials.clone());
+        let (budget, client) = (budget.clone(), client.clone());
+        redis = Some(Redis::open(redis_options, port, limits, credentials, budget, client).await?);
+    }
+    let (http_signals, redis_signals) = (StopSignals::catch()?, StopSignals::catch()?);
+    let has_tls = credentials.borrow().tls.is_some();
+    let listeners = [http_listener.as_ref(), redis_listener.as_ref()];
+    announce(listeners, has_tls, common).map_err(Failure::cut_off)?;
     let api = Api {
         client: client.clone(),
         credentials,
-        rights: Rights {
-            buckets: args.buckets,
-            read_only: args.read_only,
-        },
+        rights,
         reads: Reads::new(client.clone(), budget.clone(), args.request_timeout),
         budget,
-        metrics: Metrics::default(),
+        metrics: Metrics::new(redis.as_ref().map(|redis| Arc::clone(&redis.metrics))),
         readiness: Readiness::default(),
         precise_statuses: args.precise_statuses,
         request_timeout: args.request_timeout,
         timeout: args.timeout,
     };
-    let limits = Limits {
-        connections: args.connections as usize,
-        request_timeout: args.request_timeout,
-    };
-    listener.serve(api, limits, signals).await;
+    tokio::join!(
+        serve(http_listener.zip(Some(api)), limits, http_signals),
+        serve(redis_listener.zip(redis), limits, redis_signals),
+    );
     client.close().await;
     Ok(Exit::Done)
+}
+
+async fn bind(
+    address: Option<&str>,
+    flag: &str,
+    credentials: &watch::Receiver<Credentials>,
+) -> Result<Option<Listener>, Failure> {
+    let Some(address) = address else {
+        return Ok(None);
+    };
+    let address = connections::resolve(address, flag).await?;
+    let has_tls = credentials.borrow().tls.is_some();
+    check_exposure(address, has_tls, !credentials.borrow().tokens.is_empty())?;
+    Listener::bind(address, flag).await.map(Some)
+}
+
+fn announce(
+    [http, redis]: [Option<&Listener>; 2],
+    has_tls: bool,
+    common: &Common,
+) -> Result<(), Failure> {
+    let (mut urls, secure) = (json!({}), if has_tls { "s" } else { "" });
+    for (field, scheme, listener) in [("url", "http", http), ("redis_url", "redis", redis)] {
+        let Some(listener) = listener else { continue };
+        let url = format!("{scheme}{secure}://{}", listener.address());
+        if !common.json {
+            output::line(&format!("listening url={url}"))?;
+        }
+        urls[field] = url.into();
+    }
+    if common.json {
+        output::json(&urls)?;
+    }
+    Ok(())
+}
+
+async fn serve(served: Option<(Listener, impl Service)>, limits: Limits, signals: StopSignals) {
+    if let Some((listener, service)) = served {
+        listener.serve(service, limits, signals).await;
+    }
 }
 
 /// Refuses an address that other machines can reach, unless callers are encrypted and known.
@@ -155,6 +212,8 @@ fn timeout(text: &str) -> Result<Duration, String> {
     }
     Ok(timeout)
 }
+
+const DEFAULT_ADDRESS: &str = "127.0.0.1:7480";
 
 #[cfg(test)]
 mod tests {

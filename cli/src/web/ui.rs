@@ -42,13 +42,13 @@ const HELP: &str = "Prints a link that signs in one browser, and a new link each
     The dashboard can read whatever the profile can, but cannot write keys or change the cluster.";
 
 pub(crate) async fn run(args: UiArgs, common: &Common) -> Result<Exit, Failure> {
-    let address = connections::resolve(&args.listen).await?;
+    let address = connections::resolve(&args.listen, "--listen").await?;
     if !address.ip().to_canonical().is_loopback() {
         let why = format!("{address} is not a loopback address, which the dashboard requires");
         let advice = "listen on 127.0.0.1, and forward the port with `ssh -L` for remote access";
         return Err(Failure::usage(why).advise(advice));
     }
-    let listener = Listener::bind(address).await?;
+    let listener = Listener::bind(address, "--listen").await?;
     let client = connect::client(common).await?;
     let signals = StopSignals::catch()?;
     let poller = Arc::new(Poller::new(client.clone(), args.interval));

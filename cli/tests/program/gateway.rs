@@ -2,6 +2,7 @@
 
 pub(crate) mod caller;
 mod memory;
+mod redis;
 
 use self::caller::Gateway;
 use crate::support::{Dev, Place, listens, signal, wait_until};

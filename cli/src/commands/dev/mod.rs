@@ -10,6 +10,8 @@ use crate::args::Common;
 use crate::failure::{Exit, Failure};
 use crate::output;
 use crate::signals::StopSignals;
+use crate::web::connections::Listener;
+use crate::web::gateway::LocalRedis;
 use annulet::{Client, Profile};
 use clap::Args;
 use serde_json::json;
@@ -37,6 +39,10 @@ pub(crate) struct DevArgs {
     /// ports of the previous run]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
+    /// Also serve the Redis protocol on loopback, without a password. Database 0 is the strong
+    /// bucket `redis` [default address: 127.0.0.1:6379]
+    #[arg(long, value_name = "ADDR", num_args = 0..=1, default_missing_value = "127.0.0.1:6379")]
+    redis: Option<String>,
     /// Use a temporary directory that is removed on exit
     #[arg(long)]
     ephemeral: bool,
@@ -50,6 +56,10 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
     if args.exit_with_stdin {
         signals.watch_stdin()?;
     }
+    let redis = match &args.redis {
+        Some(address) => Some(LocalRedis::bind(address).await?),
+        None => None,
+    };
     // Removed when it is dropped, after the servers have stopped.
     let temporary = if args.ephemeral {
         Some(temporary_folder()?)
@@ -63,7 +73,7 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
         layout: Layout::prepare(folder, args.nodes.map(usize::from), args.port)?,
         servers: Vec::new(),
     };
-    let ended = cluster.serve(args.port, common, &mut signals).await;
+    let ended = cluster.serve(args.port, redis, common, &mut signals).await;
     // Also where it never got ready: a server that still runs goes on writing to its folder.
     cluster.stop().await;
     ended
@@ -91,6 +101,7 @@ impl Cluster {
     async fn serve(
         &mut self,
         port: Option<u16>,
+        redis: Option<Listener>,
         common: &Common,
         signals: &mut StopSignals,
     ) -> Result<Exit, Failure> {
@@ -98,8 +109,17 @@ impl Cluster {
             started = self.start(port) => started?,
             _ = signals.next() => return Ok(Exit::Done),
         };
-        self.announce(common)?;
-        self.run(events, signals).await
+        let Some(listener) = redis else {
+            self.announce(None, common)?;
+            return self.run(events, signals).await;
+        };
+        let profile = self.layout.profile();
+        let redis = tokio::select! {
+            opened = LocalRedis::open(listener, &profile) => opened?,
+            _ = signals.next() => return Ok(Exit::Done),
+        };
+        self.announce(Some(redis.url()), common)?;
+        redis.serve_until(self.run(events, signals)).await
     }
 
     /// Starts the servers until all answer.
@@ -172,7 +192,7 @@ impl Cluster {
         Ok(Started::All(events))
     }
 
-    fn announce(&self, common: &Common) -> Result<(), Failure> {
+    fn announce(&self, redis_url: Option<String>, common: &Common) -> Result<(), Failure> {
         for Server {
             number,
             pid,
@@ -188,8 +208,15 @@ impl Cluster {
         }
         let profile = self.layout.profile();
         if common.json {
-            output::json(&json!({ "ready": true, "profile": profile }))
+            let mut ready = json!({ "ready": true, "profile": profile });
+            if let Some(url) = redis_url {
+                ready["redis_url"] = url.into();
+            }
+            output::json(&ready)
         } else {
+            if let Some(url) = redis_url {
+                output::line(&format!("redis url={url} bucket={}", LocalRedis::BUCKET))?;
+            }
             output::line(&format!("ready profile={}", profile.display()))
         }
     }

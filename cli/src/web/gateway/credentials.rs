@@ -14,6 +14,7 @@ use std::time::Duration;
 use subtle::{Choice, ConstantTimeEq};
 use tokio::sync::watch;
 
+#[derive(Default)]
 pub(super) struct Credentials {
     pub(super) tls: Option<Arc<ServerConfig>>,
     /// Empty only if the gateway was started without authentication.

@@ -1,18 +1,25 @@
 //! The gateway's metrics, in the Prometheus text format.
 
 use super::budget::Budget;
+use annulet_redis::session::Counts;
 use http::StatusCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4";
 
-#[derive(Default)]
 pub(super) struct Metrics {
     /// In the order of [`STATUSES`].
     responses: [AtomicU64; STATUSES.len()],
+    redis: Option<Arc<RedisMetrics>>,
 }
 
 impl Metrics {
+    pub(super) fn new(redis: Option<Arc<RedisMetrics>>) -> Self {
+        let responses = Default::default();
+        Self { responses, redis }
+    }
+
     pub(super) fn count(&self, status: StatusCode) {
         let index = STATUSES.iter().position(|known| status == *known);
         debug_assert!(index.is_some(), "{status} is missing from STATUSES");
@@ -37,6 +44,79 @@ impl Metrics {
         add("memory_limit_bytes", "gauge", help, limit);
         let help = "Requests refused for lack of memory.";
         add("memory_refusals_total", "counter", help, budget.refusals());
+        text.extend(self.redis.as_deref().map(RedisMetrics::render));
+        text
+    }
+}
+
+#[derive(Default)]
+pub(super) struct RedisMetrics {
+    pub(super) connections: AtomicU64,
+    pub(super) accepted: AtomicU64,
+    pub(super) commands: AtomicU64,
+    errors: AtomicU64,
+    unknown: AtomicU64,
+    closed: [AtomicU64; CLOSE_REASONS.len()],
+}
+
+/// Why the gateway closed a Redis connection, in the order of [`CLOSE_REASONS`].
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Closed {
+    Limit,
+    Memory,
+    Protocol,
+    Revoked,
+    Timeout,
+}
+
+impl RedisMetrics {
+    pub(super) fn count(&self, counts: &Counts) {
+        for (total, count) in [
+            (&self.commands, counts.replies),
+            (&self.errors, counts.errors),
+            (&self.unknown, counts.unknown_outcomes),
+        ] {
+            if count > 0 {
+                total.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+    }
+
+    pub(super) fn count_closed(&self, why: Closed) {
+        self.closed[why as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn render(&self) -> String {
+        let name = "redis_connections_closed_total";
+        let mut text = header(name, "counter", "Redis connections closed by the gateway.");
+        for (why, count) in CLOSE_REASONS.iter().zip(&self.closed) {
+            let count = count.load(Ordering::Relaxed);
+            text += &format!("{PREFIX}{name}{{why=\"{why}\"}} {count}\n");
+        }
+        let mut add = |name, kind, help, value: &AtomicU64| {
+            let value = value.load(Ordering::Relaxed);
+            text += &format!("{}{PREFIX}{name} {value}\n", header(name, kind, help));
+        };
+        let help = "Open Redis connections.";
+        add("redis_connections", "gauge", help, &self.connections);
+        let help = "Redis connections accepted.";
+        add(
+            "redis_connections_accepted_total",
+            "counter",
+            help,
+            &self.accepted,
+        );
+        let help = "Redis commands answered.";
+        add("redis_commands_total", "counter", help, &self.commands);
+        let help = "Redis commands answered with an error.";
+        add("redis_errors_total", "counter", help, &self.errors);
+        let help = "Redis commands that may or may not have been applied.";
+        add(
+            "redis_unknown_outcomes_total",
+            "counter",
+            help,
+            &self.unknown,
+        );
         text
     }
 }
@@ -46,6 +126,7 @@ fn header(name: &str, kind: &str, help: &str) -> String {
 }
 
 const PREFIX: &str = "annulet_gateway_";
+const CLOSE_REASONS: [&str; 5] = ["limit", "memory", "protocol", "revoked", "timeout"];
 /// Each series starts at zero, or `rate` would miss its first burst.
 const STATUSES: [u16; 19] = [
     200, 201, 204, 304, 400, 401, 403, 404, 405, 408, 409, 412, 413, 415, 500, 501, 502, 503, 504,

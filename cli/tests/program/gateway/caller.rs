@@ -33,40 +33,13 @@ impl Gateway {
         Self { running, address }
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the test is the gateway's caller"
-    )]
-    fn socket(&self) -> TcpStream {
-        let socket = TcpStream::connect(&self.address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        socket.set_nodelay(true).unwrap();
-        socket
-    }
-
     pub(crate) fn connect(&self) -> Caller<TcpStream> {
-        Caller(BufReader::new(self.socket()))
+        Caller(BufReader::new(socket(&self.address)))
     }
 
     /// Fails if the gateway's certificate is not from this CA.
     pub(crate) fn connect_tls(&self, ca: &Path) -> io::Result<Caller<impl Read + Write>> {
-        let mut roots = rustls::RootCertStore::empty();
-        roots
-            .add(CertificateDer::from_pem_file(ca).unwrap())
-            .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        let name = "localhost".try_into().unwrap();
-        let mut tls = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
-        let mut socket = self.socket();
-        tls.complete_io(&mut socket)?;
-        Ok(Caller(BufReader::new(rustls::StreamOwned::new(
-            tls, socket,
-        ))))
+        Ok(Caller(BufReader::new(tls_socket(&self.address, ca)?)))
     }
 
     /// Sends a request such as `GET /healthz` on a connection of its own.
@@ -84,6 +57,35 @@ impl Gateway {
     pub(crate) fn get(&self, path: &str) -> Reply {
         self.call(&format!("GET {path}"), &[], "")
     }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the test is the gateway's caller"
+)]
+pub(super) fn socket(address: &str) -> TcpStream {
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_nodelay(true).unwrap();
+    socket
+}
+
+pub(super) fn tls_socket(address: &str, ca: &Path) -> io::Result<impl Read + Write + use<>> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots
+        .add(CertificateDer::from_pem_file(ca).unwrap())
+        .unwrap();
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let name = "localhost".try_into().unwrap();
+    let mut tls = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
+    let mut socket = socket(address);
+    tls.complete_io(&mut socket)?;
+    Ok(rustls::StreamOwned::new(tls, socket))
 }
 
 pub(crate) struct Caller<S>(BufReader<S>);

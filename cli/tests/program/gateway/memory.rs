@@ -9,7 +9,7 @@ const MIB: usize = 1 << 20;
 const BUCKETS: [&str; 3] = ["default", "strong", "siblings"];
 
 /// On Linux, this gateway aborts if it allocates more than 512 MiB, plus an allowance per thread.
-fn capped(dev: &Dev, flags: &str) -> Gateway {
+pub(super) fn capped(dev: &Dev, flags: &str) -> Gateway {
     let plain = Gateway::command(dev, flags);
     if !cfg!(target_os = "linux") {
         return Gateway::run(plain);
@@ -19,6 +19,7 @@ fn capped(dev: &Dev, flags: &str) -> Gateway {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &script, "sh"]).arg(plain.get_program());
     shell.args(plain.get_args()).env_clear();
+    shell.current_dir(dev.place.path(""));
     shell.envs(
         plain
             .get_envs()
