@@ -7,4 +7,5 @@
 - `processes`, `cpu`, `counters`, `machine`: child processes, their costs, and the host
 - `results`, `tables`, `chart`: the samples and their presentation
 - `bindings`: the separate benchmark of the Python, Node and Swift packages
+- `gateway`: the separate benchmark of the gateway's Redis protocol
 """

@@ -58,12 +58,17 @@ def parse(arguments: list[str] | None = None) -> tuple[Settings, argparse.Namesp
     return settings, options
 
 
-def shared_parser(program: str, description: str) -> argparse.ArgumentParser:
+def shared_parser(
+    program: str, description: str, rounds: int = 3, seconds: int = 5
+) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=program, description=description)
-    add(parser, "rounds", integer(1, 1000), "3", "number of rounds")
+    add(parser, "rounds", integer(1, 1000), str(rounds), "number of rounds")
     # Bash gives $SECONDS a meaning of its own, so the Makefile passes this one as a flag.
     parser.add_argument(
-        "--seconds", type=integer(1, 3600), default=5, help="seconds per row and round (default: 5)"
+        "--seconds",
+        type=integer(1, 3600),
+        default=seconds,
+        help=f"seconds per row and round (default: {seconds})",
     )
     add(parser, "bench-dir", _path, str(ROOT / "target"), "directory for the stores' data")
     add(parser, "bin-dir", _path, None, "directory of the programs, instead of the release build")
