@@ -228,6 +228,11 @@ impl<W, M: Default> Session<W, M> {
         self.window.len()
     }
 
+    /// The id of the command whose reply is next.
+    pub fn oldest_in_flight(&self) -> u64 {
+        self.window.first
+    }
+
     /// The memory for requests, from their arrival until their reply.
     pub fn held_bytes(&self) -> usize {
         let draining = self.draining.as_ref().map_or(0, |(_, bytes)| *bytes);

@@ -1,5 +1,8 @@
 //! The memory for values in transit. It is reserved before a value arrives, from either side.
 
+mod pipeline;
+
+pub(super) use self::pipeline::Pipeline;
 use annulet::{Error, ErrorKind, Result};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -46,7 +49,7 @@ impl Budget {
     /// Waits for memory. A value that is larger than the whole budget takes all of it.
     pub(super) async fn reserve(&self, bytes: usize, wait: Duration) -> Result<Reservation> {
         let mut reservation = self.empty();
-        let grown = timeout(wait, reservation.grow(bytes, bytes)).await;
+        let grown = timeout(wait, pipeline::grow(&mut reservation, bytes)).await;
         grown.map(|()| reservation).map_err(|_| self.refuse())
     }
 

@@ -13,7 +13,7 @@ use std::hash::{DefaultHasher, Hasher};
 pub(super) struct Window<W, M> {
     slots: VecDeque<Slot<W, M>>,
     /// The id of the first slot. Ids are consecutive.
-    first: u64,
+    pub(super) first: u64,
     bytes: usize,
     unfinished: usize,
     /// The last unfinished job for each key's hash. A collision only orders two unrelated jobs.

@@ -15,6 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::future::poll_fn;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -142,9 +143,12 @@ impl<'a, S: Stream> Driver<'a, S> {
 
     fn run(&mut self, context: &mut Context<'_>) -> bool {
         let mut has_finished_any = false;
+        let pipeline = &self.memory.pipeline;
         loop {
+            pipeline.set_oldest(self.session.oldest_in_flight());
             while let Some(job) = self.session.next_job() {
-                self.running.push(Box::pin(self.redis.run(job)));
+                let command = Arc::clone(pipeline).run(job.id, self.redis.run(job));
+                self.running.push(Box::pin(command));
             }
             let Poll::Ready(Some((job, outcome))) = self.running.poll_next_unpin(context) else {
                 return has_finished_any;

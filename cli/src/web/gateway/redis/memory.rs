@@ -3,13 +3,15 @@
 //! Small requests, one at a time, need none of it. A connection therefore keeps working while
 //! others have used it up.
 
-use crate::web::gateway::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
+use crate::web::gateway::budget::{Budget, Pipeline, Reservation, UNCOUNTED_BYTES_MAX};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Context;
 use tokio::sync::futures::Notified;
 
 pub(super) struct Memory<'a> {
     budget: &'a Budget,
+    pub(super) pipeline: Arc<Pipeline>,
     requests: Reservation,
     request_bytes: usize,
     request_bytes_max: usize,
@@ -22,6 +24,7 @@ impl<'a> Memory<'a> {
     pub(super) fn new(request_bytes_max: usize, budget: &'a Budget) -> Self {
         Self {
             budget,
+            pipeline: Pipeline::new(request_bytes_max.max(budget.limit_bytes() / 2)),
             requests: budget.empty(),
             request_bytes: 0,
             request_bytes_max,
@@ -51,11 +54,12 @@ impl<'a> Memory<'a> {
         true
     }
 
-    /// Reserves memory for so many commands in flight. It leaves half of the budget to large
-    /// values, since a pipeline can also run with less concurrency.
+    /// Reserves memory for so many commands in flight. It leaves the headroom to large values,
+    /// since a pipeline can also run with less concurrency.
     pub(super) fn allows_commands(&mut self, count: usize) -> bool {
-        let (bytes, half) = (count * UNCOUNTED_BYTES_MAX, self.budget.limit_bytes() / 2);
-        count == 1 || (bytes <= half && self.replies.try_grow(bytes, bytes + half))
+        let bytes = count * UNCOUNTED_BYTES_MAX;
+        let free = bytes + self.pipeline.headroom_bytes;
+        count == 1 || (free <= self.budget.limit_bytes() && self.replies.try_grow(bytes, free))
     }
 
     pub(super) fn shrink(&mut self, request_bytes: usize, commands: usize) {
