@@ -219,7 +219,8 @@ def test_a_siblings_bucket_and_a_stale_replica_are_refused(
 def test_a_connection_that_is_lost_during_the_scan_fails_the_import(
     importer: Importer, valkey: Server
 ) -> None:
-    call(valkey, "SET", "k", bytes(8 * MIB))
+    # Valkey buffers this whole reply before it sends any. One long string can evade the limit.
+    call(valkey, "HSET", "k", *(b"%01000d" % number for number in range(4000)))
     call(valkey, "CONFIG", "SET", "client-output-buffer-limit", "normal 1mb 0 0")
     text = importer.text(valkey.url, code=3)
     assert "stopped early" in text
