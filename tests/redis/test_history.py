@@ -61,7 +61,7 @@ def test_a_history_through_two_gateways_is_linearizable_while_nodes_are_killed(
 def test_a_transaction_fails_if_the_value_that_it_read_was_deleted(server: Server) -> None:
     """The key is absent at both `WATCH` and `EXEC`, which random histories produce only rarely."""
     with server.client() as other, other.pipeline() as pipeline:
-        pipeline.watch("balance")  # type: ignore[no-untyped-call]
+        pipeline.watch("balance")
         other.set("balance", 100)
         assert pipeline.get("balance") == b"100"
         assert other.getdel("balance") == b"100"
