@@ -4,7 +4,9 @@ use super::Bucket;
 use super::route::Kind;
 use super::route::kinds::LimitedRead;
 use crate::options::{Entry, ReadOptions, WriteOptions};
+use annulet_coordinator::strong::Task;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
+use annulet_protocol::ballot::Ballot;
 use annulet_protocol::register::Change;
 use annulet_ring::quorum::Side;
 use bytes::Bytes;
@@ -39,6 +41,27 @@ impl Bucket {
                 .map(|live| super::plain_entry(Bytes::new(), live)))
         };
         self.retrying(Side::Read, options.timeout, attempt).await
+    }
+
+    /// The version of a key's value or tombstone, in a strong bucket.
+    #[doc(hidden)]
+    pub async fn last_version(&self, key: &[u8]) -> Result<Option<String>> {
+        let key = &Bytes::copy_from_slice(key);
+        let attempt = |timeout| async move {
+            let options = ReadOptions::default().with_timeout(timeout);
+            let mut start = self.begin_read(key.clone(), &options).await?;
+            let paced = self.pace_read(&mut start, timeout, 1).await?;
+            let task = Task::Read {
+                head_only: true,
+                stale: false,
+            };
+            let read = self.run_strong(start, task).await;
+            paced.finish(&read, 0);
+            let version = read?.head.map(|head| head.version);
+            let version = version.filter(|version| *version != Ballot::default());
+            Ok(version.map(|version| version.to_string()))
+        };
+        self.retrying(Side::Read, None, attempt).await
     }
 
     /// A touch in a strong bucket that returns exactly whether it was applied. [`Bucket::touch`]

@@ -140,6 +140,7 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
         &[
             "get_limited",
             "head",
+            "last_version",
             "mode",
             "name",
             "now_ms",

@@ -13,7 +13,7 @@ mod write;
 use self::failure::{Failure, Result};
 use crate::web::gateway::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX};
 use crate::web::gateway::reads::Reads;
-use annulet::{Bucket, Client, Entry, Error, ErrorKind, Mode, ReadOptions};
+use annulet::{Bucket, Client, Entry, Error, ErrorKind, Mode};
 use annulet_protocol::limits::KEY_BYTES_MAX;
 use annulet_redis::plan::{Consistency, Rules};
 use annulet_redis::{Command, Reply};
@@ -48,13 +48,23 @@ impl From<Reply> for Answer {
 pub(super) struct Watch {
     db: u32,
     key: Bytes,
+    seen: Seen,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Seen {
     /// The version and expiry time.
-    seen: Option<(String, Option<u64>)>,
+    Value(String, Option<u64>),
+    /// The version of the tombstone, if there is one.
+    Absent(Option<String>),
 }
 
 impl Watch {
     fn holds(&self, entry: Option<&Entry>) -> bool {
-        self.seen == entry.map(|entry| (entry.version.clone(), entry.expires_at_ms))
+        match entry {
+            Some(entry) => self.seen == Seen::Value(entry.version.clone(), entry.expires_at_ms),
+            None => matches!(self.seen, Seen::Absent(_)),
+        }
     }
 }
 
@@ -121,16 +131,18 @@ impl Store {
     }
 
     pub(super) async fn watch(&self, db: u32, key: Bytes) -> Result<Watch, Reply> {
-        let head = async {
+        let seen = async {
             let target = self.target(db).await?;
             if target.rules.consistency != Consistency::Strong {
                 return Err(Failure::refused("ERR WATCH requires a strong bucket"));
             }
             target.rules.check_key(&key)?;
-            Ok(target.bucket.head(&key, &ReadOptions::default()).await?)
+            Ok(match target.head(&key).await? {
+                Some((head, _)) => Seen::Value(head.version, head.expires_at_ms),
+                None => Seen::Absent(target.bucket.last_version(&key).await?),
+            })
         };
-        let head = Box::pin(head).await.map_err(Failure::into_reply)?;
-        let seen = head.map(|head| (head.version, head.expires_at_ms));
+        let seen = Box::pin(seen).await.map_err(Failure::into_reply)?;
         Ok(Watch { db, key, seen })
     }
 

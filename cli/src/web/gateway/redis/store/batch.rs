@@ -1,7 +1,7 @@
 //! Commands on several keys, and transactions. They are atomic for each key only.
 
 use super::key::size;
-use super::{Done, Failure, Result, Target, Watch};
+use super::{Done, Failure, Result, Seen, Target, Watch};
 use crate::web::gateway::budget::Reservation;
 use annulet_redis::operation::Operation;
 use annulet_redis::plan::Step;
@@ -84,6 +84,13 @@ impl Target<'_> {
                 "EXECABORT Transaction discarded because it may use only the watched key",
             ));
         };
+        // The caller may have read a value that was created and deleted since the `WATCH`. It
+        // cannot have read a later one, so from here on it is enough that the key is absent.
+        if let Seen::Absent(version) = &watch.seen
+            && *version != self.bucket.last_version(&watch.key).await?
+        {
+            return Err(Reply::NullArray.into());
+        }
         let operations = batch
             .groups
             .first()
