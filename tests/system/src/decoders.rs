@@ -6,7 +6,7 @@
 //! read again as the same, limits hold, and memory stays in proportion to the bytes.
 //!
 //! # Layout
-//! - `messages`, `epochs`, `status`, `stored`, `texts`: the checks
+//! - `messages`, `epochs`, `status`, `stored`, `texts`, `redis`: the checks
 //! - [`corpus`]: the bytes kept in `tests/system/corpus`; [`seeds`]: those that are made here
 //! - [`mutator`]: other bytes out of them
 //! - [`memory`]: how much a check takes
@@ -18,6 +18,7 @@ mod frames;
 pub mod memory;
 mod messages;
 pub mod mutator;
+mod redis;
 pub mod seeds;
 mod status;
 mod stored;
@@ -100,6 +101,7 @@ pub const DECODERS: &[Decoder] = &[
     Decoder::new("server_config", Shape::Text, texts::server_config),
     Decoder::new("profile", Shape::Text, texts::profile),
     Decoder::new("history", Shape::Text, texts::history),
+    Decoder::new("redis_requests", Shape::Text, redis::requests),
 ];
 
 /// The decoder of this name.

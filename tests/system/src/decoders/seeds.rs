@@ -10,6 +10,7 @@ mod examples;
 mod fixtures;
 mod frames;
 mod messages;
+mod redis;
 mod repair;
 mod session;
 mod status;
@@ -43,6 +44,7 @@ pub fn all() -> Vec<Seed> {
     texts::add(&mut seeds);
     frames::add(&mut seeds);
     changes::add(&mut seeds);
+    redis::add(&mut seeds);
     seeds.list
 }
 
