@@ -137,9 +137,11 @@ impl Store {
                 return Err(Failure::refused("ERR WATCH requires a strong bucket"));
             }
             target.rules.check_key(&key)?;
+            // In the other order, a value created in between would pass for the tombstone.
+            let version = target.bucket.last_version(&key).await?;
             Ok(match target.head(&key).await? {
                 Some((head, _)) => Seen::Value(head.version, head.expires_at_ms),
-                None => Seen::Absent(target.bucket.last_version(&key).await?),
+                None => Seen::Absent(version),
             })
         };
         let seen = Box::pin(seen).await.map_err(Failure::into_reply)?;

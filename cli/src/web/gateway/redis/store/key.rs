@@ -165,7 +165,10 @@ fn added_bytes(operations: &[Operation], applied: &Applied) -> usize {
     let Some(Write::Put(new) | Write::Touch(new)) = &applied.write else {
         return 0;
     };
-    let is_source = |operation: &Operation| matches!(operation, Operation::Set(set) if set.value.as_ptr() == new.value.as_ptr());
+    let is_source = |operation: &Operation| match operation {
+        Operation::Set(set) => set.value.as_ptr() == new.value.as_ptr(),
+        _ => false,
+    };
     if operations.iter().any(is_source) {
         0
     } else {
