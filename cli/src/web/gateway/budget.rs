@@ -2,7 +2,7 @@
 
 mod pipeline;
 
-pub(super) use self::pipeline::Pipeline;
+pub(super) use self::pipeline::{Pipeline, Pipelined};
 use annulet::{Error, ErrorKind, Result};
 use bytes::Bytes;
 use std::sync::Arc;

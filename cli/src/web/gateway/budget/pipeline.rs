@@ -8,12 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use tokio::sync::Notify;
+use tokio::task::futures::TaskLocalFuture;
 
 tokio::task_local! {
     /// The command that is being polled. Its reservations are made many calls deep, in code that
     /// HTTP shares.
     static COMMAND: (Arc<Pipeline>, u64);
 }
+
+pub(crate) type Pipelined<F> = TaskLocalFuture<(Arc<Pipeline>, u64), F>;
 
 pub(crate) struct Pipeline {
     /// The part of the budget that only the oldest command may use.
@@ -32,11 +35,7 @@ impl Pipeline {
     }
 
     /// Runs `command` as the one with this id. Ids increase along the pipeline.
-    pub(crate) fn run<F: Future>(
-        self: Arc<Self>,
-        id: u64,
-        command: F,
-    ) -> impl Future<Output = F::Output> {
+    pub(crate) fn run<F: Future>(self: Arc<Self>, id: u64, command: F) -> Pipelined<F> {
         COMMAND.scope((self, id), command)
     }
 

@@ -5,7 +5,7 @@ use super::memory::Memory;
 use super::store::Watch;
 use super::{Outcome, Redis};
 use crate::web::connections::{self, Connection, Stream};
-use crate::web::gateway::budget::{Reservation, UNCOUNTED_BYTES_MAX};
+use crate::web::gateway::budget::{Pipelined, Reservation, UNCOUNTED_BYTES_MAX};
 use crate::web::gateway::credentials::Credentials;
 use crate::web::gateway::metrics::Closed;
 use annulet_redis::Reply;
@@ -35,10 +35,13 @@ pub(super) async fn serve(mut stream: impl Stream, connection: Connection, redis
     connections::linger(stream).await;
 }
 
+/// Boxed, so that the large future is copied once, and an idle connection has no space for one.
+type Execution<'a> = BoxFuture<'a, (u64, Outcome)>;
+
 struct Driver<'a, S> {
     stream: Pin<&'a mut S>,
     session: Session<Watch, Vec<Reservation>>,
-    running: FuturesUnordered<BoxFuture<'a, (u64, Outcome)>>,
+    running: FuturesUnordered<Pipelined<Execution<'a>>>,
     memory: Memory<'a>,
     /// Set while the connection is unauthenticated or stalled.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -147,8 +150,9 @@ impl<'a, S: Stream> Driver<'a, S> {
         loop {
             pipeline.set_oldest(self.session.oldest_in_flight());
             while let Some(job) = self.session.next_job() {
-                let command = Arc::clone(pipeline).run(job.id, self.redis.run(job));
-                self.running.push(Box::pin(command));
+                let id = job.id;
+                let execution: Execution<'a> = Box::pin(self.redis.run(job));
+                self.running.push(Arc::clone(pipeline).run(id, execution));
             }
             let Poll::Ready(Some((job, outcome))) = self.running.poll_next_unpin(context) else {
                 return has_finished_any;
