@@ -16,11 +16,12 @@ use annulet_protocol::codec;
 use annulet_protocol::limits::{REQUEST_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use annulet_protocol::message::FailureKind;
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use h2::RecvStream;
-use h2::client::SendRequest;
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
 use http::response::Parts;
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use rustls::{ClientConfig, HandshakeKind};
 use rustls_pki_types::ServerName;
 use std::io;
@@ -264,7 +265,7 @@ impl Connection {
         body: Body,
         mut arrives: impl FnMut(usize),
     ) -> Result<(Parts, Bytes), SendFailure> {
-        let mut unsent: usize = body.iter().map(Bytes::len).sum();
+        let unsent: usize = body.iter().map(Bytes::len).sum();
         let request = Request::builder()
             .method(method)
             .uri(format!("https://{}{path}", self.authority))
@@ -276,24 +277,11 @@ impl Connection {
         let _under_way = UnderWay::new(&self.signs);
         // One that has sent nothing yet is always ready.
         let mut sender = self.sender.clone();
-        let (response, mut upload) = match sender.send_request(request, unsent == 0) {
+        let (response, upload) = match sender.send_request(request, unsent == 0) {
             Ok(sent) => sent,
             Err(error) => return Err(self.failure(true, &error).await),
         };
-        for piece in body.into_iter().filter(|piece| !piece.is_empty()) {
-            unsent -= piece.len();
-            if let Err(error) = upload.send_data(piece, unsent == 0) {
-                // The node does nothing without the whole body.
-                return Err(self.failure(true, &error).await);
-            }
-        }
-        let (head, body) = match response.await {
-            Ok(response) => response.into_parts(),
-            Err(error) if is_unprocessed(&error) => {
-                return Err(SendFailure::NotSent(describe(&error)));
-            }
-            Err(error) => return Err(self.failure(false, &error).await),
-        };
+        let (head, body) = self.send_body(upload, body, response).await?.into_parts();
         let length = announced(&head);
         let mut hear = || {
             self.signs.note_heard();
@@ -311,9 +299,32 @@ impl Connection {
         };
         Ok((head, body))
     }
-}
 
-impl Connection {
+    /// Sends a request's body, and waits for the head of the response.
+    async fn send_body(
+        &self,
+        mut upload: SendStream<Bytes>,
+        body: Body,
+        response: ResponseFuture,
+    ) -> Result<Response<RecvStream>, SendFailure> {
+        let mut unsent: usize = body.iter().map(Bytes::len).sum();
+        for piece in body.into_iter().filter(|piece| !piece.is_empty()) {
+            unsent -= piece.len();
+            if let Err(error) = upload.send_data(piece, unsent == 0) {
+                // The node runs nothing without the whole body, but may have refused the request.
+                return match response.now_or_never() {
+                    Some(Ok(refusal)) => Ok(refusal),
+                    Some(Err(_)) | None => Err(self.failure(true, &error).await),
+                };
+            }
+        }
+        match response.await {
+            Ok(response) => Ok(response),
+            Err(error) if is_unprocessed(&error) => Err(SendFailure::NotSent(describe(&error))),
+            Err(error) => Err(self.failure(false, &error).await),
+        }
+    }
+
     /// Why a request failed. Where the connection went with it, that is the better reason.
     async fn failure(&self, unsent: bool, error: &h2::Error) -> SendFailure {
         let mut why = describe(error);
@@ -572,6 +583,33 @@ mod tests {
         assert!(frames_of_an_answer(Frames::Short).await >= 4);
         // The window of the connection may be a byte short at first.
         assert!(frames_of_an_answer(Frames::Long).await <= 2);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_that_arrives_before_the_body_is_sent_is_reported() {
+        let (here, there) = tokio::io::duplex(1 << 16);
+        let (connection, server) = tokio::join!(
+            Connection::over(here, "server:1", Frames::Short, false),
+            h2::server::handshake(there)
+        );
+        let (mut connection, mut server) = (connection.unwrap(), server.unwrap());
+        tokio::spawn(async move {
+            while let Some(Ok((_, mut respond))) = server.accept().await {
+                let refusal = Response::builder().status(403).body(()).unwrap();
+                let mut body = respond.send_response(refusal, false).unwrap();
+                body.send_data("forbidden".into(), true).unwrap();
+            }
+        });
+        let request = Request::post("https://server:1/").body(()).unwrap();
+        let (response, mut upload) = connection.sender.send_request(request, false).unwrap();
+        let reset = std::future::poll_fn(|context| upload.poll_reset(context)).await;
+        assert_eq!(reset.unwrap(), h2::Reason::NO_ERROR);
+        assert!(upload.send_data("late".into(), false).is_err());
+        let body = ["late".into(), Bytes::new(), Bytes::new()];
+        let refusal = connection.send_body(upload, body, response).await.unwrap();
+        assert_eq!(refusal.status(), StatusCode::FORBIDDEN);
+        let text = whole(refusal.into_body(), 0, || {}).await;
+        assert_eq!(text.unwrap(), "forbidden");
     }
 
     /// How a request fails that a server answers with this frame before it closes the connection.
