@@ -287,7 +287,11 @@ class Cluster:
 
     def send_signal(self, number: int, *nodes: int) -> None:
         for node in nodes:
-            self._processes[node].send_signal(number)
+            process = self._processes[node]
+            process.send_signal(number)
+            if number == signal.SIGSTOP:
+                # Its threads can still answer requests until all of them have stopped.
+                os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def connection(self, node: int) -> http.client.HTTPSConnection:
         certs = self.root / "certs"

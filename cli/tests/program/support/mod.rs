@@ -285,6 +285,17 @@ pub(crate) fn signal(pid: u32, name: &str) {
         .arg(pid.to_string())
         .status();
     assert!(sent.unwrap().success(), "no process {pid}");
+    wait_until(|| name != "STOP" || has_stopped(pid));
+}
+
+/// Whether all threads of a process have stopped. They can still answer requests after `kill`
+/// has returned.
+fn has_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
+    let threads = threads.into_iter().flatten().flatten();
+    threads
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
+        .all(|status| status.contains("State:\tT") || status.contains("State:\tZ"))
 }
 
 #[expect(

@@ -319,13 +319,16 @@ impl Cluster {
         status.expect("ends")
     }
 
-    /// Sends a server a signal by its name.
+    /// Sends a server a signal by its name. After `STOP`, it waits until the server has stopped.
     pub fn signal(&self, node: usize, name: &str) {
         let id = self.process(node);
         let done = Command::new("kill")
             .args([&format!("-{name}"), &id.to_string()])
             .status();
         assert!(done.expect("runs kill").success());
+        while name == "STOP" && !has_stopped(id) {
+            std::thread::yield_now();
+        }
     }
 
     /// The address that clients and servers know a server by.
@@ -338,6 +341,16 @@ impl Cluster {
         let relay = self.nodes[node].relay.as_ref();
         relay.expect("a cluster with relays")
     }
+}
+
+/// Whether all threads of a process have stopped. They can still answer requests after `kill`
+/// has returned.
+fn has_stopped(pid: u32) -> bool {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
+    let threads = threads.into_iter().flatten().flatten();
+    threads
+        .filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok())
+        .all(|status| status.contains("State:\tT") || status.contains("State:\tZ"))
 }
 
 /// Runs a command of the program to its end.

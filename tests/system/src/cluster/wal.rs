@@ -10,11 +10,18 @@ const STARTS: [u8; 2] = [1, 2];
 /// Tears the last record in the data directory of a killed server: its header was written, its body
 /// was not. The record itself is lost, even if it was synced and acknowledged.
 pub fn tear_last_record(data: &Path) {
+    tear_from(data, b"");
+}
+
+/// Tears the last record that contains `content`, and any background writes after it.
+pub fn tear_from(data: &Path, content: &[u8]) {
     let path = newest(data);
     let mut bytes = std::fs::read(&path).expect("reads the log");
+    let found = (0..bytes.len()).rfind(|at| bytes[*at..].starts_with(content));
+    let found = found.expect("the log has the content");
     let (mut at, mut last) = (0, 0);
     while let Some(&[.., low, high, kind]) = bytes.get(at..at + HEADER_BYTES) {
-        if STARTS.contains(&kind) {
+        if STARTS.contains(&kind) && at <= found {
             last = at;
         }
         at += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));

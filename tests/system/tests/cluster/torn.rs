@@ -86,19 +86,20 @@ async fn a_server_gets_back_the_acknowledged_write_that_its_torn_tail_held() {
     let all = write_at(Level::All);
     let bucket = client.bucket("default");
     bucket.put_with("k", "old", &all).await.unwrap();
-    bucket.put_with("k", "new", &all).await.unwrap();
+    bucket.put_with("k", "new value", &all).await.unwrap();
     client.close().await;
     cluster.kill(2);
-    wal::tear_last_record(&cluster.data(2));
+    wal::tear_from(&cluster.data(2), b"new value");
     cluster.restart(2).await;
-    until_says(&cluster, 2, "ready").await;
+    // The newline excludes "ready, recovering".
+    until_says(&cluster, 2, "ready\n").await;
     let repaired = wire::metric_of(&cluster, 2, "annulet_repair_records_total").await;
-    assert_eq!(repaired, 1.0, "the write was lost");
+    assert_eq!(repaired, 1.0, "the torn write must come from a peer");
     cluster.kill(0);
     cluster.kill(1);
     let alone = cluster.client().await.bucket("default");
     let entry = alone.get_with("k", &read_at(Level::One)).await.unwrap();
-    assert_eq!(entry.unwrap().value, "new");
+    assert_eq!(entry.unwrap().value, "new value");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
