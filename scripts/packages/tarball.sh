@@ -9,7 +9,7 @@ name=annulet-$version-$system
 documents=(
     CHANGELOG.md README.md RELEASING.md docs deploy
     bindings/{node,python,swift}/README.md client-core/README.md tests/benchmarks/README.md
-    CONTRIBUTING.md tests/README.md tests/compat/README.md bindings/python/adapter_tests/README.md
+    CONTRIBUTING.md tests/{,compat/,redis/}README.md bindings/python/adapter_tests/README.md
     examples/node/sessions.mjs examples/python/sessions.py examples/swift/sessions/Sources
 )
 
