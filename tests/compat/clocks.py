@@ -26,10 +26,10 @@ class Clock:
 
     path: Path
 
-    def set(self, offset_s: int) -> None:
+    def set(self, offset_s: float) -> None:
         # Replaced atomically, because processes read the file whenever they read the time.
         draft = self.path.with_suffix(".draft")
-        draft.write_text(f"{offset_s:+d}\n")
+        draft.write_text(f"{offset_s:+}\n")
         draft.replace(self.path)
 
     def attach(self, build: Build, shim: Path) -> Build:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import signal
+import socket
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -15,7 +17,7 @@ from annulet import sync
 
 from clock_workload import TTL_S, expires_on_time
 from clocks import Clock, ClockCluster, compile_shim
-from harness import NODES, PURGED, Build, lay_out, substitute, wait_for
+from harness import NODES, PATIENCE, PURGED, Build, await_output, lay_out, running, substitute, wait_for
 from stored import connect
 from workload import MODES, value
 
@@ -167,6 +169,44 @@ def test_a_client_loses_nothing_when_its_clock_is_corrected(
     clock = Clock(cluster.root / "clock-client")
     clock.set(0)
     assert faults(clock.attach(current, cluster.shim), "corrected", cluster, offset_s) == {}
+
+
+@contextmanager
+def redis_gateway(cluster, build, offset_s):
+    """Yields a function that sends a command, and returns the one line of its reply."""
+    name = f"gateway{round(offset_s * 1000):+}"
+    clock, log = Clock(cluster.root / f"clock-{name}"), cluster.root / name
+    clock.set(offset_s)
+    build = clock.attach(build, cluster.shim)
+    flags = ["--redis", "127.0.0.1:0", "--db", "0=lww", "--timeout", "30s"]
+    command = build.command("--json", "gateway", *flags)
+    with running(command, log, build.env(cluster.profile)) as process:
+        port = await_output(process, log, "redis_url")[0]["redis_url"].rpartition(":")[2]
+        connection = socket.create_connection(("127.0.0.1", int(port)), PATIENCE)
+        with connection, connection.makefile() as replies:
+
+            def call(line):
+                connection.sendall(f"{line}\r\n".encode())
+                return replies.readline().strip()
+
+            yield call
+
+
+def test_the_last_redis_write_wins_across_skewed_gateways(cluster, current):
+    # A gateway corrects a large error of its clock, but cannot measure a small one.
+    offsets = [-MINUTE, -0.4, -0.02, -0.003, 0, 0.02, DAY]
+    with ExitStack() as stack:
+        calls = {s: stack.enter_context(redis_gateway(cluster, current, s)) for s in offsets}
+        for first, second in permutations(offsets, 2):
+            for line, check, expected in [
+                ("SET {} 22", "STRLEN {}", ":2"),
+                ("DEL {}", "EXISTS {}", ":0"),
+                ("PERSIST {}", "TTL {}", ":-1"),
+            ]:
+                key = f"{line.split()[0]}:{first}:{second}"
+                assert calls[first](f"SET {key} 1 EX {HOUR}") == "+OK"
+                assert calls[second](line.format(key)) in ("+OK", ":1"), key
+                assert calls[0](check.format(key)) == expected, key
 
 
 @pytest.mark.parametrize("state", ["running", "stopped"])

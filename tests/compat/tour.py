@@ -166,6 +166,8 @@ class Tour:
     def gateway(self) -> None:
         """Records the JSON fields of its responses too, as those of `(response)`."""
         command = self.client.command("--json", "gateway", "--listen", "127.0.0.1:0")
+        if self.client.is_current:
+            command += ["--redis", "127.0.0.1:0", "--db", "0=strong"]
         log = self.work / "gateway"
         with running(command, log, self.client.env(self.profile)) as process:
             printed = await_output(process, log, '"url"')
@@ -173,6 +175,9 @@ class Tour:
                 for path in ["/healthz", "/v1/kv/default", "/v1/kv/default/missing"]:
                     caller.request("GET", path)
                     printed.append({"(response)": json.load(caller.getresponse())})
+                if self.client.is_current:
+                    caller.request("GET", "/metrics")
+                    self.record_metrics(caller.getresponse().read().decode())
             self.record("gateway", printed)
 
     def ui(self) -> None:
@@ -303,7 +308,11 @@ class Tour:
     def scrape(self, cluster: Cluster) -> bool:
         """Records the metrics. A metric with labels shows them only after its first event."""
         self.cli("put a 1 --timeout 200ms", code=3)
-        text = cluster.request(1, "GET", "/metrics")[2].decode()
+        self.record_metrics(cluster.request(1, "GET", "/metrics")[2].decode())
+        found = self.names["metrics"]
+        return all(any(f"{{{label}}}" in name for name in found) for label in ["kind", "why"])
+
+    def record_metrics(self, text: str) -> None:
         found = self.names["metrics"]
         found |= {" ".join(pair) for pair in re.findall(r"(?m)^# TYPE (\S+) (\S+)$", text)}
         for name, labels in re.findall(r"(?m)^(\w+)(?:\{(.*)\})? ", text):
@@ -312,7 +321,6 @@ class Tour:
                 found.add(f"{name}{{{label}}}")
                 if label == "endpoint" and value != "unknown":
                     found.add(f'{name}{{{label}="{value}"}}')
-        return all(any(f"{{{label}}}" in name for name in found) for label in ["kind", "why"])
 
 
 def probe(cluster: Cluster, path: str) -> Iterator[str]:
