@@ -17,7 +17,17 @@ from annulet import sync
 
 from clock_workload import TTL_S, expires_on_time
 from clocks import Clock, ClockCluster, compile_shim
-from harness import NODES, PATIENCE, PURGED, Build, await_output, lay_out, running, substitute, wait_for
+from harness import (
+    NODES,
+    PATIENCE,
+    PURGED,
+    Build,
+    await_output,
+    lay_out,
+    running,
+    substitute,
+    wait_for,
+)
 from stored import connect
 from workload import MODES, value
 
