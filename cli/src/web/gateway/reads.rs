@@ -28,9 +28,10 @@ impl Reads {
         }
     }
 
-    /// Admits enough small reads at a time for pipelines to fill the client's batches.
+    /// Admits as many small reads as pipelines can reserve memory for, which is half the budget.
     pub(super) fn for_pipelines(self) -> Self {
-        let small = Semaphore::new(PIPELINED_READS_MAX);
+        let reserved = self.budget.limit_bytes() / 2 / UNCOUNTED_BYTES_MAX;
+        let small = Semaphore::new(reserved.max(PIPELINED_READS_MIN));
         Self { small, ..self }
     }
 
@@ -139,5 +140,6 @@ const MEDIUM_BYTES_MAX: usize = 1 << 20;
 /// How long a read waits for memory while no large response finishes.
 const STALL_MAX: Duration = Duration::from_secs(5);
 const SMALL_READS_MAX: usize = 64;
-const PIPELINED_READS_MAX: usize = 512;
+/// Enough to fill the client's batches.
+const PIPELINED_READS_MIN: usize = 512;
 const LISTINGS_MAX: usize = 8;
