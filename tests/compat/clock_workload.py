@@ -23,8 +23,8 @@ from workload import value
 CLIENTS = 30
 # Shorter than the smallest clock error in the tests.
 TTL_S = 30
-# The time between two clients' writes of one key. Timestamps cannot order closer ones.
-GAP_S = float(os.environ.get("WRITE_GAP_S", "0.001"))
+# The time between two clients' writes of one key. Only released clients need one.
+GAP_S = float(os.environ.get("WRITE_GAP_S", "0"))
 
 
 def new_client(profile: Path, number: int) -> sync.Client:

@@ -329,3 +329,16 @@ def test_ranges_that_were_closed_in_the_future_are_writable_after_an_upgrade(
             return current.run("cluster", "status", profile=cluster.profile).stdout
 
         wait_for("the status to report it", lambda: "closed in the future" in status())
+
+
+def test_writes_of_two_clients_within_a_millisecond_keep_their_order(cluster):
+    cluster.cli("bucket", "create", "fast", "--mode", "lww", "--durability", "async")
+    with connect(cluster.profile) as one, connect(cluster.profile) as other:
+        first, second = one.bucket("fast"), other.bucket("fast")
+        lost = 0
+        for _ in range(2_000):
+            first.put("key", b"value")
+            second.delete("key")
+            lost += first.exists("key")
+            first, second = second, first
+        assert lost == 0

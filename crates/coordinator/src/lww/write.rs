@@ -4,7 +4,7 @@
 //! Every attempt sends the very same record, and merging is idempotent, so any attempt can be
 //! retried at any replica. After reporting its result, the coordinator continues until every
 //! replica has responded or the deadline has passed. This keeps a single refusal from leaving a
-//! stale replica behind. Only `restamp` gives a write a new timestamp, after a clock fault.
+//! stale replica behind. Only `restamp` gives a write a new timestamp.
 //!
 //! For an unreachable replica, a hint is stored on a fallback node once the write has succeeded
 //! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
@@ -365,7 +365,7 @@ impl WriteOperation {
             }),
         };
         if met || self.is_available() && self.holders.any_holds() {
-            if self.overtake_future_version(core, now, effects) {
+            if self.overtake_earlier_version(core, now, effects) {
                 return;
             }
             self.completed = true;

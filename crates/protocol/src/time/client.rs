@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 const VOTES_MAX: usize = 9;
 /// How long a sample counts, in milliseconds.
 const VOTE_MS: u64 = 10_000;
-/// Smaller differences and steps are ignored, in milliseconds. They can reorder writes of different
-/// clients that are this close together.
-const CLOSE_MS: u64 = 25;
+/// Smaller differences and steps are ignored, in milliseconds. Timestamps of different clients that
+/// are this close together do not show which write came first.
+pub const CLOSE_MS: u64 = 25;
 
 /// How far the estimate can be trusted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,13 +1,15 @@
-//! Stamps a write again when a timestamp from the future would keep it from taking effect.
+//! Stamps a write again when an earlier event with a higher timestamp would discard it.
 //!
-//! Such timestamps remain after the clocks of most nodes were ahead: in the version of a key, or in
-//! the `closed` mark of its range. The expiry time stays as it was, in cluster time.
+//! Another client may have written the key in the same millisecond, or with a clock that is
+//! slightly ahead. After the clocks of most nodes were ahead, future timestamps also remain in
+//! versions and in the `closed` marks of ranges. The expiry time stays as it was, in cluster time.
 
 use super::{Change, Fallbacks, WriteDone, WriteOperation};
 use crate::Effects;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::time::client::CLOSE_MS;
 
 /// The most times that one write is stamped again. Each replica may have a different mark.
 const RESTAMPS_MAX: u8 = 4;
@@ -21,8 +23,9 @@ pub(super) struct Restamps {
 }
 
 impl WriteOperation {
-    /// Starts over if the quorum holds a version from the future. Returns whether it does.
-    pub(super) fn overtake_future_version(
+    /// Starts over if the quorum holds a higher version that may have been written before this
+    /// call. Returns whether it does.
+    pub(super) fn overtake_earlier_version(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -38,10 +41,11 @@ impl WriteOperation {
             && core.clock.is_overtaken(start.hash, start.op.sequence);
         let overtakes = match is_future(winner.stamp) {
             true => !is_own_successor,
-            // Cluster time passes through this last second before it reaches any future version.
-            // A later write of this client may already be stamped above it.
+            // A delayed write must not undo one that was clearly made during the delay, nor a
+            // later write of its own client.
             false => {
-                winner.stamp.millis() > core.clock.corrected_ms(now)
+                let during_call = own.stamp.millis() + CLOSE_MS + 1..=core.clock.corrected_ms(now);
+                !during_call.contains(&winner.stamp.millis())
                     && !core.clock.yields_within_skew
                     && core.clock.is_latest(start.hash, start.op.sequence)
             }

@@ -79,3 +79,15 @@ fn only_the_latest_write_of_a_client_overtakes_a_version_that_is_almost_reached(
         assert_eq!(rig.done.unwrap().unwrap().superseded, Some(winner));
     }
 }
+
+#[test]
+fn a_slow_write_overtakes_only_versions_that_may_precede_its_call() {
+    for (ahead_ms, overtakes) in [(1, true), (25, true), (26, false), (90, false), (91, true)] {
+        let mut rig = put(Level::Quorum);
+        rig.pass(90);
+        let other = meet(&mut rig, ahead_ms);
+        let last = records(&rig).last().unwrap().head.version;
+        assert_eq!(last > other, overtakes, "{ahead_ms} ms");
+        assert_eq!(rig.done.is_none(), overtakes, "{ahead_ms} ms");
+    }
+}
