@@ -4,6 +4,7 @@
 //! its own, because the oracle tells puts apart by their values.
 
 use super::client::Machine;
+use super::scenario::Micros;
 use super::workload::{Action, Errand, value_of};
 use super::world::{Event, World};
 use annulet_coordinator::Error;
@@ -25,6 +26,8 @@ pub(crate) struct Renewing {
     /// It has several puts, and so a closing write.
     closes: bool,
     ends_ms: u64,
+    /// The read and all writes share one deadline, as in the real client.
+    deadline_us: Micros,
 }
 
 impl World {
@@ -44,6 +47,7 @@ impl World {
         let renewing = Renewing {
             closes: renewal.puts.len() > 1,
             ends_ms: self.true_ms() + self.rng.random_range(1..1_500),
+            deadline_us: self.clients[client].operations[&op].deadline_us,
             renewal,
             seen,
         };
@@ -52,8 +56,14 @@ impl World {
     }
 
     fn renew_next(&mut self, client: usize, errand: &Errand, touch: u64) {
+        let deadline_us = self.renewals[&touch].deadline_us;
+        let timeout_ms = deadline_us.saturating_sub(self.now_us) / 1_000;
+        if timeout_ms == 0 {
+            return;
+        }
         let errand = Box::new(Errand {
             action: Action::Renew { touch },
+            timeout_ms,
             ..errand.clone()
         });
         self.schedule(0, Event::Follow { client, errand });

@@ -2,7 +2,7 @@
 
 use annulet_simulator::seeds::Seeds;
 use annulet_simulator::sim::directed::{self, purging, recovery};
-use annulet_simulator::sim::{Coverage, Fault, Options};
+use annulet_simulator::sim::{Coverage, Fault, Options, run};
 
 const SEEDS: Seeds = Seeds {
     test: "repair::replicas_converge_recover_and_purge",
@@ -57,6 +57,12 @@ fn directed_scenarios_keep_every_promise() {
         }
     }
     assert!(failed.is_empty(), "{failed:#?}");
+}
+
+#[test]
+fn a_touch_of_many_siblings_ends_before_replicas_are_compared() {
+    let violation = run(454_616_454, SEEDS.options).err();
+    assert_eq!(violation.map(|violation| violation.oracle), None);
 }
 
 #[test]
