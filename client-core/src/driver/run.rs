@@ -484,14 +484,18 @@ mod tests {
         };
         let mut got = std::pin::pin!(bucket.get_with("k", &hasty));
         assert_eq!(got.as_mut().now_or_never(), None);
-        // Its timer ends, and nobody looks at it before the channels have given up.
+        // The caller is not polled until the channels are idle. The first request that times out
+        // ends the read, so the others may be cancelled before they time out.
+        let mut channels = silent.client.shared().pool.channels();
+        channels.retain(|channel| channel.is_busy());
+        assert_eq!(channels.len(), 3, "one for each replica");
         let given_up = async {
-            while silent.client.statistics().unanswered < 3 {
+            while channels.iter().any(|channel| channel.is_busy()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         let given_up = tokio::time::timeout(Duration::from_secs(10), given_up).await;
-        given_up.expect("each owner was asked");
+        given_up.expect("every request ends");
         assert_eq!(got.await.map_err(|e| e.kind()), Err(ErrorKind::Timeout));
     }
 

@@ -669,11 +669,12 @@ mod tests {
         // Other tests may have slow ones under way.
         let is_lent = |_| awaited(quick()) == Ok(thread());
         assert!((0..100_000).any(is_lent), "each was handed over");
-        let slow = spawn(async move {
-            tokio::time::sleep(MOMENT * 20).await;
-            Ok(thread())
-        });
-        let done_by = awaited(slow.expect("it is begun"));
+        let (release, released) = tokio::sync::oneshot::channel();
+        let slow = spawn(released.map(move |_| Ok(thread())));
+        let mut slow = slow.expect("it is begun");
+        assert_eq!((&mut slow).now_or_never(), None);
+        release.send(()).expect("it is still waiting");
+        let done_by = awaited(slow);
         assert!(done_by.is_ok_and(|done_by| done_by != thread()));
         // The next ones are not held up by it, and each is done.
         for _ in 0..2 * SLOW_ONES {
