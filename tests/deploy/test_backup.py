@@ -22,7 +22,7 @@ import annulet
 import annulet.sync
 import pytest
 
-from harness import PATIENCE, Cluster, execute, lay_out, running, substitute, wait_for
+from harness import PATIENCE, Cluster, execute, lay_out, reserve_port, running, substitute, wait_for
 
 MIB = 1 << 20
 KEY_ID = "backup-test"
@@ -77,9 +77,8 @@ class S3:
 def minio(program, root, certs=None):
     """Starts MinIO with the bucket `backups`. With `certs`, it serves TLS as the peer `s3`."""
     (root / "certs").mkdir(parents=True)
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", 0))
-        s3 = S3(holder.getsockname()[1])
+    ports = ExitStack()
+    s3 = S3(reserve_port(ports))
     if certs:
         (root / "certs/public.crt").write_bytes((certs / "s3.pem").read_bytes())
         (root / "certs/private.key").write_bytes((certs / "s3.key").read_bytes())
@@ -92,7 +91,8 @@ def minio(program, root, certs=None):
         "MINIO_BROWSER": "off",
     }
     command = [program, "server", str(root / "data"), "--certs-dir", str(root / "certs")]
-    with running([*command, "--address", f"127.0.0.1:{s3.port}"], root / "log", env) as process:
+    command += ["--address", f"127.0.0.1:{s3.port}"]
+    with ports, running(command, root / "log", env) as process:
 
         def created():
             assert process.poll() is None, (root / "log.err").read_text()

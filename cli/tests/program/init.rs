@@ -3,7 +3,7 @@
 mod lost_disks;
 mod regions;
 
-use crate::support::{Done, Place, Running, free_addresses, wait_until};
+use crate::support::{Done, Place, Running, reserve_addresses, wait_until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -35,7 +35,7 @@ impl Servers {
     }
 
     fn init(&mut self, count: usize, flags: &[&str]) {
-        let addresses = free_addresses(count)
+        let addresses = reserve_addresses(count)
             .into_iter()
             .map(|address| address.to_string());
         let addresses: BTreeSet<_> = addresses.collect();

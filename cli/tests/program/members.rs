@@ -1,7 +1,7 @@
 //! What an operator does with servers that are started by flags alone: one begins a cluster, others
 //! join, one is lost, and in the end the first is alone again.
 
-use crate::support::{Place, Running, free_addresses, listen, wait_until};
+use crate::support::{Place, Running, listen, reserve_addresses, wait_until};
 use serde_json::Value;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -70,7 +70,7 @@ fn members(place: &Place) -> Vec<Value> {
 
 #[test]
 fn servers_that_are_started_by_flags_join_are_replaced_and_leave() {
-    let addresses = free_addresses(4);
+    let addresses = reserve_addresses(4);
     let place = place(addresses[0]);
     let node = |args: &[&str]| {
         let done = place.run(&[&["node"], args, &["--json"]].concat());
@@ -125,7 +125,7 @@ fn servers_that_are_started_by_flags_join_are_replaced_and_leave() {
 
 #[test]
 fn a_server_that_takes_its_own_old_place_has_joined_once_it_has() {
-    let addresses = free_addresses(3);
+    let addresses = reserve_addresses(3);
     let place = place(addresses[0]);
     let first = serve(&place, addresses[0], &["--bootstrap"]);
     let join = ["--join", &first.address];
@@ -149,7 +149,7 @@ fn a_server_that_takes_its_own_old_place_has_joined_once_it_has() {
 
 #[test]
 fn a_server_that_waits_for_those_that_it_is_to_join_stops_when_it_is_told_to() {
-    let addresses = free_addresses(2);
+    let addresses = reserve_addresses(2);
     let place = place(addresses[0]);
     let silent = addresses[1].to_string();
     let listener = listen(&silent);
@@ -163,7 +163,7 @@ fn a_server_that_waits_for_those_that_it_is_to_join_stops_when_it_is_told_to() {
 
 #[test]
 fn a_hangup_does_not_stop_a_server() {
-    let addresses = free_addresses(1);
+    let addresses = reserve_addresses(1);
     let place = place(addresses[0]);
     let server = serve(&place, addresses[0], &["--bootstrap"]);
     server.process.signal("HUP");

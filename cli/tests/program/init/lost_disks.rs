@@ -1,7 +1,7 @@
 //! Servers that come back without their data. Most of these tests wait for rebalances.
 
 use super::{FOUNDS, Servers};
-use crate::support::{Running, free_addresses};
+use crate::support::{Running, reserve_addresses};
 
 const WAITS: &str = "a new cluster needs all `peers` up and without data";
 
@@ -78,7 +78,7 @@ fn a_copy_of_a_running_servers_bundle_does_not_replace_it() {
     let (servers, ids) = Servers::with_value();
     let mut command = servers.command(0);
     command.env("ANNULET_SERVER_DATA", "other");
-    command.env("ANNULET_SERVER_LISTEN", free_addresses(1)[0].to_string());
+    command.env("ANNULET_SERVER_LISTEN", reserve_addresses(1)[0].to_string());
     let _copy = Running::start(command);
     servers.await_log(0, "another node answers at its address");
     assert_eq!(servers.await_healthy(), ids);

@@ -5,10 +5,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// How long anything may take on a machine that has other things to do.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -315,29 +315,27 @@ pub(crate) fn listen(address: &str) -> TcpListener {
     TcpListener::bind(address).unwrap()
 }
 
-/// Addresses of this machine that nobody listens on, with ports below those of connections that go
-/// out: these would take the port of a server that is away for a moment. They are of IPv6, unless
-/// the machine has none.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "asks the system for ports that are free"
-)]
-pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
-    static DRAWN: AtomicU32 = AtomicU32::new(0);
-    let host = match TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
-        Ok(_) => IpAddr::from(Ipv6Addr::LOCALHOST),
-        Err(error) => {
-            eprintln!("[::1] cannot be used ({error}): 127.0.0.1 takes its place");
-            Ipv4Addr::LOCALHOST.into()
+/// Returns free loopback addresses, of IPv6 if the machine has it. On Linux they stay reserved
+/// until this process exits, so no other socket takes one before its node starts, or while the node
+/// is down.
+pub(crate) fn reserve_addresses(count: usize) -> Vec<SocketAddr> {
+    let reserve = |holder: TcpSocket, host: IpAddr| {
+        holder.bind((host, 0).into())?;
+        holder.set_reuseaddr(true)?;
+        let address = holder.local_addr();
+        // Only Linux lets a server bind beside this socket.
+        if cfg!(target_os = "linux") {
+            std::mem::forget(holder);
         }
+        address
     };
-    // Other tests draw at the same time, and begin elsewhere.
-    let first = std::process::id().wrapping_mul(97);
-    let draw = || first.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed)) % 20_000;
-    std::iter::repeat_with(|| SocketAddr::new(host, 10_000 + draw() as u16))
-        .filter(|address| TcpListener::bind(address).is_ok())
-        .take(count)
-        .collect()
+    let reserve_one = |_| {
+        TcpSocket::new_v6()
+            .and_then(|holder| reserve(holder, Ipv6Addr::LOCALHOST.into()))
+            .or_else(|_| reserve(TcpSocket::new_v4()?, Ipv4Addr::LOCALHOST.into()))
+            .unwrap()
+    };
+    (0..count).map(reserve_one).collect()
 }
 
 /// Asks again and again until a condition holds, not longer than `PATIENCE`.

@@ -1,7 +1,7 @@
 //! Clusters that grow: one server begins, others join.
 
 use super::node::Node;
-use super::{Cluster, Options, Place, annulet, free_ports};
+use super::{Cluster, Options, Place, annulet, reserve_port};
 use ::annulet::NodeId;
 
 impl Cluster {
@@ -75,7 +75,7 @@ fn new_node(index: usize, membership: &str, is_relayed: bool) -> Node {
         zone: format!("z{index}"),
         ..Place::default()
     };
-    let mut node = Node::local(place, free_ports(1)[0], is_relayed);
+    let mut node = Node::local(place, reserve_port(), is_relayed);
     membership.clone_into(&mut node.membership);
     node
 }

@@ -10,7 +10,7 @@
 //! - [`wire`]: raw bytes to a server; [`frames`]: of HTTP/2
 //! - [`upgraded`]: raw frames on an upgraded connection
 //! - [`machine`]: memory and descriptors of processes; [`standstill`]: when it did nothing
-//! - [`root`]: what takes root, and tests that go without it
+//! - [`root`]: skipping the tests that need root
 //! - [`scene`]: a server under attack
 
 pub mod calls;
@@ -43,7 +43,6 @@ use node::Node;
 use relay::Relay;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -138,9 +137,8 @@ impl Cluster {
 
     /// Servers as set up, none of which has been started yet.
     pub fn prepared(options: Options) -> Self {
-        let ports = free_ports(options.places.len());
-        let node = |(place, port): (&Place, u16)| Node::local(place.clone(), port, options.relays);
-        let nodes = options.places.iter().zip(ports).map(node).collect();
+        let node = |place: &Place| Node::local(place.clone(), reserve_port(), options.relays);
+        let nodes = options.places.iter().map(node).collect();
         Self::prepare(nodes, &options)
     }
 
@@ -375,21 +373,19 @@ pub fn binary() -> PathBuf {
         .join("annulet")
 }
 
-/// Ports that nobody listens on, below those of connections that go out: these would take the port
-/// of a server that is away for a moment.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "asks the system for ports that are free"
-)]
-fn free_ports(count: usize) -> Vec<u16> {
-    static DRAWN: AtomicU32 = AtomicU32::new(0);
-    // Other programs of tests draw at the same time, and begin elsewhere.
-    let first = std::process::id().wrapping_mul(97);
-    let draw = || first.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed)) % 20_000;
-    std::iter::repeat_with(|| 10_000 + draw() as u16)
-        .filter(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .take(count)
-        .collect()
+/// Returns a free loopback port. On Linux it stays reserved until this process exits, so no other
+/// socket takes it before its node starts, or while the node is down.
+fn reserve_port() -> u16 {
+    let holder = tokio::net::TcpSocket::new_v4().expect("a socket");
+    let bound = holder.bind((std::net::Ipv4Addr::LOCALHOST, 0).into());
+    bound.expect("a free port");
+    holder.set_reuseaddr(true).expect("a socket option");
+    let port = holder.local_addr().expect("a bound socket").port();
+    // Only Linux lets a server bind beside this socket.
+    if cfg!(target_os = "linux") {
+        std::mem::forget(holder);
+    }
+    port
 }
 
 /// A plain connection to a server.

@@ -344,29 +344,33 @@ async fn who_has_missed_a_new_bucket_serves_the_others_without_a_look_up() {
     let look_ups = async || wire::metric(&address, &tls, "annulet_epoch_lookups_total").await;
     let (reads, writes) = (read_at(Level::All), write_at(Level::All));
     let mut made = 0;
-    // Servers greet each other at times: if it hears of the bucket by that, there is another one.
-    until("a server is asked that has missed a bucket", async || {
-        made += 1;
-        cluster.relay(2).set(Passage::Refused);
-        let new = admin.create_bucket(format!("b{made}"), &lww()).await;
-        let new = new.unwrap().name;
-        let client = client_of(&cluster, 0).await.unwrap();
-        let epoch = client.view().epoch;
-        cluster.relay(2).set(Passage::Open);
-        let before = look_ups().await;
-        for key in 0..10 {
-            let (key, bucket) = (format!("key {key}"), client.bucket("default"));
-            bucket.put_with(key.clone(), "v", &writes).await.unwrap();
-            let entry = bucket.get_with(key, &reads).await.unwrap();
-            assert_eq!(entry.unwrap().value, "v");
-        }
-        assert_eq!(look_ups().await, before);
-        let missed = epoch_at(&cluster, 2).await < epoch;
-        // It looks for the new one when it is asked about that.
-        let put = client.bucket(new).put_with("k", "v", &writes).await;
-        put.unwrap();
-        missed
-    })
+    // A heartbeat can tell the node of the bucket, and it then looks the epoch up. Such a round
+    // proves nothing and is repeated. If requests caused look-ups, no round would succeed.
+    until(
+        "a node that missed a bucket serves without a look-up",
+        async || {
+            made += 1;
+            cluster.relay(2).set(Passage::Refused);
+            let new = admin.create_bucket(format!("b{made}"), &lww()).await;
+            let new = new.unwrap().name;
+            let client = client_of(&cluster, 0).await.unwrap();
+            let epoch = client.view().epoch;
+            cluster.relay(2).set(Passage::Open);
+            let before = look_ups().await;
+            for key in 0..10 {
+                let (key, bucket) = (format!("key {key}"), client.bucket("default"));
+                bucket.put_with(key.clone(), "v", &writes).await.unwrap();
+                let entry = bucket.get_with(key, &reads).await.unwrap();
+                assert_eq!(entry.unwrap().value, "v");
+            }
+            let missed = epoch_at(&cluster, 2).await < epoch;
+            let looked_up = look_ups().await > before;
+            // It looks for the new one when it is asked about that.
+            let put = client.bucket(new).put_with("k", "v", &writes).await;
+            put.unwrap();
+            missed && !looked_up
+        },
+    )
     .await;
 }
 

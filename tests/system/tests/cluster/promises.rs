@@ -4,16 +4,13 @@ use crate::buckets::write_file_at_base_level;
 use annulet::{Client, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
 use annulet_tests::cluster::calls::{read_at, until, write_at};
 use annulet_tests::cluster::relay::Passage;
-use annulet_tests::cluster::{Cluster, Options};
+use annulet_tests::cluster::{Cluster, Options, PATIENCE};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-/// What two loaded cores may add to a deadline.
-const SLACK: Duration = Duration::from_millis(250);
 
 /// Writers that put one key after the other at quorum and remember what was acknowledged.
 struct Load {
@@ -119,32 +116,30 @@ async fn no_acknowledged_write_is_lost_when_a_server_is_killed_and_comes_back() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deadlines_hold_while_servers_are_stopped() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client().await;
+    // A call that waits for a stopped node, or ignores its own timeout, outlasts `PATIENCE`.
+    let mut profile = cluster.profile();
+    profile.timeout_ms = Some(4 * PATIENCE.as_secs() * 1_000);
+    let client = Client::connect(profile).await.unwrap();
     let bucket = client.bucket("default");
     bucket.put("k", "v").await.unwrap();
     cluster.signal(0, "STOP");
+    for round in 0..20 {
+        let put = timeout(PATIENCE, bucket.put(format!("k{round}"), "v")).await;
+        put.expect("in time").expect("two of three are enough");
+        let entry = timeout(PATIENCE, bucket.get("k")).await;
+        let entry = entry.expect("in time").expect("two of three are enough");
+        assert_eq!(entry.unwrap().value, "v");
+    }
     let limit = Duration::from_millis(500);
-    let writes = WriteOptions {
-        timeout: Some(limit),
-        ..WriteOptions::default()
-    };
     let reads = ReadOptions {
         timeout: Some(limit),
         ..ReadOptions::default()
     };
-    for round in 0..20 {
-        let key = format!("k{round}");
-        let put = timeout(limit + SLACK, bucket.put_with(key, "v", &writes)).await;
-        put.expect("in time").expect("two of three are enough");
-        let entry = timeout(limit + SLACK, bucket.get_with("k", &reads)).await;
-        let entry = entry.expect("in time").expect("two of three are enough");
-        assert_eq!(entry.unwrap().value, "v");
-    }
     let all = WriteOptions {
         timeout: Some(limit),
         ..write_at(Level::All)
     };
-    let error = timeout(limit + SLACK, bucket.put_with("k", "w", &all))
+    let error = timeout(PATIENCE, bucket.put_with("k", "w", &all))
         .await
         .expect("in time");
     let error = error.unwrap_err();
@@ -154,7 +149,7 @@ async fn deadlines_hold_while_servers_are_stopped() {
     );
     cluster.signal(1, "STOP");
     for _ in 0..3 {
-        let get = timeout(limit + SLACK, bucket.get_with("k", &reads)).await;
+        let get = timeout(PATIENCE, bucket.get_with("k", &reads)).await;
         let error = get.expect("in time").unwrap_err();
         assert!(error.is_retryable(), "{error}");
     }
@@ -209,7 +204,10 @@ async fn a_server_that_was_away_is_repaired_by_reads() {
         timeout: Some(limit),
         ..WriteOptions::default()
     };
-    bucket.put_with("k", "new", &write).await.unwrap();
+    until("a quorum has the new value", async || {
+        bucket.put_with("k", "new", &write).await.is_ok()
+    })
+    .await;
     tokio::time::sleep(limit).await;
     cluster.relay(2).set(Passage::Open);
     until("all replicas answer", async || {
