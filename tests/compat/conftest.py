@@ -10,10 +10,10 @@ def current() -> Build:
     return Build.current()
 
 
-@pytest.fixture(scope="session", params=list(RELEASES))
-def released(request: pytest.FixtureRequest) -> Build:
-    """Each release in turn. Only tests marked `long` may use this: the first use builds it."""
-    return Build.released(request.param)
+@pytest.fixture(scope="session")
+def released() -> Build:
+    """The previous release. Only tests marked `long` may use a release: the first use builds it."""
+    return Build.released(list(RELEASES)[-1])
 
 
 @pytest.fixture(scope="session")

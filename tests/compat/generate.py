@@ -17,6 +17,7 @@ import annulet
 from annulet import sync
 
 import generate_level_2
+import generate_level_3
 import stored
 from harness import NODES, PATIENCE, Build, Cluster, lay_out, wait_for
 
@@ -36,12 +37,6 @@ BUCKETS: dict[str, dict[str, Any]] = {
 PLAIN = ["async", "lww", "siblings", "strong"]
 # Each phase leaves its data in a different place: see `populate`.
 PHASES = ["sst", "wal", "hinted-sst", "hinted-wal"]
-
-
-def large(seed: str, size: int) -> bytes:
-    """A value that compresses well although all of its 1 KiB blocks differ."""
-    blocks = (f"{seed} {n} ".encode().ljust(1024, b"\xfe") for n in range(size // 1024))
-    return b"".join(blocks)
 
 
 class Writer:
@@ -80,14 +75,14 @@ class Writer:
             for phase in PHASES:
                 for fate in ["overwritten", "deleted", "expired", "touched"]:
                     self.put(name, f"{phase}/{fate}", b"original")
-                self.put(name, f"{phase}/large-deleted", large(phase, 8 << 10))
+                self.put(name, f"{phase}/large-deleted", stored.large(phase, 8 << 10))
 
     def write_phase(self, phase: str) -> None:
         self.level = "quorum" if phase.startswith("hinted") else "all"
         for name in PLAIN:
             self.put(name, f"{phase}/empty", b"")
             self.put(name, f"{phase}/binary\x00\xff", bytes(range(256)))
-            self.put(name, f"{phase}/large", large(name + phase, 96 << 10))
+            self.put(name, f"{phase}/large", stored.large(name + phase, 96 << 10))
             self.put(name, f"{phase}/overwritten", phase.encode())
             self.put(name, f"{phase}/expires", b"in 2200", expires_at=YEAR_2200)
             self.delete(name, f"{phase}/deleted")
@@ -97,9 +92,9 @@ class Writer:
                 level = None if name == "strong" else "all"
                 bucket = self.client.bucket(name)
                 assert bucket.touch(f"{phase}/touched", expires_at=YEAR_2200, level=level)
-        self.put("lww", f"{phase}/huge", large(phase, 1200 << 10))
+        self.put("lww", f"{phase}/huge", stored.large(phase, 1200 << 10))
         concurrent = {
-            "siblings": [b"left", b"right", large(phase, 8 << 10)],
+            "siblings": [b"left", b"right", stored.large(phase, 8 << 10)],
             "union": [sync.set_of(["a", "b"]), sync.set_of(["b", "c"])],
             "counter": [sync.counter_add(None, 5), sync.counter_add(None, -2)],
             "max": [b"\x09", b"\x03"],
@@ -187,10 +182,11 @@ def generate(cluster: Cluster) -> dict[str, Any]:
         client.delete_bucket("recreated")
         client.create_bucket("recreated", mode="lww")
         client.set_bucket("recreated", write_level="all")
+    level_3 = generate_level_3.generate(cluster) if cluster.build.is_at_least("0.3.0") else {}
     level_2 = generate_level_2.generate(cluster) if cluster.build.is_at_least("0.2.0") else {}
     key, op_id, version = asyncio.run(interrupted_write(cluster.profile))
     expected = populate(cluster) | {"recreated": {"gone": []}}
-    manifest = client_artifacts(cluster) | level_2
+    manifest = client_artifacts(cluster) | level_2 | level_3
     manifest["interrupted"] = {"key": key, "op_id": op_id, "version": version}
     with stored.connect(cluster.profile) as client:
         manifest["policies"] = stored.policies(client)

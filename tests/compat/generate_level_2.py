@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+import time
 from typing import Any
 
 import stored
@@ -56,13 +58,29 @@ def quarantine(cluster: Cluster) -> int:
         assert keys, "node 3 is the replica of no key"
         for key in keys:
             late.put(key, b"late", level="available")
+    # Purging waits for nodes that are down, so the hints must return from an older copy.
     cluster.stop(1, 2)
-    cluster.start(3)
+    holders = [cluster.config(node).with_name("data") for node in (1, 2)]
+    for data in holders:
+        shutil.copytree(data, data.with_name("copy"))
+    copied = time.monotonic()
+    cluster.start(*NODES)
+    wait_for("hinted handoff", lambda: cluster.hints() == 0)
     with stored.connect(cluster.profile) as client:
         for key in keys:
             client.bucket("late").delete(key)
     wait_for("the purge", lambda: cluster.metric(3, PURGED) >= len(keys))
+    cluster.stop(*NODES)
+    rolled_back = time.monotonic() - copied
+    for data in holders:
+        shutil.rmtree(data)
+        data.with_name("copy").rename(data)
+    stored.accept_copies(cluster.root)
+    # Node 3 detects the rollback unless the copies have run for longer than they were behind.
     cluster.start(1, 2)
+    # A store counts its age in steps of a few seconds.
+    time.sleep(1.5 * rolled_back + 10)
+    cluster.start(3)
     wait_for(
         "the quarantine",
         lambda: sum(cluster.metric(node, "annulet_hints_aside") for node in NODES) == len(keys),

@@ -23,7 +23,7 @@ def work(bucket: annulet.sync.Bucket, journal: Path, name: str) -> None:
             out.write(f"{name} {lock.token}\n")
             bucket.put("inside", name)
             out.write(f"{name} {lock.token}\n")
-        # A 0.2.0 client does not yield, so it needs work outside the lock to let another in.
+        # Work outside the lock lets the other process in.
         for _ in range(8):
             bucket.put(name, "outside")
 

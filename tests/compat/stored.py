@@ -5,14 +5,16 @@ from __future__ import annotations
 import base64
 import hashlib
 import io
+import socket
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from annulet import sync
 
-from harness import COMPAT, PATIENCE, RELEASES, Cluster, substitute
+from harness import COMPAT, PATIENCE, RELEASES, Cluster, await_output, running, substitute
 
 ARCHIVE = "cluster.tar.xz"
 MANIFEST = "manifest.json"
@@ -43,13 +45,23 @@ def unpack(fixture: Path, root: Path) -> None:
             assert content is not None, member.name
             (root / member.name).parent.mkdir(parents=True, exist_ok=True)
             (root / member.name).write_bytes(content.read())
-    # The documented step for restoring all nodes from copies made while they were stopped.
+    accept_copies(root)
+
+
+def accept_copies(root: Path) -> None:
+    """The documented step for restoring all nodes from copies made while they were stopped."""
     for identity in root.glob("node-*/data/identity.toml"):
         substitute(identity, r"(?m)^born_ms = .*\n", "")
 
 
 def connect(profile: Path) -> sync.Client:
     return sync.connect(profile=profile, timeout=PATIENCE)
+
+
+def large(seed: str, size: int) -> bytes:
+    """A value that compresses well although all of its 1 KiB blocks differ."""
+    blocks = (f"{seed} {n} ".encode().ljust(1024, b"\xfe") for n in range(size // 1024))
+    return b"".join(blocks)
 
 
 def show(value: bytes) -> str:
@@ -95,3 +107,29 @@ def settings(cluster: Cluster) -> dict[str, Any]:
         "maintenance": auto_remove.get("maintenance"),
         "revoked": revoked and revoked["serial"],
     }
+
+
+def size_limits(cluster: Cluster) -> dict[str, Any]:
+    """The settings that feature level 3 added."""
+    buckets = cluster.cli("bucket", "list")["buckets"]
+    return {b["name"]: [b["max_bytes"], b["evict"]] for b in buckets if b["max_bytes"]}
+
+
+@contextmanager
+def redis(cluster: Cluster, bucket: str) -> Iterator[Callable[[str], int | str]]:
+    """Yields a function that sends a command to a gateway, and returns its integer or text."""
+    flags = ["--redis", "127.0.0.1:0", "--db", f"0={bucket}", "--timeout", f"{PATIENCE}s"]
+    command, log = cluster.build.command("--json", "gateway", *flags), cluster.root / "gateway"
+    with running(command, log, cluster.build.env(cluster.profile)) as process:
+        port = await_output(process, log, "redis_url")[0]["redis_url"].rpartition(":")[2]
+        connection = socket.create_connection(("127.0.0.1", int(port)), PATIENCE)
+        with connection, connection.makefile() as replies:
+
+            def call(line: str) -> int | str:
+                connection.sendall(f"{line}\r\n".encode())
+                reply = replies.readline().strip()
+                if reply.startswith("$") and reply != "$-1":
+                    return replies.readline().strip()
+                return int(reply[1:]) if reply.startswith(":") else reply
+
+            yield call

@@ -70,12 +70,13 @@ def test_an_old_client_follows_epochs_of_the_new_level(current, released, tmp_pa
         assert graces(cluster, current) == {"default": WEEK_MS, "first": 10_000, "second": 10_000}
 
 
-def test_an_old_node_cannot_join_after_the_raise(current, released, tmp_path):
+def test_an_old_node_cannot_join_after_the_raise(current, tmp_path):
     lay_out(current, tmp_path / "cluster", partitions=8)
     with Cluster(current, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)
-        if cluster.await_feature_level(current) == RELEASES[released.version].feature_level:
-            pytest.skip("this build has the same feature level as the release")
+        level = cluster.await_feature_level(current)
+        lower = [version for version in RELEASES if RELEASES[version].feature_level < level]
+        released = Build.released(lower[-1])
         cluster.configure_joiner(4)
         log = tmp_path / "old-joiner"
         with running(released.command("serve", "--config", cluster.config(4)), log, released.env()):

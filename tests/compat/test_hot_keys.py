@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness import NODES, Build, Cluster, lay_out
+from harness import NODES, Cluster, lay_out
 from stored import connect
 
 pytestmark = pytest.mark.long
@@ -48,11 +48,12 @@ def test_no_call_fails_on_a_hot_key(current, tmp_path, down):
 
 
 @pytest.mark.parametrize("old_nodes", [False, True])
-def test_released_and_new_clients_both_make_progress(current, tmp_path, old_nodes):
-    old = Build.released("0.2.0")
-    with started(old if old_nodes else current, tmp_path) as cluster, ThreadPoolExecutor() as pool:
+def test_released_and_new_clients_both_make_progress(current, released, tmp_path, old_nodes):
+    builds = [released, current]
+    servers = released if old_nodes else current
+    with started(servers, tmp_path) as cluster, ThreadPoolExecutor() as pool:
         for call in ["increment", "update"]:
-            floods = [pool.submit(flood, build, cluster, call, 4, 200) for build in [old, current]]
+            floods = [pool.submit(flood, build, cluster, call, 4, 200) for build in builds]
             failed = errors(floods[0].result() + floods[1].result())
             # A process that is descheduled after a preemption can miss its outcome.
             assert len(failed) <= 8, failed

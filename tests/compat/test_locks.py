@@ -7,18 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from harness import NODES, RELEASES, Build, Cluster, lay_out
+from harness import NODES, Build, Cluster, lay_out
 
 pytestmark = pytest.mark.long
 
 
-# The client of the first release has no locks.
-@pytest.mark.parametrize("version", list(RELEASES)[1:])
 @pytest.mark.parametrize("servers", ["released", "current"])
 def test_a_lock_has_one_holder_across_versions(
-    current: Build, version: str, servers: str, tmp_path: Path
+    current: Build, released: Build, servers: str, tmp_path: Path
 ) -> None:
-    builds = {"released": Build.released(version), "current": current}
+    builds = {"released": released, "current": current}
     journal = tmp_path / "journal"
     journal.touch()
     lay_out(builds[servers], tmp_path / "cluster", partitions=8)

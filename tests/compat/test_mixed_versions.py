@@ -1,4 +1,4 @@
-"""Each release and the current build work together."""
+"""The previous release and the current build work together."""
 
 from __future__ import annotations
 
@@ -156,9 +156,8 @@ def test_rolling_upgrade_under_load(current, released, tmp_path):
         cluster.start(*NODES)
         for mode in MODES:
             cluster.cli("bucket", "create", mode, "--mode", mode)
-            if released.is_at_least("0.2.0"):
-                # Nodes of both versions then purge during the upgrade.
-                cluster.cli("bucket", "set", mode, "--grace", "10s")
+            # Nodes of both versions then purge during the upgrade.
+            cluster.cli("bucket", "set", mode, "--grace", "10s")
         load = Load({"old": released, "new": current}, cluster, tmp_path, stack)
         load.advance()
         for node in NODES:
@@ -175,7 +174,7 @@ def test_rolling_upgrade_under_load(current, released, tmp_path):
             # Nodes of both versions must agree on a change of the metadata.
             cluster.cli("bucket", "create", f"after-{node}", "--mode", "lww")
             load.advance()
-            if node == 1 and released.is_at_least("0.2.0"):
+            if node == 1:
                 wait_for("a purge", lambda: all(cluster.metric(n, PURGED) for n in NODES))
         assert cluster.await_feature_level(current) >= RELEASES[released.version].feature_level
         load.advance()

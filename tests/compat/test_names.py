@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 import names
+from harness import RELEASES, Build
 
 ADD = "PYTHONPATH=tests/support scripts/python.sh run python tests/compat/names.py"
 
@@ -14,9 +15,9 @@ def found(current, tmp_path_factory):
     return names.collect(current, tmp_path_factory.mktemp("names"))
 
 
-@pytest.fixture(scope="module")
-def found_in_release(released, tmp_path_factory):
-    return names.collect(released, tmp_path_factory.mktemp("released-names"))
+@pytest.fixture(scope="module", params=list(RELEASES))
+def found_in_release(request, tmp_path_factory):
+    return names.collect(Build.released(request.param), tmp_path_factory.mktemp("released-names"))
 
 
 @pytest.mark.parametrize("kind", names.KINDS)

@@ -31,6 +31,12 @@ with sync.connect(timeout=60) as client:
 
 
 @pytest.fixture
+def released() -> Build:
+    """The last release without size limits."""
+    return Build.released("0.2.0")
+
+
+@pytest.fixture
 def cluster(current: Build, tmp_path: Path) -> Iterator[Cluster]:
     lay_out(current, tmp_path / "cluster", partitions=8)
     with Cluster(current, tmp_path / "cluster") as started:
@@ -114,6 +120,5 @@ def test_a_backup_with_limits_restores_without_them_in_a_release(
     for name in ["default", "pages"]:
         assert f"bucket {name} keeps max_bytes null instead of {MIB}" in warnings
     assert released.run("get", "k", "--bucket", "pages", profile=profile).stdout == "v"
-    if released.is_at_least("0.2.0"):
-        old_cluster.cli("restore", backup, "--bucket", "pages", "--as", "copy")
-        assert released.run("get", "k", "--bucket", "copy", profile=profile).stdout == "v"
+    old_cluster.cli("restore", backup, "--bucket", "pages", "--as", "copy")
+    assert released.run("get", "k", "--bucket", "copy", profile=profile).stdout == "v"

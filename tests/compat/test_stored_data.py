@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import tarfile
+import uuid
 
 import pytest
 from annulet import sync
@@ -222,3 +224,29 @@ class TestFeatureLevel2:
         assert bucket.increment("count", 1) == manifest["count"] + 1
         with bucket.lock("lock", 60) as lock:
             assert lock.token > manifest["fencing_token"]
+
+
+@pytest.mark.parametrize("fixture", fixtures(list(RELEASES)[2:]), indirect=True)
+class TestFeatureLevel3:
+    def test_size_limits_are_kept_and_enforced(self, cluster, client, manifest):
+        assert stored.size_limits(cluster) == manifest["size_limits"]
+        assert manifest["size_limits"].keys() == {"cache", "quota"}
+
+        def is_refused():
+            try:
+                client.bucket("quota").put(uuid.uuid4().hex, os.urandom(4096))
+            except sync.Error as error:
+                return "quota" in str(error)
+
+        wait_for("the quota", is_refused)
+
+    def test_evicted_values_stay_absent_and_others_stay(self, client, manifest):
+        found = stored.read(client.bucket("cache"), manifest["cached"])
+        assert {key: entry and entry["value"] for key, entry in found.items()} == manifest["cached"]
+
+    def test_redis_hashes_and_counters_continue(self, cluster):
+        with stored.redis(cluster, "redis") as call:
+            assert call("TYPE hash") == "+hash"
+            assert call("HGET hash name") == "Ada"
+            assert call("HINCRBY hash visits 1") == 42
+            assert call("INCR count") == 42

@@ -1,4 +1,4 @@
-"""A watch works against released nodes, which send no change notices."""
+"""A watch works against nodes of 0.2.0, which send no change notices."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from harness import NODES, Build, Cluster, await_output, lay_out, running
 pytestmark = pytest.mark.long
 
 
-def test_a_watch_polls_released_nodes(released: Build, current: Build, tmp_path: Path) -> None:
+def test_a_watch_polls_released_nodes(current: Build, tmp_path: Path) -> None:
+    released = Build.released("0.2.0")
     lay_out(released, tmp_path / "cluster", partitions=8)
     with Cluster(released, tmp_path / "cluster") as cluster:
         cluster.start(*NODES)

@@ -132,7 +132,7 @@ class Tour:
         self.cli("bucket create brief --mode lww")
         self.cli("bucket set brief --read one")
         assert self.cli("bucket show brief")["read_level"] == "one"
-        if self.client.is_current and self.server.is_current:
+        if self.are_at_least("0.3.0"):
             self.cli("bucket set default --max-bytes 1GiB --evict --grace 7d")
             assert self.cli("bucket show default")["evict"]
         self.cli("bucket delete brief --yes")
@@ -143,7 +143,7 @@ class Tour:
     def keys(self) -> None:
         version = self.cli("put a 1")["version"]
         assert self.cli("get a")["version"] == version
-        if self.client.is_current:
+        if self.client.is_at_least("0.3.0"):
             assert self.cli("watch a --count 1")["version"] == version
         assert self.cli("touch a --ttl 1h")["found"]
         self.cli("mput b=2 c=3")
@@ -166,7 +166,7 @@ class Tour:
     def gateway(self) -> None:
         """Records the JSON fields of its responses too, as those of `(response)`."""
         command = self.client.command("--json", "gateway", "--listen", "127.0.0.1:0")
-        if self.client.is_current:
+        if self.client.is_at_least("0.3.0"):
             command += ["--redis", "127.0.0.1:0", "--db", "0=strong"]
         log = self.work / "gateway"
         with running(command, log, self.client.env(self.profile)) as process:
@@ -175,7 +175,7 @@ class Tour:
                 for path in ["/healthz", "/v1/kv/default", "/v1/kv/default/missing"]:
                     caller.request("GET", path)
                     printed.append({"(response)": json.load(caller.getresponse())})
-                if self.client.is_current:
+                if self.client.is_at_least("0.3.0"):
                     caller.request("GET", "/metrics")
                     self.record_metrics(caller.getresponse().read().decode())
             self.record("gateway", printed)
@@ -280,7 +280,7 @@ class Tour:
             self.profile = cluster.profile
             cluster.start(*NODES)
             wait_for("quarantine", lambda: self.hints("aside_listed"))
-            if self.client.is_current and self.server.is_current:
+            if self.are_at_least("0.3.0"):
                 self.cli("cluster hints --apply")
                 self.cli("cluster trust-clocks --yes")
                 self.cli("top --duration 1ms")
