@@ -3,6 +3,7 @@
 
 use annulet_simulator::siblings_model::Durability::{Async, Group};
 use annulet_simulator::siblings_model::{Act, Broken, Durability, Scenario, Source};
+use annulet_simulator::tier::by_tier;
 
 fn put() -> Act {
     Act::put(Source::Blind)
@@ -256,7 +257,9 @@ fn no_course_of_retries_breaks_a_rule() {
 
 #[test]
 fn no_course_of_hints_breaks_a_rule() {
-    try_all(hints());
+    let mut cases = hints();
+    cases.truncate(by_tier(1, cases.len()));
+    try_all(cases);
 }
 
 #[test]

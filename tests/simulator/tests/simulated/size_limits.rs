@@ -29,13 +29,19 @@ mod faults {
     use super::*;
     use annulet_simulator::sim::{RepairFault, run};
 
+    const PINNED: u64 = 364;
+
     #[test]
     fn dropping_the_record_exposes_an_older_version() {
         let options = Options {
             fault: Fault::Repair(RepairFault::EvictedLocally),
             ..SEEDS.options
         };
-        let mut violations = (0..SEEDS.count).filter_map(|seed| run(seed, options).err());
-        assert!(violations.any(|one| one.oracle == "lost" && one.detail.contains("shows Some")));
+        // The search starts at a seed that has detected the fault. An outdated one only costs time.
+        let seed = (PINNED..SEEDS.count).chain(0..PINNED).find(|seed| {
+            let violation = run(*seed, options).err();
+            violation.is_some_and(|one| one.oracle == "lost" && one.detail.contains("shows Some"))
+        });
+        println!("detected at seed {}", seed.expect("a seed detects it"));
     }
 }
