@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -10,10 +11,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from compare import chart, tables
+from compare import chart, counters, tables
 from compare.bindings import memory_report, speed_report
 from compare.comparisons import every_comparison, outcomes
-from compare.counters import system_calls
 from compare.cpu import Usage, interpolate
 from compare.options import PEERS, SUITES, Settings, parse
 from compare.peers import parse_benchmark_csv
@@ -160,12 +160,19 @@ def test_a_blocking_row_shows_its_costs_and_why_some_are_missing() -> None:
     assert "async put, 8 processes" in (chart.draw(results) or "")
 
 
-def test_system_calls_are_counted() -> None:
+def test_system_calls_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with ExitStack() as stack:
+        # Not every system mounts tracefs at boot.
+        if not os.path.exists(counters.TRACEPOINT):
+            mounted = subprocess.run(["mount", "-t", "tracefs", "nodev", tmp_path], check=False)
+            if mounted.returncode == 0:
+                stack.callback(lambda: subprocess.check_call(["umount", tmp_path]))
+                event = counters.TRACEPOINT.relative_to("/sys/kernel/tracing")
+                monkeypatch.setattr(counters, "TRACEPOINT", tmp_path / event)
         try:
-            count = system_calls([os.getpid()], stack)
+            count = counters.system_calls([os.getpid()], stack)
         except OSError as error:
-            pytest.skip(f"system calls cannot be counted here: {error}")
+            pytest.skip(f"counting system calls needs root and tracefs: {error}")
         for _ in range(1000):
             os.getppid()
         assert 1000 <= count() < 1500
