@@ -5,11 +5,6 @@ SHELL := /bin/bash
 # Stages take turns: they share cargo's locks, and each one's seconds are recorded.
 .NOTPARALLEL:
 
-# RocksDB is linked from an archive that `make rocksdb` builds once per machine. A cargo call
-# without these two variables would compile it again, inside target/.
-export ROCKSDB_LIB_DIR := $(shell scripts/rocksdb.sh --print-dir)
-export ROCKSDB_STATIC := 1
-
 STAGE := scripts/stage.sh
 # Tests, lints and the demo share one profile, so that libraries are compiled once.
 PROFILE := quick
@@ -20,12 +15,33 @@ SCENE := $(BUILT)/annulet-scene
 export PYO3_BUILD_EXTENSION_MODULE := 1
 export PYO3_NO_PYTHON := 1
 
+# `quick` or `long`. Every stage reads it, so `make test-cluster TIER=long` runs one stage in full.
+TIER ?= quick
+export TIER
+# $(call by_tier,QUICK,LONG)
+by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
+
+# The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
+# packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
+NATIVE := $(if $(filter packages,$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
+
+# One selection of packages and features for the demo and all tests, including the Python and Node
+# modules. Another selection would compile the client again. The fault hooks are inert unless a test
+# selects one.
+EVERYTHING = --workspace --features annulet-tests/cluster,annulet-simulator/faults \
+    $(if $(filter quick,$(NATIVE)),--no-default-features) \
+    $(addprefix --exclude annulet-,bench-peers fuzz swift swift-generator)
+
 ##@ Use
 
 .PHONY: demo
-demo: rocksdb ## Start three local nodes, kill one and show its recovery
-	cargo build --profile $(PROFILE) -p annulet-cli
+demo: cli ## Start three local nodes, kill one and show its recovery
 	ANNULET=$(BUILT)/annulet examples/demo.sh
+
+# `--examples` selects no target, but turns on the features that the tests' dependencies need.
+.PHONY: cli
+cli: rocksdb ## Build the server and CLI into target/quick/annulet
+	@$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --bin annulet --examples
 
 # rustdoc gets its own target directory, so that the site has no pages left by `lint-doc`.
 .PHONY: docs
@@ -34,162 +50,53 @@ docs: quick-python ## Build the searchable manual and the API references into ta
 	    --features tower-sessions
 	$(STAGE) $@ scripts/docs.sh $(BUILT)/annulet target/docs/rust/doc
 
-##@ Benchmark
-
-# The runner reads its other variables from the environment. Bash would change SECONDS on the way,
-# and its default in this file is that of `make fuzz`.
-COMPARE := PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
-BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
-# Make must not expand the `$` of a regular expression.
-override ROWS := $(value ROWS)
-export ROWS
-BLOCKING := $(filter blocking,$(or $(SUITES),blocking))
-.PHONY: bench bench-report bench-programs bench-redis-py
-bench: $(if $(BLOCKING),bench-redis-py)
-bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--help lists the options
-	@$(COMPARE) $(BENCH_SECONDS) $(ARGS)
-bench-report: ## Print the tables and draw the chart of the last `make bench` again
-	@$(COMPARE) --report
-# The peers' client needs protoc. Without the client, the runner names the peers that it skips.
-bench-programs: rocksdb
-	cargo build --release -p annulet-cli
-	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
-	    cargo build --release -p annulet-bench-peers; fi
-	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,scripts/python.sh install release))
-bench-redis-py:
-	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
-	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
-
-.PHONY: bench-tails
-bench-tails: rocksdb ## Tail latency with a slow or stopped node
-	cargo build --release -p annulet-cli
-	cargo bench -p annulet-tests --features cluster --bench tails
-
-.PHONY: bench-overload
-bench-overload: rocksdb ## Useful throughput under overload
-	cargo build --release -p annulet-cli
-	cargo bench -p annulet-tests --features cluster --bench overload
-
-.PHONY: bench-moves
-bench-moves: rocksdb ## The speed of a rebalance and its effect on clients
-	cargo build --release -p annulet-cli
-	cargo bench -p annulet-tests --features cluster --bench moves
-
-.PHONY: bench-contended
-bench-contended: rocksdb ## Contention on one key of a strong bucket
-	cargo build --release -p annulet-cli
-	cargo bench -p annulet-tests --features cluster --bench contended
-
-.PHONY: bench-bindings
-bench-bindings: release-bindings ## The Python, Node and Swift clients, compared with Redis clients
-	@$(COMPARE).bindings speed $(BENCH_SECONDS)
-
-.PHONY: bench-cache
-bench-cache: setup rocksdb bench-redis-py
-bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
-	cargo build --release -p annulet-cli
-	scripts/python.sh install release
-	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
-	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
-
-.PHONY: bench-django
-bench-django: setup rocksdb bench-redis-py
-bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
-	cargo build --release -p annulet-cli
-	scripts/python.sh install release
-	ANNULET_BIN=$(dir $(BUILT))release/annulet PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
-	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
-
-.PHONY: bench-redis
-bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,rocksdb)
-bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
-	$(if $(BIN_DIR)$(ANNULET_BIN),,cargo build --release -p annulet-cli)
-	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
-
-.PHONY: bench-memory
-bench-memory: release-bindings ## Client memory over two million operations
-	@$(COMPARE).bindings memory
-
-# These use the `quick` profile: it keeps the assertions, and the released version that
-# `bench-storage` compares with is built with it.
-MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
-.PHONY: bench-storage bench-backup soak
-bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
-	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
-bench-backup: quick-python ## Time and memory of backup and restore; SIZES="100 1000" in MB
-	$(MEASURE) tests/benchmarks/backup.py $(SIZES)
-soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
-	scripts/python.sh run pip install --quiet --disable-pip-version-check \
-	    --requirement tests/benchmarks/requirements.txt
-	$(MEASURE) tests/benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
-
-.PHONY: release-bindings
-release-bindings: setup rocksdb
-	cargo build --release -p annulet-cli
-	scripts/python.sh install release
-	scripts/node.sh install release
-	scripts/swift.sh install release
-	SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build
-
-.PHONY: scale scale-processes
-scale: ## The planner and the simulated control plane with up to 50,000 servers
-	cargo bench -p annulet-ring -p annulet-simulator --bench scale --bench control
-scale-processes: built ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB
-	$(STAGE) $@ $(BUILT)/annulet-hundred
-
-.PHONY: bench-setup
-bench-setup: ## Install the stores the benchmark compares with
-	scripts/setup.sh --bench
-	scripts/tool.sh valkey-server
-	scripts/tool.sh kvrocks
-
 ##@ Test
 
-# `quick` or `long`. Every stage reads it, so `make test-cluster TIER=long` runs one stage in full.
-TIER ?= quick
-export TIER
-# $(call by_tier,QUICK,LONG)
-by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
+.PHONY: test
+test: setup test-unit test-cluster test-python test-node test-compat test-bench test-simulator
+test: ## The quick tier: what every change must pass
 
-.PHONY: test test-long
-QUICK_STAGES := test-unit test-cluster test-python test-node test-compat test-bench
-LONG_STAGES := test-adapters-python test-adapters-node test-doc test-swift test-semver \
-    test-openapi test-redis test-deploy test-packages lint-doc docs
-test: setup $(QUICK_STAGES) test-simulator ## The quick tier: what every change must pass
-# Tests of real processes mostly wait, so the simulator runs beside them at the lowest priority.
-test-long: setup built ## Every test, from a random seed; FIRST_SEED=n repeats a run
-	@seed=$${FIRST_SEED:-$$((RANDOM << 15 | RANDOM))}; echo "FIRST_SEED=$$seed"; \
-	    long="$(MAKE) --keep-going -o built -o quick-python TIER=long"; \
-	    long+=" FIRST_SEED=$$seed PROPTEST_RNG_SEED=$$seed"; \
-	    printf '%s\n' "19 $$long test-simulator" "0 $$long $(QUICK_STAGES) $(LONG_STAGES)" | \
-	        xargs -L 1 -P 2 nice -n || \
-	    { echo "To repeat these seeds: make test-long FIRST_SEED=$$seed"; exit 1; }
+SIMULATION := test-simulator
+PROCESSES := test-unit test-cluster test-python test-node test-compat test-openapi test-redis
+PACKAGING := test-packages test-deploy test-swift test-adapters-python test-adapters-node test-doc \
+    test-semver test-bench lint-doc docs
+.PHONY: test-long test-long-simulation test-long-processes test-long-packaging
+test-long: ## The three long commands in turn; resumes after a failure; FIRST_SEED=n sets the seed
+	@scripts/long.sh $(SIMULATION) $(PROCESSES) $(PACKAGING)
+test-long-simulation: ## Every seed of the simulator, and the large models
+	@scripts/long.sh $(SIMULATION)
+test-long-processes: ## Real nodes, clients and gateways, and released versions
+	@scripts/long.sh $(PROCESSES)
+test-long-packaging: ## Packages, source installs, deployments, Swift, adapters and documentation
+	@scripts/long.sh $(PACKAGING)
 
-# One cargo call builds all tests, the program and the Python and Node modules. Separate calls would
-# enable different features and compile the client again. The fault hooks are inert unless a test
-# selects one.
-EVERYTHING := --workspace --features annulet-tests/cluster,annulet-simulator/faults \
-    $(addprefix --exclude annulet-,bench-peers fuzz swift swift-generator)
 .PHONY: built
 built: setup-rust rocksdb
 	$(STAGE) $@ cargo build --profile $(PROFILE) $(EVERYTHING) --lib --bins --tests
 
 # .config/nextest.toml selects the tests of each tier.
-NEXTEST := cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $(TIER)
+NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $(TIER)
+# ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
+SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster
 test-unit: built ## Unit and integration tests of the crates, and the repository checks
-	$(STAGE) $@ $(NEXTEST) -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster))'
+	$(STAGE) $@ $(NEXTEST) \
+	    -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster)) $(SELECTED)'
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
 test-simulator: built ## Simulated clusters, models and deliberate faults; SEEDS=n runs n seeds
 ifeq ($(TIER),long)
-	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long -p annulet-simulator
-	$(STAGE) $@-faults $(NEXTEST) -E 'package(=annulet-simulator) & test(/faults/)'
+	$(STAGE) $@ cargo nextest run --cargo-profile checked --profile long -p annulet-simulator \
+	    -E 'all() $(SELECTED)'
+	$(STAGE) $@-faults $(NEXTEST) \
+	    -E 'package(=annulet-simulator) & test(/faults/) $(SELECTED)'
 else
-	$(STAGE) $@ $(NEXTEST) -E 'package(=annulet-simulator)'
+	$(STAGE) $@ $(NEXTEST) \
+	    -E 'package(=annulet-simulator) $(SELECTED)'
 endif
 test-cluster: built ## Real server processes
-	$(STAGE) $@ $(NEXTEST) -E 'binary_id(=annulet-tests::cluster)'
+	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
+	    -E 'binary_id(=annulet-tests::cluster) $(SELECTED)'
 
 # The long tier tests the real wheel, whose module has no fault hooks.
 .PHONY: python-module
@@ -227,7 +134,7 @@ test-compat: python-module node-module ## Compatibility with released data, name
 
 .PHONY: test-bench
 test-bench: setup ## The calculations and reports of the benchmark runner
-	$(STAGE) $@ scripts/python.sh run pytest tests/benchmarks
+	$(STAGE) $@ scripts/python.sh run pytest -rs tests/benchmarks
 
 .PHONY: test-semver
 test-semver: setup-rust ## The Rust API against those of the releases
@@ -282,7 +189,8 @@ fuzz-seeds: rocksdb ## Regenerate the seed corpus after a format change
 
 .PHONY: tidy
 tidy: setup-build ## Repository checks: sizes, links, pure crates, binding parity
-	$(STAGE) $@ cargo test --profile $(PROFILE) -p annulet-repo-checks
+	$(STAGE) $@ cargo test --profile $(PROFILE) $(EVERYTHING) \
+	    $(addprefix --test ,$(basename $(notdir $(wildcard tests/repo-checks/tests/*))))
 
 ##@ Lint
 
@@ -333,8 +241,7 @@ packages: setup rocksdb ## Build the packages into dist/, then install and use e
 	    $(addprefix --ignore $(PACKAGE_TESTS)/,test_sources.py test_walkthrough.py)
 
 .PHONY: quick-python
-quick-python: setup rocksdb ## Build the CLI, and install the Python client in target/python/venv
-	cargo build --profile $(PROFILE) -p annulet-cli
+quick-python: setup cli ## Build the CLI, and install the Python client in target/python/venv
 	scripts/python.sh install $(PROFILE)
 
 PREFIX ?= /usr/local
@@ -343,8 +250,8 @@ install-swift-lib: setup-build ## The native library of the Swift package, into 
 	scripts/swift.sh install release "$(patsubst ~/%,$(HOME)/%,$(PREFIX))"
 
 .PHONY: rocksdb
-rocksdb: setup-build ## Build RocksDB's archive, once per machine
-	@$(STAGE) $@ scripts/rocksdb.sh
+rocksdb: setup-build ## Download or compile RocksDB, once per machine; NATIVE=full optimises it
+	@$(STAGE) $@ $(ROCKSDB_SH)
 
 .PHONY: fetch
 fetch: ## Download the dependencies; fails if Cargo.lock is out of date
@@ -360,8 +267,22 @@ setup-rust:
 setup-lint:
 	@$(STAGE) $@ scripts/setup.sh --lint
 
+include tests/benchmarks/targets.mk
+
+# Without these variables, cargo would compile RocksDB again inside target/.
+ROCKSDB_SH := scripts/rocksdb.sh $(if $(filter quick,$(NATIVE)),--quick)
+export ROCKSDB_LIB_DIR := $(shell $(ROCKSDB_SH) --print-dir)
+ifeq ($(NATIVE),quick)
+unexport ROCKSDB_STATIC
+else
+export ROCKSDB_STATIC := 1
+endif
+
+##@ Help
+
 .PHONY: help
 help: ## List the commands
 	@awk 'BEGIN { FS = ":.*## " } \
 	    /^##@/ { printf "\n%s\n", substr($$0, 5) } \
-	    /^[a-z-]+:.*## / { if (!seen[$$1]++) printf "  make %-20s %s\n", $$1, $$2 }' Makefile
+	    /^[a-z-]+:.*## / { if (!seen[$$1]++) printf "  make %-22s %s\n", $$1, $$2 }' \
+	    $(MAKEFILE_LIST)

@@ -8,7 +8,7 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-annulet=${ANNULET:-${CARGO_TARGET_DIR:-$root/target}/release/annulet}
+annulet=${ANNULET:-${CARGO_TARGET_DIR:-$root/target}/quick/annulet}
 if [[ ! -x $annulet ]]; then
     echo "demo: $annulet does not exist: run \`make demo\`, or set ANNULET to the binary" >&2
     exit 1

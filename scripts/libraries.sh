@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Keeps the libraries that a checkout has compiled for tests and lints, for the next clone on this
-# machine: they are a quarter of what `.ci/run` takes, and the same until Cargo.lock changes.
+# machine. After a dependency changes, the others are still restored and reused.
 #
 #   scripts/libraries.sh restore   put them into target/, if they are kept and nothing is built yet
 #   scripts/libraries.sh keep      keep those of target/ in the cache folder, in place of older ones
@@ -13,8 +13,10 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 built=${CARGO_TARGET_DIR:-$root/target}/quick
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
-hash=$(rustc -vV | cat - "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | cksum)
-archive=$cache/libraries-${hash%% *}.tar
+checksum() { cksum | cut -d ' ' -f 1; }
+# Another compiler can use none of an archive, and other manifests can use most of it.
+prefix=$cache/libraries-$(rustc -vV | checksum)
+archive=$prefix-$(cat "$root"/{Cargo.lock,Cargo.toml,.cargo/config.toml} | checksum).tar
 
 pack() (
     cd "$built"
@@ -26,6 +28,7 @@ pack() (
 )
 
 restore() {
+    [[ -f $archive ]] || archive=$(compgen -G "$prefix-*.tar" | head -n 1) || true
     [[ -f $archive && ! -e $built ]] || return 0
     mkdir -p "$built"
     tar -C "$built" -xf "$archive" && return
@@ -34,7 +37,10 @@ restore() {
 }
 
 keep() {
-    [[ ! -f $archive ]] || return 0
+    [[ -d $built/deps ]] || return 0
+    # An archive from a failed build is incomplete, so it is replaced when more has been compiled.
+    [[ ! -f $archive || -n $(find "$built/deps" -name 'lib*' ! -name '*annulet*' -newer "$archive") ]] ||
+        return 0
     mkdir -p "$cache"
     part=$(mktemp "$cache/libraries.XXXXXX")
     trap 'rm -f "$part"' EXIT

@@ -11,12 +11,6 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
 target=${CARGO_TARGET_DIR:-$root/target}/released
 
-# 0.1.0 has no `quick` profile. This is the one in Cargo.toml, without incremental compilation.
-profile=(
-    'inherits="release"' opt-level=1 debug-assertions=true overflow-checks=true debug=false
-    incremental=false codegen-units=16 'lto="off"'
-)
-
 unpack() { # destination
     if ! git -C "$root" cat-file -e "$commit^{commit}" 2>/dev/null; then
         echo "released.sh: the released commit ${commit:0:7} is not in this checkout." >&2
@@ -28,23 +22,21 @@ unpack() { # destination
 }
 
 build() {
-    local setting config=() output=$target/quick library=lib_annulet.so
-    for setting in "${profile[@]}"; do
-        config+=(--config "profile.quick.$setting")
-    done
-    echo "released.sh: building $version into $directory (several minutes, once)" >&2
+    local output=$target/quick library=lib_annulet.so
+    # 0.1.0 has no `quick` profile. With today's, a release can reuse the checkout's libraries.
+    awk '/^\[/ { keep = /^\[profile\.quick[].]/ } keep' "$root/Cargo.toml" >"$work/profile.toml"
+    echo "released.sh: building $version into $directory (about 5 minutes on two cores, once)" >&2
     # Releases share compiled third-party crates. Cargo cannot tell their own crates apart.
     [[ -d $output ]] || "$root/scripts/libraries.sh" copy "$output"
     rm -rf "$output"/.fingerprint/*annulet*
-    # The release's own script finds the RocksDB version that the release was locked to.
-    ROCKSDB_LIB_DIR=$("$directory/source/scripts/rocksdb.sh")
+    ROCKSDB_LIB_DIR=$("$root/scripts/rocksdb.sh" --source "$directory/source")
     (
         cd "$directory/source"
-        export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target
+        export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target CARGO_INCREMENTAL=0
         unset CARGO_BUILD_TARGET
         # As under maturin, the Python module must not link libpython.
-        PYO3_BUILD_EXTENSION_MODULE=1 cargo build --locked --profile quick "${config[@]}" \
-            -p annulet-cli -p annulet-python >&2
+        PYO3_BUILD_EXTENSION_MODULE=1 cargo build --locked --profile quick \
+            --config "$work/profile.toml" -p annulet-cli -p annulet-python >&2
     )
     [[ $(uname -s) != Darwin ]] || library=lib_annulet.dylib
     rm -rf "$directory/python"

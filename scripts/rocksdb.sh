@@ -1,20 +1,31 @@
 #!/usr/bin/env bash
-# Builds RocksDB's static archive once per machine and prints the folder that holds it.
+# Provides RocksDB once per machine, in the cache directory, and prints its ROCKSDB_LIB_DIR.
 #
-#   scripts/rocksdb.sh              build it if it is not there yet, then print the folder
-#   scripts/rocksdb.sh --print-dir  print the folder without building anything
+#   scripts/rocksdb.sh           the fully optimised archive; link it with ROCKSDB_STATIC=1
+#   scripts/rocksdb.sh --quick   the library of the demo and the quick tests; link it without
 #
-# RocksDB is some 18 CPU-minutes of C++, and cargo would pay them again for every profile and
-# every target folder. An archive outside the checkout is paid for once: librocksdb-sys links
-# it when ROCKSDB_LIB_DIR and ROCKSDB_STATIC=1 are set, as the Makefile does. The bindings, LZ4
-# and Zstandard still come from cargo's own crates, at the versions of Cargo.lock.
+#   --print-dir     only print the directory
+#   --source DIR    use the RocksDB version and features of another checkout
 #
-# Most of that time goes into reading the same headers for each of some 340 sources. So the
-# sources are compiled joined into a few, which takes a quarter of the time; RocksDB's own
-# `make unity.a` joins them all.
+# Cargo would compile RocksDB again for every profile and target directory. The quick library is
+# conda-forge's if micromamba can install it, and otherwise a lightly optimised archive. Both are
+# slower than the full one, so server/build.rs keeps them out of builds without debug assertions.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+kind=full print_only=false
+while (($#)); do
+    case $1 in
+    --quick) kind=quick ;;
+    --print-dir) print_only=true ;;
+    --source) shift && root=${1:?--source needs a directory} ;;
+    *)
+        sed -n '2,8s/^# \{0,1\}//p' "$0" >&2
+        exit 2
+        ;;
+    esac
+    shift
+done
 
 # The version that Cargo.lock pins and the features the workspace asks for.
 version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); print; exit }' \
@@ -38,38 +49,39 @@ esac
 # which librocksdb-sys does not define.
 [[ $(uname -s) != Darwin ]] || flags+=" -DHAVE_FULLFSYNC"
 
-hash=$(printf '%s\n' "$(uname -s)" "$arch" "$flags" | cksum | awk '{ printf "%08x", $1 }')
+# The key has every variable that selects the C++ compiler or its flags.
+compiler=$(env | grep -E '^((HOST_|TARGET_)?CXX|ROCKSDB_CXX_STD=|CRATE_CC_NO_DEFAULTS=)' | sort) || true
+hash=$(printf '%s\n' "$(uname -s)" "$arch" "$flags" "$compiler" | cksum | awk '{ printf "%08x", $1 }')
 cache=${ANNULET_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}/annulet
-directory=$cache/rocksdb-${version%%+*}-${features//,/-}-$hash
+directory=$cache/rocksdb-${version%%+*}-${features//,/-}-$hash-$kind
 
-if [[ ${1:-} == --print-dir || -f $directory/librocksdb.a ]]; then
+if $print_only || [[ -d $directory ]]; then
     echo "$directory"
     exit 0
 fi
 
-mkdir -p "$cache"
-# A second run at the same time waits for the first instead of compiling the same files. Where
-# flock is missing both compile, and the rename below keeps the result whole.
-if command -v flock >/dev/null; then
-    exec 9>"$cache/rocksdb.lock"
-    flock 9
-    if [[ -f $directory/librocksdb.a ]]; then
-        echo "$directory"
-        exit 0
-    fi
-    # What a killed run left behind; nobody else builds while the lock is held.
-    rm -rf "$cache"/rocksdb-build.*
-fi
+# Puts conda-forge's shared library into $work/lib. Its soname becomes its absolute path, so that
+# programs find it without a run path of their own.
+download() {
+    [[ $(uname -s) == Linux && -z $compiler ]] && command -v micromamba >/dev/null || return
+    local prefix=$cache/conda-rocksdb-${version#*+}
+    echo "rocksdb.sh: installing RocksDB ${version#*+} from conda-forge (under a minute, once)"
+    [[ -x $prefix/bin/patchelf ]] || micromamba create --yes --quiet --prefix "$prefix" \
+        --override-channels --channel conda-forge "rocksdb=${version#*+}=*_default" patchelf || return
+    cp -L "$prefix/lib/librocksdb.so" "$work/lib/" &&
+        "$prefix/bin/patchelf" --set-soname "$directory/librocksdb.so" "$work/lib/librocksdb.so" &&
+        "$prefix/bin/patchelf" --force-rpath --set-rpath "$prefix/lib" "$work/lib/librocksdb.so" &&
+        # It can need a newer C++ library than the system has.
+        ln -s "$prefix/lib/libstdc++.so.6" "$work/lib/libstdc++.so"
+}
 
-work=$(mktemp -d "$cache/rocksdb-build.XXXXXX")
-trap 'rm -rf "$work"' EXIT
-mkdir -p "$work/project/src" "$work/lib"
-# The workspace's lockfile keeps lz4-sys and zstd-sys at the versions they will be linked with;
-# cargo drops what this one-dependency project does not need.
-cp "$root/Cargo.lock" "$work/project/"
-touch "$work/project/src/lib.rs"
-quoted=$(sed 's/[^,][^,]*/"&"/g' <<<"$features")
-cat >"$work/project/Cargo.toml" <<TOML
+# Writes a project that depends on librocksdb-sys alone. The workspace's lockfile keeps lz4-sys and
+# zstd-sys at the versions that they will be linked with.
+write_project() {
+    mkdir -p "$work/project/src"
+    cp "$root/Cargo.lock" "$work/project/"
+    touch "$work/project/src/lib.rs"
+    cat >"$work/project/Cargo.toml" <<TOML
 [package]
 name = "rocksdb-archive"
 version = "0.0.0"
@@ -80,21 +92,15 @@ edition = "2024"
 [dependencies.librocksdb-sys]
 version = "=${version%%+*}"
 default-features = false
-features = [$quoted]
+features = ["${features//,/\", \"}"]
 TOML
+}
 
-echo "rocksdb.sh: building RocksDB $version into $directory (some minutes, once)" >&2
-(
-    cd "$work/project"
-    # The caller's own settings would make librocksdb-sys link an archive instead of building one.
-    unset ROCKSDB_LIB_DIR ROCKSDB_STATIC CARGO_BUILD_TARGET RUSTFLAGS CARGO_ENCODED_RUSTFLAGS
-    manifest=$(cargo metadata --format-version 1 |
-        grep -o '"manifest_path":"[^"]*/librocksdb-sys[^"/]*/Cargo.toml"' | cut -d '"' -f 4)
-    crate=$work/librocksdb-sys
-    cp -R "$(dirname "$manifest")" "$crate"
-    # Its build script compiles what this file lists.
-    sources=$crate/rocksdb_lib_sources.txt
-    awk -v crate="$crate" -v joined=12 '
+# Joins some 340 sources into a few. Most of the time goes into reading the same headers for each,
+# so that takes a quarter as long.
+join_sources() { # crate
+    local sources=$1/rocksdb_lib_sources.txt
+    awk -v crate="$1" -v joined=12 '
         NF && $1 != "util/build_version.cc" { source[count++] = $1 }
         END {
             for (i = 0; i < count; i++) {
@@ -105,10 +111,52 @@ echo "rocksdb.sh: building RocksDB $version into $directory (some minutes, once)
         }
     ' "$sources" >"$work/joined.txt"
     mv "$work/joined.txt" "$sources"
+}
+
+# Puts an archive into $work/lib.
+compile() (
+    local level=3 minutes=10 manifest crate=$work/librocksdb-sys
+    [[ $kind == full ]] || level=1 minutes=5
+    echo "rocksdb.sh: compiling RocksDB ${version#*+} at -O$level" \
+        "(about $minutes minutes on two cores, once)"
+    write_project
+    cd "$work/project"
+    # The caller's settings would link an archive instead of building one, or change its flags.
+    unset ROCKSDB_LIB_DIR ROCKSDB_STATIC CARGO_BUILD_TARGET RUSTFLAGS CARGO_ENCODED_RUSTFLAGS \
+        "${!CARGO_PROFILE_@}"
+    manifest=$(cargo metadata --quiet --format-version 1 |
+        grep -o '"manifest_path":"[^"]*/librocksdb-sys[^"/]*/Cargo.toml"' | cut -d '"' -f 4)
+    cp -R "$(dirname "$manifest")" "$crate"
+    join_sources "$crate"
     CARGO_TARGET_DIR=$work/target CXXFLAGS="$flags ${CXXFLAGS:-}" \
-        cargo build --release --config "patch.crates-io.librocksdb-sys.path='$crate'" >&2
+        cargo build --quiet --release --config "profile.release.opt-level=$level" \
+        --config "patch.crates-io.librocksdb-sys.path='$crate'"
+    cp "$work"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$work/lib/"
+    # Without ROCKSDB_STATIC the archive is linked after cargo's own LZ4 and Zstandard, where GNU ld
+    # does not look back. This linker script names copies of them.
+    if [[ $kind == quick && $(uname -s) == Linux ]]; then
+        cp "$work"/target/release/build/{lz4,zstd}-sys-*/out/lib*.a "$work/lib/"
+        echo 'GROUP(librocksdb.a liblz4.a libzstd.a)' >"$work/lib/librocksdb.so"
+    fi
 )
-cp "$work"/target/release/build/librocksdb-sys-*/out/librocksdb.a "$work/lib/"
-# The rename is atomic: a half-written archive is never found under the final name.
-[[ -d $directory ]] || mv "$work/lib" "$directory"
+
+mkdir -p "$cache"
+# A concurrent run waits for this one. Without flock both compile, and the first result is kept.
+if command -v flock >/dev/null; then
+    exec 9>"$cache/rocksdb.lock"
+    flock 9
+    # The lock makes it safe to remove the work directory of a killed run.
+    rm -rf "$cache"/rocksdb-build.*
+fi
+if [[ ! -d $directory ]]; then
+    work=$(mktemp -d "$cache/rocksdb-build.XXXXXX")
+    trap 'rm -rf "$work"' EXIT
+    mkdir "$work/lib"
+    if [[ $kind == full ]] || ! download >&2; then
+        rm -f "$work"/lib/*
+        compile >&2
+    fi
+    # The rename is atomic, so an incomplete library is never found under the final name.
+    [[ -d $directory ]] || mv "$work/lib" "$directory"
+fi
 echo "$directory"

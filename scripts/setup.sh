@@ -34,12 +34,12 @@ missing_packages() {
         echo libclang-dev
     fi
     [[ $1 != --build ]] || return 0
-    # The tests on real processes put regions into networks of their own, and cut what joins them.
-    if [[ $1 != --lint && $(uname -s) == Linux ]]; then
+    # The long tier puts regions into network namespaces, and cuts the link between them.
+    if [[ $1 != --lint && ${TIER:-} == long && $(uname -s) == Linux ]]; then
         need ip iproute2
         need nft nftables
-        # The long tier counts instructions.
-        [[ ${TIER:-} != long ]] || need valgrind valgrind
+        # It also counts instructions.
+        need valgrind valgrind
     fi
     [[ $1 != --rust ]] || return 0
     # The Python package is built, checked and tested in an environment of its own.
@@ -94,6 +94,21 @@ demand() { # name version needed where
     }
 }
 
+# Installs a cargo subcommand if it is missing: conda-forge's build if possible, else from source.
+provide() { # subcommand version
+    local program=cargo-$1 prebuilt bin=${CARGO_HOME:-$HOME/.cargo}/bin
+    ! cargo "$1" --version >/dev/null 2>&1 || return 0
+    if command -v micromamba >/dev/null && prebuilt=$("$root/scripts/tool.sh" "$program"); then
+        mkdir -p "$bin"
+        cp "$prebuilt" "$bin/"
+        ! cargo "$1" --version >/dev/null 2>&1 || return 0
+        rm "$bin/$program"
+    fi
+    echo "setup.sh: compiling $program (3 to 5 minutes on two cores, once)" >&2
+    # Unoptimised, it builds in a third of the time and is fast enough.
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug "$program@$2"
+}
+
 missing=$(missing_packages "${1:-}")
 if [[ -n $missing ]]; then
     # shellcheck disable=SC2086 # One package a word.
@@ -105,18 +120,13 @@ rust=$(cargo --version 2>/dev/null | cut -d ' ' -f 2) || true
 needed=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
 demand Rust "$rust" "$needed" https://rustup.rs
 [[ ${1:-} != --build ]] || exit 0
-if [[ ${1:-} != --lint ]]; then
-    cargo nextest --version >/dev/null 2>&1 ||
-        cargo install --locked --debug "cargo-nextest@$nextest_version"
-fi
+[[ ${1:-} == --lint ]] || provide nextest "$nextest_version"
 [[ ${1:-} != --rust ]] || exit 0
 
 python=$(python3 -c 'import platform; print(platform.python_version())')
 demand Python "$python" 3.11 https://www.python.org
 if [[ ${1:-} == --lint ]]; then
-    # Unoptimised: it builds in a third of the time and still checks the workspace in seconds.
-    cargo deny --version >/dev/null 2>&1 ||
-        cargo install --locked --debug "cargo-deny@$deny_version"
+    provide deny "$deny_version"
     exit 0
 fi
 

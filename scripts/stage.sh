@@ -4,7 +4,8 @@
 #   scripts/stage.sh NAME COMMAND...
 #
 # Every stage leaves one line in target/stages: name, seconds, ok or FAILED. `.ci/run` prints
-# them as a table. The command's output and exit code pass through untouched.
+# them as a table. The command's output and exit code pass through untouched. A stage that
+# scripts/stage-times.txt lists first says what it does and how long it takes.
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -13,6 +14,9 @@ shift
 
 mkdir -p "$root/target"
 echo "== $name: $*"
+awk -F ' *[|] *' -v name="$name" -v column="$([[ ${TIER:-} == long ]] && echo 3 || echo 2)" '
+    $1 == name && $column != "-" { print "== " $4 ": about " $column " min on two cores" $5 }
+' "$root/scripts/stage-times.txt"
 SECONDS=0
 "$@"
 code=$?

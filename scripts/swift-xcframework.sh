@@ -23,8 +23,8 @@ build() { # slice rust-target...
     shift
     for triple in "$@"; do
         rustup target add "$triple"
-        cargo build --release --locked -p annulet-swift --target "$triple"
-        libraries+=("$target/$triple/release/libannulet_swift.a")
+        cargo build --profile dist --locked -p annulet-swift --target "$triple"
+        libraries+=("$target/$triple/dist/libannulet_swift.a")
     done
     mkdir -p "$work/$slice"
     lipo -create "${libraries[@]}" -output "$work/$slice/libannulet_swift.a"

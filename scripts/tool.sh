@@ -22,7 +22,7 @@ buildah | chromium | lintian) source=debian package=$program ;;
 etcd) source=debian package=etcd-server ;;
 # Installing this package would start a system service.
 prometheus | promtool) source=unpacked package=prometheus ;;
-actionlint | docker-compose) source=conda package=$program ;;
+actionlint | cargo-deny | cargo-nextest | docker-compose) source=conda package=$program ;;
 helm) source=conda package=kubernetes-helm ;;
 systemd-analyze) source=debian package=systemd ;;
 mdbook) source=conda package=mdbook=0.5 ;;

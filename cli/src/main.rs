@@ -46,6 +46,7 @@ use tokio::runtime::{Builder, Runtime};
 /// How long a server's threads have to leave its store before the process ends.
 const STORE_LEFT_MAX: Duration = Duration::from_secs(10);
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

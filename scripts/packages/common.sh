@@ -3,14 +3,14 @@
 # Settings and helpers of the package scripts.
 #
 #   ANNULET_DIST      the output directory (dist/)
-#   PACKAGE_PROFILE   the Cargo profile (release)
+#   PACKAGE_PROFILE   the Cargo profile (dist)
 #   PREBUILT_CLI      an `annulet` binary to package instead of building one
 #   PREBUILT_NODE     the same for the Node native module
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 mkdir -p "${ANNULET_DIST:-$root/dist}"
 dist=$(cd "${ANNULET_DIST:-$root/dist}" && pwd)
-profile=${PACKAGE_PROFILE:-release}
+profile=${PACKAGE_PROFILE:-dist}
 target=${CARGO_TARGET_DIR:-$root/target}
 built=$target/$([[ $profile == dev ]] && echo debug || echo "$profile")
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"$/\1/p' "$root/Cargo.toml")

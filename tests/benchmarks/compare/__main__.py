@@ -73,7 +73,7 @@ def measure(
 
 def find_programs(options: argparse.Namespace, rows: list[Row], results: Results) -> Programs:
     """Finds the programs that the rows need, and records their versions or their absence."""
-    directory = options.bin_dir or target_directory() / "release"
+    directory = options.bin_dir or target_directory() / "dist"
     build = replace(find_build(directory), python=options.package_dir)
     build = with_settings(build, options.node_settings)
     results.versions["annulet"] = version_of(build.binary)

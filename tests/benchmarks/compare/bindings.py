@@ -76,7 +76,7 @@ def main() -> int:
     options = parser.parse_args()
     if options.what == "speed" and not shutil.which("redis-server"):
         raise BenchError("redis-server is not installed; `make bench-setup` installs it")
-    build = find_build(options.bin_dir or target_directory() / "release")
+    build = find_build(options.bin_dir or target_directory() / "dist")
     if "node" in options.languages:
         progress("installing the Node packages")
         run(["npm", "ci", "--no-audit", "--no-fund"], cwd=ROOT / "bindings/node/bench")

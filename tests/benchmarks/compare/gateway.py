@@ -241,7 +241,7 @@ def main() -> int:
     if os.environ.get("ANNULET_BIN") and not options.bin_dir:
         build = Build.current()
     else:
-        build = find_build(options.bin_dir or target_directory() / "release")
+        build = find_build(options.bin_dir or target_directory() / "dist")
     programs = {name: require_program(name) for name in ("valkey", "kvrocks")}
     data = DataSet("redis", options.keys, VALUE_BYTES)
     bucket = "strong" if options.strong else "default"

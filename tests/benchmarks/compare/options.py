@@ -71,7 +71,7 @@ def shared_parser(
         help=f"seconds per row and round (default: {seconds})",
     )
     add(parser, "bench-dir", _path, str(ROOT / "target"), "directory for the stores' data")
-    add(parser, "bin-dir", _path, None, "directory of the programs, instead of the release build")
+    add(parser, "bin-dir", _path, None, "directory of the programs, instead of the `dist` build")
     add(parser, "out-dir", _path, str(ROOT / "target/bench"), "directory for the results")
     return parser
 

@@ -449,6 +449,7 @@ fn source_files() -> Vec<TextFile> {
             .and_then(|extension| extension.to_str());
         extension.is_some_and(|extension| SOURCE_EXTENSIONS.contains(&extension))
             || path.ends_with("Makefile")
+            || path.ends_with(".mk")
             || path.starts_with(".ci/")
     };
     tracked_files()

@@ -19,6 +19,6 @@ mod size_limits;
 mod strong_model;
 mod strong_rounds;
 
-/// A tenth of the time of ten thousand seeds.
+/// Simulations allocate so much that the system's allocator slows them down.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -3,7 +3,7 @@
 //! A thread enters a namespace and runs what is to happen there: the sockets that it opens are in
 //! that network. Programs are started there by `ip netns exec`.
 
-use super::root::go_without;
+use super::root::skip;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::Write;
@@ -30,17 +30,17 @@ pub struct Space {
 }
 
 impl Space {
-    /// So many namespaces, or `None` where the test goes without.
+    /// So many namespaces, or `None` if the test is skipped.
     ///
     /// # Panics
-    /// If there can be none, and it may not ([`go_without`]).
+    /// If root cannot create them.
     pub fn make<const COUNT: usize>() -> Option<[Self; COUNT]> {
         remove_left_ones();
         let made: Result<Vec<_>, String> = (0..COUNT).map(|_| Self::new()).collect();
         match made {
             Ok(made) => Some(made.try_into().expect("so many were made")),
             Err(why) => {
-                go_without("network namespace", &why);
+                skip("network namespace", &why);
                 None
             }
         }

@@ -5,7 +5,7 @@ use annulet::admin::BucketSpec;
 use annulet::{Bucket, Client, ErrorKind, Level, Mode, Ttl};
 use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::disk::Disk;
-use annulet_tests::cluster::root::go_without;
+use annulet_tests::cluster::root::skip;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use std::time::Duration;
@@ -38,7 +38,7 @@ async fn start_with(nodes: usize) -> Option<(Vec<Disk>, Cluster)> {
             Some((disks, cluster))
         }
         Err(why) => {
-            go_without("small disk", &why);
+            skip("small disk", &why);
             None
         }
     }

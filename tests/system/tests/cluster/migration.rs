@@ -5,7 +5,7 @@ use annulet_replica::storage::{Family, Span, Store};
 use annulet_server::storage::rocks::{RocksStore, Sizes};
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::disk::Disk;
-use annulet_tests::cluster::root::go_without;
+use annulet_tests::cluster::root::skip;
 use annulet_tests::cluster::{Cluster, Options};
 use bytes::Bytes;
 use rocksdb::{DB, IteratorMode};
@@ -162,7 +162,7 @@ async fn without_enough_space_the_directory_is_left_untouched() {
     let mut cluster = one_server();
     let disk = match Disk::mount(&cluster.data(0), 100 << 20) {
         Ok(disk) => disk,
-        Err(why) => return go_without("small disk", &why),
+        Err(why) => return skip("small disk", &why),
     };
     make_format_1(&mut cluster, 400).await;
     let filler = disk.fill();

@@ -1,0 +1,16 @@
+//! Keeps the slow RocksDB library of `scripts/rocksdb.sh --quick` out of packages and benchmarks.
+
+use std::path::PathBuf;
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    let directory = PathBuf::from(std::env::var_os("ROCKSDB_LIB_DIR").unwrap_or_default());
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let is_quick = name.starts_with("rocksdb-") && name.ends_with("-quick");
+    if is_quick && std::env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none() {
+        println!(
+            "cargo::error=ROCKSDB_LIB_DIR names the RocksDB library of the quick tests. For this \
+             profile, run: export ROCKSDB_LIB_DIR=$(scripts/rocksdb.sh) ROCKSDB_STATIC=1"
+        );
+    }
+}

@@ -1,0 +1,112 @@
+# The benchmark and scale targets of the root Makefile.
+
+##@ Benchmark
+
+# Every benchmark links the native libraries that ship, whichever profile it uses.
+ifneq ($(filter bench% soak scale% release-bindings dist-cli,$(MAKECMDGOALS)),)
+NATIVE := full
+endif
+
+DIST_CLI := $(dir $(BUILT))dist/annulet
+.PHONY: dist-cli
+dist-cli: rocksdb
+	$(STAGE) $@ cargo build --profile dist -p annulet-cli
+
+# The runner reads its other variables from the environment. Bash would change SECONDS on the way,
+# and its default in the Makefile is that of `make fuzz`.
+COMPARE := PYTHONPATH=tests/support:tests/benchmarks exec python3 -m compare
+BENCH_SECONDS = $(if $(filter file,$(origin SECONDS)),,$(addprefix --seconds ,$(SECONDS)))
+# Make must not expand the `$` of a regular expression.
+override ROWS := $(value ROWS)
+export ROWS
+BLOCKING := $(filter blocking,$(or $(SUITES),blocking))
+.PHONY: bench bench-report bench-programs bench-redis-py
+bench: $(if $(BLOCKING),bench-redis-py)
+bench: $(if $(BIN_DIR),,bench-programs) ## Compare with other stores; ARGS=--help lists the options
+	@$(COMPARE) $(BENCH_SECONDS) $(ARGS)
+bench-report: ## Print the tables and draw the chart of the last `make bench` again
+	@$(COMPARE) --report
+# The peers' client needs protoc. Without the client, the runner names the peers that it skips.
+bench-programs: dist-cli
+	if [[ -n "$${STORES-all}" ]] && command -v protoc >/dev/null; then \
+	    cargo build --profile dist -p annulet-bench-peers; fi
+	$(if $(BLOCKING),$(if $(PACKAGE_DIR),,scripts/python.sh install dist))
+bench-redis-py:
+	scripts/python.sh run pip install --quiet --disable-pip-version-check --upgrade \
+	    --target target/python/bench --requirement bindings/python/bench/requirements-django.txt
+
+.PHONY: bench-tails
+bench-tails: dist-cli ## Tail latency with a slow or stopped node
+	cargo bench --profile dist -p annulet-tests --features cluster --bench tails
+
+.PHONY: bench-overload
+bench-overload: dist-cli ## Useful throughput under overload
+	cargo bench --profile dist -p annulet-tests --features cluster --bench overload
+
+.PHONY: bench-moves
+bench-moves: dist-cli ## The speed of a rebalance and its effect on clients
+	cargo bench --profile dist -p annulet-tests --features cluster --bench moves
+
+.PHONY: bench-contended
+bench-contended: dist-cli ## Contention on one key of a strong bucket
+	cargo bench --profile dist -p annulet-tests --features cluster --bench contended
+
+.PHONY: bench-bindings
+bench-bindings: release-bindings ## The Python, Node and Swift clients, compared with Redis clients
+	@$(COMPARE).bindings speed $(BENCH_SECONDS)
+
+.PHONY: bench-cache
+bench-cache: setup dist-cli bench-redis-py
+bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio runs one
+	scripts/python.sh install dist
+	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
+
+.PHONY: bench-django
+bench-django: setup dist-cli bench-redis-py
+bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"
+	scripts/python.sh install dist
+	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	    scripts/python.sh run python bindings/python/bench/django_cache.py $(ARGS)
+
+.PHONY: bench-redis
+bench-redis: $(if $(BIN_DIR)$(ANNULET_BIN),,dist-cli)
+bench-redis: ## The gateway's Redis protocol, beside Valkey and Kvrocks
+	@$(COMPARE).gateway $(BENCH_SECONDS) $(ARGS)
+
+.PHONY: bench-memory
+bench-memory: release-bindings ## Client memory over two million operations
+	@$(COMPARE).bindings memory
+
+# Storage and soak use the `quick` profile: it keeps the assertions, and the released version
+# that `bench-storage` compares with is built with it.
+MEASURE := ANNULET_BIN=$(BUILT)/annulet PYTHONPATH=tests/support scripts/python.sh run python -u
+.PHONY: bench-storage bench-backup soak
+bench-storage: quick-python ## Disk space, small scans and repair traffic; CASES=buckets runs one
+	$(MEASURE) tests/benchmarks/storage.py $(CASES) $(addprefix --scale ,$(SCALE))
+bench-backup: quick-python dist-cli ## Time and memory of backup and restore; SIZES="100 1000" in MB
+	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support scripts/python.sh run python -u \
+	    tests/benchmarks/backup.py $(SIZES)
+soak: quick-python ## A session store with restarts, for 20 minutes or MINUTES; plots disk use
+	scripts/python.sh run pip install --quiet --disable-pip-version-check \
+	    --requirement tests/benchmarks/requirements.txt
+	$(MEASURE) tests/benchmarks/soak.py $(addprefix --minutes ,$(MINUTES)) $(addprefix --rate ,$(RATE))
+
+.PHONY: release-bindings
+release-bindings: setup dist-cli
+	scripts/python.sh install dist
+	scripts/node.sh install dist
+	scripts/swift.sh install dist
+	SWIFT_PACKAGE=bindings/swift/bench SWIFT_CONFIGURATION=release scripts/swift.sh build
+
+.PHONY: scale scale-processes
+scale: ## The planner and the simulated control plane with up to 50,000 servers
+	cargo bench --profile dist -p annulet-ring -p annulet-simulator --bench scale --bench control
+scale-processes: built ## Kill 10 of 100 nodes, heal and restart; at most 30 min and 10 GiB
+	$(STAGE) $@ $(BUILT)/annulet-hundred
+
+.PHONY: bench-setup
+bench-setup: ## Install the stores the benchmark compares with
+	scripts/setup.sh --bench
+	scripts/tool.sh valkey-server
+	scripts/tool.sh kvrocks
