@@ -1,17 +1,19 @@
 //! Client processes that record a load together, and the check of what they recorded.
 
-use super::{PATIENCE, binary};
+use super::binary;
+use super::calls::until;
 use annulet_history::{Operation, Outcome, lines};
+use rustix::process::{Pid, Signal, kill_process};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+
+/// The longest that the processes run. It exceeds the test runner's limit.
+const SECONDS_MAX: u64 = 1_000;
 
 /// Processes of `annulet check` on the same keys. Dropping it ends them.
 pub struct Checks {
     running: Vec<Child>,
     histories: Vec<PathBuf>,
-    /// How long they go on.
-    time: Duration,
 }
 
 /// What all of them did.
@@ -23,19 +25,20 @@ pub struct Recorded {
 }
 
 impl Checks {
-    /// Starts one process by each command, which `annulet` is not part of, for so many seconds.
-    pub fn start(commands: Vec<Command>, folder: &Path, seconds: u64) -> Self {
+    /// Starts one process with each command, which has no arguments of `annulet` yet. Each makes up
+    /// to `rate` calls a second, at most 1,000, until [`Checks::stop`].
+    pub fn start(commands: Vec<Command>, folder: &Path, rate: u64) -> Self {
         let mut checks = Self {
             running: Vec::new(),
             histories: Vec::new(),
-            time: Duration::from_secs(seconds),
         };
         for (index, mut command) in commands.into_iter().enumerate() {
             let history = folder.join(format!("history-{index}.jsonl"));
             let child = command
                 .args(["check", "--bucket", "strong", "--name", "checked"])
                 .args(["--clients", "3", "--keys", "3", "--timeout", "1s"])
-                .args(["--operations", "15000", "--seconds", &seconds.to_string()])
+                .args(["--operations", &(rate * SECONDS_MAX).to_string()])
+                .args(["--seconds", &SECONDS_MAX.to_string()])
                 .arg("--profile")
                 .arg(folder.join("profile.toml"))
                 .arg("--history")
@@ -49,21 +52,17 @@ impl Checks {
         checks
     }
 
-    /// Whether the load still goes on.
-    pub fn go_on(&mut self) -> bool {
-        let mut running = self.running.iter_mut();
-        running.all(|child| matches!(child.try_wait(), Ok(None)))
-    }
-
-    /// Waits for all to end, and checks their histories as one.
-    pub async fn ended(mut self) -> Recorded {
-        for mut child in self.running.drain(..) {
-            let ends = tokio::task::spawn_blocking(move || child.wait());
-            // They have their time, however early somebody waits for them.
-            let ended = tokio::time::timeout(self.time + 2 * PATIENCE, ends).await;
-            let status = ended.expect("ends in time").expect("no panic");
-            assert!(status.expect("ends").success());
+    /// Stops all processes, and checks their histories as one.
+    pub async fn stop(mut self) -> Recorded {
+        for child in &mut self.running {
+            assert_eq!(child.try_wait().expect("a child"), None, "it exited early");
+            kill_process(Pid::from_child(child), Signal::INT).expect("sends a signal");
         }
+        until("the clients write their histories", async || {
+            let mut running = self.running.iter_mut();
+            running.all(|child| child.try_wait().expect("a child").is_some())
+        })
+        .await;
         let read = |path: &PathBuf| {
             let text = std::fs::read(path).expect("a history");
             lines::read(&text).expect("a history that can be read")

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// The key of the number, in bucket `strong`.
 pub const COUNTED: &str = "counted";
@@ -20,6 +20,7 @@ pub const COUNTED: &str = "counted";
 /// Processes that count, until this is dropped.
 pub struct Counting {
     over: Arc<AtomicBool>,
+    acknowledged: Arc<AtomicUsize>,
     running: Vec<tokio::task::JoinHandle<Counted>>,
 }
 
@@ -37,6 +38,7 @@ pub struct Counted {
 struct Counter {
     command: Command,
     profile: PathBuf,
+    acknowledged: Arc<AtomicUsize>,
 }
 
 impl Counting {
@@ -44,15 +46,26 @@ impl Counting {
     /// part of.
     pub fn start(commands: Vec<Command>, folder: &Path) -> Self {
         let over = Arc::new(AtomicBool::new(false));
+        let acknowledged = Arc::default();
         let start = |command| {
-            let profile = folder.join("profile.toml");
-            let (counter, over) = (Counter { command, profile }, Arc::clone(&over));
+            let counter = Counter {
+                command,
+                profile: folder.join("profile.toml"),
+                acknowledged: Arc::clone(&acknowledged),
+            };
+            let over = Arc::clone(&over);
             tokio::task::spawn_blocking(move || counter.count(&over))
         };
         Self {
             running: commands.into_iter().map(start).collect(),
             over,
+            acknowledged,
         }
+    }
+
+    /// The number of increments that have been acknowledged so far.
+    pub fn acknowledged(&self) -> usize {
+        self.acknowledged.load(Ordering::Relaxed)
     }
 
     /// Waits for the last increments, and says what became of all.
@@ -99,6 +112,7 @@ impl Counter {
         };
         if let Some(version) = written["version"].as_str() {
             counted.note_done(next, version);
+            self.acknowledged.fetch_add(1, Ordering::Relaxed);
         } else if written["error"]["outcome"] == "unknown" {
             counted.note_unknown(next);
         }

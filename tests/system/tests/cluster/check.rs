@@ -28,9 +28,10 @@ async fn progress(bucket: &Bucket, writes: usize) {
 
 /// Every increment that was acknowledged is in the sum.
 async fn adds_up(bucket: &Bucket, counting: Counting) {
+    until("increments succeed", async || counting.acknowledged() > 10).await;
+    // The other clients make progress too, however slow the machine is.
+    progress(bucket, 200).await;
     let counted = counting.ended().await;
-    let done = counted.done.len();
-    assert!(done > 10, "{done} increments are not much of a count");
     let sum = bucket.get(COUNTED).await.unwrap().unwrap();
     counted.expect_sum(&sum.value, &sum.version);
 }
@@ -42,7 +43,7 @@ async fn what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable(
     let bucket = client.bucket("strong");
     progress(&bucket, 1).await;
     let commands = (0..3).map(|_| Command::new(binary())).collect();
-    let checks = Checks::start(commands, cluster.folder(), 12);
+    let checks = Checks::start(commands, cluster.folder(), 1_000);
     let commands = (0..2).map(|_| Command::new(binary())).collect();
     let counting = Counting::start(commands, cluster.folder());
     for node in [0, 1, 2, 0] {
@@ -57,7 +58,7 @@ async fn what_clients_saw_while_servers_were_killed_and_stopped_is_linearizable(
         cluster.signal(stopped, "CONT");
     }
     adds_up(&bucket, counting).await;
-    let recorded = checks.ended().await;
+    let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
     assert!(ok > 500, "{ok} operations are not much of a history");
@@ -79,7 +80,7 @@ async fn what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
     let alone = other.bucket("strong");
     progress(&bucket, 1).await;
     let commands = [0, 1, 0, 1].map(|region| regions.command(region));
-    let checks = Checks::start(commands.into(), regions.cluster.folder(), 14);
+    let checks = Checks::start(commands.into(), regions.cluster.folder(), 1_000);
     let commands = [0, 1].map(|region| regions.command(region));
     let counting = Counting::start(commands.into(), regions.cluster.folder());
     // As long as each operation of the others on that side may take: some of these fail, too.
@@ -96,7 +97,7 @@ async fn what_clients_on_both_sides_of_a_cut_saw_is_linearizable() {
         regions.heal(outage);
     }
     adds_up(&bucket, counting).await;
-    let recorded = checks.ended().await;
+    let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
     let failed = recorded.operations.len() - ok;

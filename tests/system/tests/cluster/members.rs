@@ -482,10 +482,9 @@ async fn from_one_to_nine_to_four_servers_under_load_nothing_is_lost() {
     until_balanced(&client, 3).await;
     fill(&client).await;
     let commands = (0..2).map(|_| Command::new(binary())).collect();
-    let mut checks = Checks::start(commands, cluster.folder(), 90);
+    let checks = Checks::start(commands, cluster.folder(), 170);
     grow_to_nine(&mut cluster, &client).await;
     shrink_to_four(&mut cluster, &client).await;
-    assert!(checks.go_on(), "the history is of both ways");
     until_balanced(&client, 4).await;
     for node in [1, 2, 3, 5, 6] {
         cluster.kill(node);
@@ -494,7 +493,7 @@ async fn from_one_to_nine_to_four_servers_under_load_nothing_is_lost() {
     let client = cluster.client().await;
     load.end(&client).await;
     check(&client).await;
-    let recorded = checks.ended().await;
+    let recorded = checks.stop().await;
     recorded.expect_linearizable();
     let ok = recorded.count(|outcome| matches!(outcome, Outcome::Ok(_)));
     assert!(ok > 500, "{ok} operations are not much of a history");
