@@ -23,7 +23,8 @@ by_tier = $(if $(filter long,$(TIER)),$(2),$(1))
 
 # The native libraries. `full` is what ships, an optimised RocksDB and jemalloc, for the long tier,
 # packages and benchmarks. `quick` saves their build in the demo, the lints and the quick tier.
-NATIVE := $(if $(filter packages,$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
+NEEDS_FULL := packages test-packages test-deploy
+NATIVE := $(if $(filter $(NEEDS_FULL),$(MAKECMDGOALS)),full,$(call by_tier,quick,full))
 
 # One selection of packages and features for the demo and all tests, including the Python and Node
 # modules. Another selection would compile the client again. The fault hooks are inert unless a test

@@ -115,10 +115,10 @@ join_sources() { # crate
 
 # Puts an archive into $work/lib.
 compile() (
-    local level=3 minutes=10 manifest crate=$work/librocksdb-sys
-    [[ $kind == full ]] || level=1 minutes=5
+    local level=3 minutes="6 to 11" manifest crate=$work/librocksdb-sys
+    [[ $kind == full ]] || level=1 minutes="4 to 7"
     echo "rocksdb.sh: compiling RocksDB ${version#*+} at -O$level" \
-        "(about $minutes minutes on two cores, once)"
+        "($minutes minutes on two cores, once)"
     write_project
     cd "$work/project"
     # The caller's settings would link an archive instead of building one, or change its flags.

@@ -26,6 +26,10 @@ copy_cli() { # destination [strip-option...]
     local destination=$1
     shift
     [[ -n ${PREBUILT_CLI:-} ]] || "$root/scripts/packages/build-cli.sh"
+    if [[ $os == linux && $(readelf --dynamic "${PREBUILT_CLI:-$built/annulet}") == *librocksdb* ]]; then
+        echo "cannot package a binary with a shared RocksDB: build it with make cli NATIVE=full" >&2
+        exit 1
+    fi
     mkdir -p "$(dirname "$destination")"
     install -m 755 "${PREBUILT_CLI:-$built/annulet}" "$destination"
     [[ $# -eq 0 ]] || strip "$@" "$destination"
