@@ -80,9 +80,8 @@ NEXTEST = cargo nextest run --cargo-profile $(PROFILE) $(EVERYTHING) --profile $
 # ONLY narrows a stage with a nextest filter. Make must not expand the `$` of a regular expression.
 SELECTED = $(if $(value ONLY),& ($(value ONLY)))
 .PHONY: test-unit test-simulator test-cluster
-# A user namespace has no network, so `fetch` downloads what nextest reads.
-test-unit: built fetch ## Unit and integration tests of the crates, and the repository checks
-	$(STAGE) $@ scripts/as-root.sh $(NEXTEST) \
+test-unit: built ## Unit and integration tests of the crates, and the repository checks
+	$(STAGE) $@ $(NEXTEST) \
 	    -E 'not (package(=annulet-simulator) | binary_id(=annulet-tests::cluster)) $(SELECTED)'
 # The long tier runs the simulator without the fault hooks, as the code ships, and then the faults.
 # Full optimisation doubles its speed, which repays another build only there.
@@ -96,6 +95,7 @@ else
 	$(STAGE) $@ $(NEXTEST) \
 	    -E 'package(=annulet-simulator) $(SELECTED)'
 endif
+# A user namespace has no network, so `fetch` downloads what nextest reads.
 test-cluster: built fetch ## Real server processes
 	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
 	    -E 'binary_id(=annulet-tests::cluster) $(SELECTED)'

@@ -85,7 +85,7 @@ async fn connect_probed(address: &str, after: Duration, probes: u32) -> io::Resu
 mod tests {
     use super::*;
     use crate::support::PATIENCE;
-    use socket2::SockFilter;
+    use std::os::fd::AsRawFd;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::timeout;
 
@@ -100,12 +100,16 @@ mod tests {
         (near, listener.accept().await.unwrap().0)
     }
 
-    /// From now on the system loses all that comes for this end, and acknowledges none of it, as if
-    /// its machine had no power.
+    /// Silently drops every packet for this end, as if its machine had lost power, by requiring a
+    /// higher TTL than packets have. Unlike a socket filter, this needs no privileges.
+    #[expect(unsafe_code, reason = "no safe library has this socket option")]
     fn cut(end: &TcpStream) {
-        // The instruction `BPF_RET`: of each packet, so many bytes are left.
-        let none = SockFilter::new(6, 0, 0, 0);
-        SockRef::from(end).attach_filter(&[none]).unwrap();
+        let ttl: libc::c_int = 255;
+        let (value, size) = ((&raw const ttl).cast(), size_of_val(&ttl) as _);
+        let (level, option) = (libc::IPPROTO_IP, libc::IP_MINTTL);
+        // SAFETY: `value` points to `size` readable bytes, and `end` keeps the socket open.
+        let result = unsafe { libc::setsockopt(end.as_raw_fd(), level, option, value, size) };
+        assert_eq!(result, 0, "{}", io::Error::last_os_error());
     }
 
     /// What becomes of a question.

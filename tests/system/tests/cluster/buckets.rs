@@ -344,8 +344,8 @@ async fn who_has_missed_a_new_bucket_serves_the_others_without_a_look_up() {
     let look_ups = async || wire::metric(&address, &tls, "annulet_epoch_lookups_total").await;
     let (reads, writes) = (read_at(Level::All), write_at(Level::All));
     let mut made = 0;
-    // A round is repeated if the node learns of the bucket, or if it counts a look-up: the counter
-    // does not say which request caused one. If every request did, no round would succeed.
+    // A round is repeated if a peer interferes: its heartbeat reveals the new epoch, and its
+    // anti-entropy request causes a look-up. If the client's requests did, no round would succeed.
     until(
         "a node that missed a bucket serves without a look-up",
         async || {
