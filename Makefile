@@ -96,8 +96,10 @@ else
 	    -E 'package(=annulet-simulator) $(SELECTED)'
 endif
 # A user namespace has no network, so `fetch` downloads what nextest reads.
+# The long tests mostly wait for timeouts and rebalances, so two of them share a core.
 test-cluster: built fetch ## Real server processes
 	$(STAGE) $@ $(call by_tier,,scripts/as-root.sh) $(NEXTEST) \
+	    $(call by_tier,,--test-threads $$((2 * $$(getconf _NPROCESSORS_ONLN)))) \
 	    -E 'binary_id(=annulet-tests::cluster) $(SELECTED)'
 
 # The long tier tests the real wheel, whose module has no fault hooks.
