@@ -18,7 +18,7 @@
 //! - `metrics`: counters, gauges and histograms; [`log`]: the queue in front of standard error
 //! - [`memory`], `clock`, `random`, `net`, `descriptors`, `scheduling`: access to the operating
 //!   system
-// Only `scheduling` and `pipeline::reply` are exempt.
+// Only `scheduling`, `pipeline::reply` and a test in `net` are exempt.
 #![deny(unsafe_code)]
 #![warn(missing_docs)]
 
