@@ -14,7 +14,7 @@ mod ranges;
 use crate::clock;
 use crate::config::Compression;
 use crate::storage::cache::RecordCache;
-use crate::storage::{Engine, Entry};
+use crate::storage::{Engine, Entry, wal};
 use annulet_replica::storage::{Batch, Change, Family, Slice, Span, Store, StoreError, bucket_of};
 use bytes::Bytes;
 use rocksdb::{
@@ -23,6 +23,7 @@ use rocksdb::{
 };
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
@@ -53,6 +54,8 @@ pub struct Sizes {
 /// The store, backed by RocksDB.
 pub struct RocksStore {
     db: DB,
+    /// The sequence number up to which the write-ahead log is known to be durable.
+    synced: AtomicU64,
     /// The buckets that may have records. Each also has a note, so that listing them reads no
     /// record, which could be corrupt or lie behind many deleted ones.
     buckets: RwLock<BTreeSet<u32>>,
@@ -90,7 +93,7 @@ impl RocksStore {
             make_private(path).map_err(|error| error.to_string())?;
         }
         let cache = Cache::new_hyper_clock_cache(sizes.cache / 2, 0);
-        let mut options = options::database(sizes, create).map_err(String::from)?;
+        let mut options = options::database(path, sizes, create).map_err(String::from)?;
         let there = match path.join("CURRENT").exists() {
             true => DB::list_cf(&options, path).map_err(String::from)?,
             false if create => Vec::new(),
@@ -121,6 +124,7 @@ impl RocksStore {
         let mut in_memory = ReadOptions::default();
         in_memory.set_read_tier(ReadTier::BlockCache);
         let store = Self {
+            synced: AtomicU64::new(db.latest_sequence_number()),
             db,
             buckets: RwLock::default(),
             records: RecordCache::new(sizes.cache / 2),
@@ -152,6 +156,7 @@ impl RocksStore {
     fn translate(&self, batches: &[&Batch]) -> WriteBatch {
         let bytes = batches.iter().copied().map(bytes_of).sum();
         let mut changes = WriteBatch::with_capacity_bytes(bytes);
+        changes.put_log_data(wal::sync_marker(self.synced.load(Ordering::Relaxed)));
         let handles = Family::ALL.map(|family| self.family(family));
         let notes = handles[Family::Notes as usize];
         let (mut puts_records, mut listed) = (false, None);
@@ -297,7 +302,10 @@ impl Store for RocksStore {
     }
 
     fn sync(&self) -> Result<(), StoreError> {
-        self.db.flush_wal(true).map_err(failed)
+        let sequence = self.db.latest_sequence_number();
+        self.db.flush_wal(true).map_err(failed)?;
+        self.synced.fetch_max(sequence, Ordering::Relaxed);
+        Ok(())
     }
 }
 
@@ -312,7 +320,7 @@ fn bytes_of(batch: &Batch) -> usize {
         Change::DeleteRange(..) | Change::DeleteBucket(_) => 0,
     };
     let changes = batch.iter().map(|change| CHANGE + bytes(change));
-    changes.sum::<usize>() + CHANGE
+    changes.sum::<usize>() + 2 * CHANGE
 }
 
 /// Makes the folder for the server's own user only: values lie in it as they are.

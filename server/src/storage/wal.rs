@@ -1,9 +1,15 @@
-//! Checks RocksDB's write-ahead log before the store opens, to tell a torn tail from earlier
-//! damage. RocksDB's recovery modes either refuse both or silently accept both.
+//! Checks RocksDB's write-ahead log before the store opens, to tell a torn tail from corruption.
+//! RocksDB's recovery modes either refuse both or silently accept both.
+//!
+//! A power cut can keep any subset of the unsynced pages, so valid records may follow the damage.
+//! Every batch therefore starts with a [`sync_marker`], and damage is corruption only if a later
+//! marker shows that it had been synced. A record without a marker counts as such proof.
 //!
 //! A log file consists of 32 KiB blocks. A record is one `FULL` fragment, or a `FIRST`, any number
 //! of `MIDDLE` and a `LAST` fragment in consecutive blocks. A fragment's header has a masked CRC32C
-//! of its type and body (4 bytes), the body's length (2) and the type (1), all little-endian.
+//! of its type and body (4 bytes), the body's length (2) and the type (1). A record is one batch:
+//! its first sequence number (8), the number of changes (4), and its entries. All numbers are
+//! little-endian.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -17,60 +23,87 @@ const MIDDLE: u8 = 3;
 const LAST: u8 = 4;
 /// RocksDB adds this to a rotated checksum before it stores it.
 const MASK_DELTA: u32 = 0xa282_ead8;
+/// RocksDB's tag of log data, which recovery skips, and the length of a marker.
+const MARKER_ENTRY: [u8; 2] = [3, 8];
+/// The bytes of a batch up to the end of its marker.
+const PREFIX_BYTES: usize = 12 + MARKER_ENTRY.len() + 8;
+
+/// The log data that says that all changes up to this sequence number are durable.
+pub(super) fn sync_marker(sequence: u64) -> [u8; 8] {
+    sequence.to_le_bytes()
+}
 
 /// The state of a store's write-ahead log.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    /// Whether a file ends with something other than a complete record. That includes a truncated
-    /// record and trailing zeros: either may have been a synced record.
+    /// Whether any record is incomplete or missing. It may have been synced, if no later record
+    /// says otherwise.
     pub(super) is_torn: bool,
-    /// The newest file, if it is torn, and the length of its complete records.
-    tail: Option<(PathBuf, u64)>,
+    /// The files from the first unsynced damage on, with the lengths to keep.
+    tail: Vec<(PathBuf, u64)>,
 }
 
 impl Inspection {
     /// Reads the log files of the store at `path`, and changes nothing.
     ///
     /// # Errors
-    /// If a file cannot be read, or if a valid record follows an invalid one.
+    /// If a file cannot be read, or has synced damage before its last record.
     pub(super) fn of(path: &Path) -> Result<Self, String> {
         let unreadable = |error| format!("cannot read the write-ahead log: {error}");
+        let files = files(path).map_err(unreadable)?;
+        let scans = files.iter().map(|file| File::open(file).and_then(scan));
+        let scans: Vec<_> = scans.collect::<Result<_, _>>().map_err(unreadable)?;
         let mut inspection = Self::default();
-        for (file, length) in files(path).map_err(unreadable)? {
-            let scan = File::open(&file).and_then(scan).map_err(unreadable)?;
-            if scan.has_later_record {
+        for (index, scan) in scans.iter().enumerate() {
+            let is_torn = scan.complete < scan.length;
+            let later_files = scans[index + 1..].iter().find_map(|later| later.first);
+            let following = scan.after_damage.or(later_files);
+            if !is_torn && (following.is_none() || following == scan.next) {
+                continue;
+            }
+            let missing = scan.next.or(following.map(|next| next.saturating_sub(1)));
+            let synced = scans[index..].iter().filter_map(|scan| scan.synced).max();
+            if following.is_none() || synced < missing {
+                let lengths = std::iter::once(scan.complete).chain(std::iter::repeat(0));
+                inspection.tail = files[index..].iter().cloned().zip(lengths).collect();
+                inspection.is_torn = true;
+                break;
+            }
+            if scan.after_damage.is_some() {
                 return Err(format!(
                     "the write-ahead log `{}` is corrupt after byte {}, before its last record",
-                    file.display(),
+                    files[index].display(),
                     scan.complete
                 ));
             }
-            let is_torn = scan.complete < length;
+            // The end of a synced file is left to RocksDB, which refuses a checksum mismatch.
             inspection.is_torn |= is_torn;
-            // An older file is left to RocksDB, which refuses a checksum mismatch in it.
-            inspection.tail = is_torn.then_some((file, scan.complete));
         }
         Ok(inspection)
     }
 
     /// Removes the torn tail. The caller must first record durably that there was one.
     pub(super) fn drop_tail(self) -> io::Result<()> {
-        let Some((path, length)) = self.tail else {
-            return Ok(());
-        };
-        let file = File::options().write(true).open(&path)?;
-        tracing::warn!(
-            file = %path.display(),
-            bytes = file.metadata()?.len().saturating_sub(length),
-            "dropping the torn tail of the write-ahead log"
-        );
-        file.set_len(length)?;
-        file.sync_all()
+        // Newest first, so that the damage is found again if this is interrupted.
+        for (path, length) in self.tail.into_iter().rev() {
+            let file = File::options().write(true).open(&path)?;
+            let bytes = file.metadata()?.len().saturating_sub(length);
+            if bytes > 0 {
+                tracing::warn!(
+                    file = %path.display(),
+                    bytes,
+                    "dropping the torn tail of the write-ahead log"
+                );
+                file.set_len(length)?;
+                file.sync_all()?;
+            }
+        }
+        Ok(())
     }
 }
 
-/// The log files that are not empty, oldest first, with their lengths.
-fn files(path: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
+/// The log files, oldest first.
+fn files(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     if !path.exists() {
         return Ok(Vec::new());
@@ -80,64 +113,97 @@ fn files(path: &Path) -> io::Result<Vec<(PathBuf, u64)>> {
         let name = file.file_name();
         let number = name.to_str().and_then(|name| name.strip_suffix(".log"));
         if let Some(number) = number.and_then(|number| number.parse::<u64>().ok()) {
-            files.push((number, file.path(), file.metadata()?.len()));
+            files.push((number, file.path()));
         }
     }
     files.sort();
-    let files = files.into_iter().map(|(_, path, length)| (path, length));
-    Ok(files.filter(|(_, length)| *length > 0).collect())
+    Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
 /// What one log file holds.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 struct Scan {
+    length: u64,
     /// Bytes up to the end of the last complete record before any invalid fragment.
     complete: u64,
-    /// Whether another record starts after an invalid fragment. Later fragments of the same record
-    /// do not count, since pages reach the disk in any order.
-    has_later_record: bool,
+    /// The sequence number that follows that record.
+    next: Option<u64>,
+    /// The sequence numbers of the first record, and of the first after an invalid fragment.
+    first: Option<u64>,
+    after_damage: Option<u64>,
+    /// The highest sequence number that any record shows to be synced.
+    synced: Option<u64>,
+    is_broken: bool,
+    has_markers: bool,
+}
+
+impl Scan {
+    /// Takes the start of a record. Returns the sequence number that follows the record.
+    fn take(&mut self, prefix: &[u8]) -> Option<u64> {
+        let (sequence, rest) = prefix.split_first_chunk()?;
+        let (count, rest) = rest.split_first_chunk()?;
+        let sequence = u64::from_le_bytes(*sequence);
+        let marker = rest.strip_prefix(&MARKER_ENTRY);
+        let synced = match marker.and_then(<[u8]>::first_chunk) {
+            Some(marker) => {
+                self.has_markers = true;
+                u64::from_le_bytes(*marker)
+            }
+            None if !self.is_broken => sequence.saturating_sub(1),
+            // It is part of a stored value, or its marker is in another fragment.
+            None if self.has_markers || prefix.len() < PREFIX_BYTES => return None,
+            None => u64::MAX,
+        };
+        self.synced = self.synced.max(Some(synced));
+        self.first.get_or_insert(sequence);
+        if self.is_broken {
+            self.after_damage.get_or_insert(sequence);
+        }
+        sequence.checked_add(u32::from_le_bytes(*count).into())
+    }
 }
 
 fn scan(mut file: impl Read) -> io::Result<Scan> {
-    let (mut scan, mut is_broken, mut in_record) = (Scan::default(), false, false);
-    let mut block = Vec::with_capacity(BLOCK_BYTES);
-    for start in (0u64..).step_by(BLOCK_BYTES) {
+    let (mut scan, mut in_record) = (Scan::default(), false);
+    let (mut block, mut prefix) = (Vec::with_capacity(BLOCK_BYTES), Vec::new());
+    loop {
         block.clear();
-        if (&mut file)
-            .take(BLOCK_BYTES as u64)
-            .read_to_end(&mut block)?
-            == 0
-        {
-            break;
+        let mut next_block = (&mut file).take(BLOCK_BYTES as u64);
+        if next_block.read_to_end(&mut block)? == 0 {
+            return Ok(scan);
         }
-        let mut at = 0;
-        while let Some(header) = Header::at(&block, at) {
-            let starts_record = matches!(header.kind, FULL | FIRST);
+        let mut next = Header::at(&block, 0);
+        while let Some(header) = next {
             if !header.is_valid(&block) {
-                is_broken = true;
-                scan.has_later_record |= is_followed(&block, &header);
-                break;
+                scan.is_broken = true;
+                next = record_after(&block, &header);
+                continue;
             }
-            is_broken |= starts_record == in_record;
-            scan.has_later_record |= is_broken && starts_record;
+            let body = &block[header.body..header.end];
+            let starts_record = matches!(header.kind, FULL | FIRST);
+            scan.is_broken |= starts_record == in_record;
             in_record = matches!(header.kind, FIRST | MIDDLE);
-            at = header.end;
-            if !is_broken && !in_record {
-                scan.complete = start + at as u64;
+            if !scan.is_broken {
+                prefix.extend(body.iter().take(PREFIX_BYTES - prefix.len()));
+                if !in_record {
+                    scan.next = scan.take(&prefix).or(scan.next);
+                    scan.complete = scan.length + header.end as u64;
+                    prefix.clear();
+                }
+            } else if starts_record {
+                scan.take(body);
             }
+            next = Header::at(&block, header.end);
         }
-        if scan.has_later_record {
-            break;
-        }
+        scan.length += block.len() as u64;
     }
-    Ok(scan)
 }
 
-/// Whether a record starts in a block after an invalid fragment, whose length may be wrong.
-fn is_followed(block: &[u8], invalid: &Header) -> bool {
+/// The first record that starts in a block after an invalid fragment, whose length may be wrong.
+fn record_after(block: &[u8], invalid: &Header) -> Option<Header> {
     let headers = (invalid.body..block.len()).filter_map(|at| Header::at(block, at));
     let mut starts = headers.filter(|header| matches!(header.kind, FULL | FIRST));
-    starts.any(|header| {
+    starts.find(|header| {
         let at = header.body - HEADER_BYTES;
         // A stored value may look like a record. Inside the invalid fragment, a record counts only
         // if the checksum proves that the fragment really ends there.

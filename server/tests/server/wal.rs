@@ -1,4 +1,4 @@
-//! A torn tail of the write-ahead log is dropped and recorded; earlier damage is refused.
+//! A torn tail of the write-ahead log is dropped and recorded; damage to synced records is refused.
 
 use crate::background::open;
 use crate::folder::{refusal, used};
@@ -11,7 +11,7 @@ use annulet_server::{Config, Server};
 use bytes::Bytes;
 use std::path::PathBuf;
 
-/// The log of a stopped server: a short record, another, and a last one with this value.
+/// The log of a stopped server: a short synced record, another, and a last one with this value.
 struct Log {
     config: Config,
     path: PathBuf,
@@ -26,13 +26,11 @@ const KEYS: [&str; 3] = ["test 1", "test 2", "test 3"];
 async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
     let (folder, config) = used().await;
     let store = open(&config.data.join("store"));
-    let files = std::fs::read_dir(config.data.join("store")).unwrap();
-    let files = files.map(|file| file.unwrap().path());
-    let logs = files.filter(|file| file.extension().is_some_and(|end| end == "log"));
-    let path = logs.max().unwrap();
+    let path = logs(&config).pop().unwrap();
     let write = |key: &'static str, value: Vec<u8>| {
         let put = Change::Put(Family::Notes, key.into(), value.into());
         store.write(vec![put]).unwrap();
+        store.sync().unwrap();
         std::fs::read(&path).unwrap()
     };
     let first = write(KEYS[0], vec![1; 100]);
@@ -42,6 +40,38 @@ async fn log(last: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Log {
         config,
         path,
         bytes,
+        starts,
+        _folder: folder,
+    }
+}
+
+/// The log files, oldest first.
+fn logs(config: &Config) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(config.data.join("store")).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let mut logs: Vec<_> = files.collect();
+    logs.retain(|file| file.extension().is_some_and(|end| end == "log"));
+    logs.sort();
+    logs
+}
+
+/// A log whose second record is followed by the last one without a sync. Each is several pages.
+async fn unsynced_log() -> Log {
+    let (folder, config) = used().await;
+    let store = open(&config.data.join("store"));
+    let path = logs(&config).pop().unwrap();
+    let write = |key: &'static str| {
+        let put = Change::Put(Family::Notes, key.into(), vec![1; 20_000].into());
+        store.write(vec![put]).unwrap();
+        std::fs::read(&path).unwrap()
+    };
+    let synced = write(KEYS[0]).len();
+    store.sync().unwrap();
+    let starts = [synced, write(KEYS[1]).len()];
+    Log {
+        bytes: write(KEYS[2]),
+        config,
+        path,
         starts,
         _folder: folder,
     }
@@ -87,6 +117,67 @@ async fn a_torn_last_record_is_dropped() {
             assert_eq!(records_after_start(log).await, 2, "{index}, {length}");
         }
     }
+}
+
+#[tokio::test]
+async fn any_lost_page_of_the_unsynced_records_is_a_torn_tail() {
+    const PAGE: usize = 4_096;
+    for page in 0.. {
+        let mut log = unsynced_log().await;
+        let from = log.starts[0].max((log.starts[0] / PAGE + page) * PAGE);
+        if from >= log.bytes.len() {
+            return assert!(page >= 10);
+        }
+        let until = (from + 1).next_multiple_of(PAGE).min(log.bytes.len());
+        log.bytes[from..until].fill(0);
+        let expected = if from < log.starts[1] { 1 } else { 2 };
+        assert_eq!(records_after_start(log).await, expected, "page {page}");
+    }
+}
+
+/// The last record is moved to the next file, as if the log had been rotated before it.
+#[tokio::test]
+async fn unsynced_damage_before_a_rotation_drops_the_newer_file_too() {
+    type Damage = fn(&mut Vec<u8>, usize);
+    let damages: [Damage; 3] = [
+        |bytes, second| bytes[second + 100..second + 200].fill(0),
+        |bytes, second| bytes.truncate(second + 100),
+        |bytes, second| bytes.truncate(second),
+    ];
+    for (index, damage) in damages.into_iter().enumerate() {
+        let mut log = unsynced_log().await;
+        let number: u64 = log
+            .path
+            .file_stem()
+            .unwrap()
+            .to_str()
+            .unwrap()
+            .parse()
+            .unwrap();
+        let newer = log.path.with_file_name(format!("{:06}.log", number + 100));
+        std::fs::write(newer, log.bytes.split_off(log.starts[1])).unwrap();
+        damage(&mut log.bytes, log.starts[0]);
+        assert_eq!(records_after_start(log).await, 1, "{index}");
+    }
+}
+
+#[tokio::test]
+async fn damage_in_a_log_without_markers_is_refused_if_any_record_follows() {
+    let (_folder, config) = used().await;
+    let (path, options) = (config.data.join("store"), rocksdb::Options::default());
+    let families = rocksdb::DB::list_cf(&options, &path).unwrap();
+    let earlier_release = rocksdb::DB::open_cf(&options, &path, families).unwrap();
+    for key in KEYS {
+        earlier_release.put(key, [1; 100]).unwrap();
+    }
+    drop(earlier_release);
+    let path = logs(&config).pop().unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    let error = refusal(&config).await.to_string();
+    assert!(error.contains("before its last record"), "{error}");
 }
 
 #[tokio::test]

@@ -56,7 +56,7 @@ pub(crate) fn space_needed(path: &Path) -> io::Result<u64> {
 /// RocksDB's error for the first part that cannot be read.
 pub(crate) fn verify(path: &Path, sizes: Sizes) -> Result<(), String> {
     let cache = Cache::new_lru_cache(sizes.cache / 2);
-    let mut database = options::database(sizes, false)?;
+    let mut database = options::database(path, sizes, false)?;
     // The caller has checked the write-ahead log, and has not dropped a torn tail yet.
     database.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     let families = [(OLD_RECORDS, options::of(Family::Records, sizes, &cache))];

@@ -8,6 +8,7 @@ use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode,
     DataBlockIndexType, Error, Options,
 };
+use std::path::Path;
 
 /// The size of the base level, and the most input of a compaction job below it, in files. Level 0
 /// is merged with the whole base level, so both bound the temporary space of a job.
@@ -46,16 +47,17 @@ pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
 
 /// A write whose sync fails must never be tried again behind our back: with no automatic
 /// resumption, every error of the log or a flush ends writing until the next start.
-pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
+pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Options, Error> {
     // A store whose disk is full must open: what its log holds is not written out for that.
-    const TEXT: &str = "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;\
-         strict_bytes_per_sync=true";
-    let mut options = Options::default().get_options_from_string(TEXT)?;
+    let text = format!(
+        "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={}",
+        has_range_sync(path)
+    );
+    let mut options = Options::default().get_options_from_string(text)?;
     options.create_if_missing(create);
     options.create_missing_column_families(create);
     options.set_paranoid_checks(true);
-    // An unsynced tail of the log may be torn by a crash; damage anywhere before it means that
-    // acknowledged writes are gone, and the store does not open.
+    // `storage::wal` has removed a torn tail, so any damage that remains is corruption.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0);
@@ -76,6 +78,19 @@ pub(super) fn database(sizes: Sizes, create: bool) -> Result<Options, Error> {
     options.set_allow_concurrent_memtable_write(false);
     options.set_enable_write_thread_adaptive_yield(false);
     Ok(options)
+}
+
+/// Whether RocksDB uses `sync_file_range` here. Elsewhere, `strict_bytes_per_sync` would make it
+/// sync the whole file after every [`BYTES_PER_SYNC`].
+#[cfg(target_os = "linux")]
+fn has_range_sync(path: &Path) -> bool {
+    const ZFS: rustix::fs::FsWord = 0x2fc1_2fc1;
+    rustix::fs::statfs(path).is_ok_and(|filesystem| filesystem.f_type != ZFS)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_range_sync(_: &Path) -> bool {
+    false
 }
 
 pub(super) fn compression_type(compression: Compression) -> DBCompressionType {

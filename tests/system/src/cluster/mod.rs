@@ -25,6 +25,8 @@ pub mod load;
 pub mod machine;
 mod node;
 #[cfg(target_os = "linux")]
+pub mod power;
+#[cfg(target_os = "linux")]
 pub mod regions;
 pub mod relay;
 #[cfg(target_os = "linux")]
@@ -38,7 +40,7 @@ pub mod upgraded;
 pub mod wal;
 pub mod wire;
 
-use annulet::{Client, Config, Profile};
+use annulet::{Client, Config, ConnectOptions, Profile};
 use node::Node;
 use relay::Relay;
 use std::path::{Path, PathBuf};
@@ -240,6 +242,45 @@ impl Cluster {
         Client::connect_with(profile, config)
             .await
             .expect("a cluster that answers")
+    }
+
+    /// A client that reaches each server through a relay of its own.
+    pub async fn relayed_client(&self) -> (Client, Vec<Relay>) {
+        let relays: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|node| Relay::to(&node.address))
+            .collect();
+        let options = ConnectOptions {
+            profile: Some(self.folder().join("profile.toml")),
+            address_map: Some(self.address_map(&relays)),
+            ..ConnectOptions::default()
+        };
+        (
+            options.connect().await.expect("a cluster that answers"),
+            relays,
+        )
+    }
+
+    /// The address of each server, with that of its relay.
+    pub fn address_map(&self, relays: &[Relay]) -> Vec<(String, String)> {
+        let pair =
+            |(node, relay): (&Node, &Relay)| (node.address.clone(), relay.address().to_string());
+        self.nodes.iter().zip(relays).map(pair).collect()
+    }
+
+    /// The exit code and the output of `annulet cluster status --check`, with more arguments.
+    pub fn status(&self, args: &[&str]) -> (Option<i32>, String) {
+        let mut command = Command::new(binary());
+        command.args(["cluster", "status", "--check"]).args(args);
+        let command = command
+            .arg("--profile")
+            .arg(self.folder().join("profile.toml"));
+        let output = command.output().expect("runs the CLI");
+        (
+            output.status.code(),
+            String::from_utf8_lossy(&output.stdout).into(),
+        )
     }
 
     /// The profile of somebody who may change buckets and members.

@@ -4,7 +4,7 @@ use super::relay::Relay;
 use super::{Options, PATIENCE, Place, binary};
 use std::fmt::Write;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 /// One server. Dropping it ends its process.
@@ -21,6 +21,8 @@ pub(super) struct Node {
     pub(super) membership: String,
     /// The command that starts it in another network.
     enter: Vec<String>,
+    /// Additional variables of its process.
+    pub(super) environment: Vec<(&'static str, PathBuf)>,
     pub(super) process: Option<Child>,
 }
 
@@ -34,6 +36,7 @@ impl Node {
             relay: None,
             membership: "cluster = \"cluster.toml\"".to_owned(),
             enter: Vec::new(),
+            environment: Vec::new(),
             process: None,
         }
     }
@@ -136,6 +139,7 @@ impl Node {
             .command()
             .args(["serve", "--exit-with-stdin", "--config"])
             .arg(folder.join(config(index)))
+            .envs(self.environment.clone())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(log)

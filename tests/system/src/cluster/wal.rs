@@ -43,7 +43,7 @@ pub fn append_torn_record(data: &Path) {
 }
 
 /// The newest log file that is not empty. A clean stop leaves none.
-fn newest(data: &Path) -> PathBuf {
+pub fn newest(data: &Path) -> PathBuf {
     let files = std::fs::read_dir(data.join("store")).expect("a store");
     let files = files.map(|file| file.expect("lists the store").path());
     let logs = files.filter(|file| file.extension().is_some_and(|end| end == "log"));
