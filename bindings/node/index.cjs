@@ -45,6 +45,9 @@ const setting = options(
 )
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
 
+/** The method that tells `opentelemetry.cjs` the cluster of a client or bucket. */
+const ORIGIN = Symbol.for('annulet.origin')
+
 /** Options that were read already. */
 const asRead = (options) => options
 
@@ -134,6 +137,10 @@ class Bucket {
 
   get name() {
     return this.#name
+  }
+
+  [ORIGIN]() {
+    return this.#native.origin()
   }
 
   get(of, given) {
@@ -357,6 +364,10 @@ class Client {
 
   constructor(client) {
     this.#native = client
+  }
+
+  [ORIGIN]() {
+    return this.#native.origin()
   }
 
   bucket(name) {

@@ -16,6 +16,11 @@ const [KIND_CLIENT, STATUS_ERROR] = [2, 2]
 const BATCHES = ['multiGet', 'multiPut', 'multiDelete']
 const SCANS = ['scan', 'scanEntries']
 const ADMINISTRATION = ['createBucket', 'setBucket', 'deleteBucket', 'buckets']
+/** For these, `Conflict` is an answer: the condition does not hold, or the lock is taken. */
+const CONDITIONAL = [
+  'deleteIfVersion', 'increment', 'incrementDetailed', 'lock', 'putIfAbsent', 'putIfVersion',
+]
+const ORIGIN = Symbol.for('annulet.origin')
 /** `putJson` calls `put`, which records its span. `cached` and `watch` only create a handle. */
 const UNTRACED = ['constructor', 'name', 'putJson', 'cached', 'watch']
 
@@ -23,7 +28,7 @@ const UNTRACED = ['constructor', 'name', 'putJson', 'cached', 'watch']
 let tracer
 /** @type {(() => void)[]} */
 const restorers = []
-/** @type {WeakMap<object, string | undefined>} */
+/** @type {WeakMap<object, any>} */
 const bucketOfLock = new WeakMap()
 
 /** @param {TracerProvider} provider */
@@ -38,7 +43,7 @@ function instrument(provider) {
     else if (!UNTRACED.includes(name)) patch(Bucket, name, traced((bucket) => bucket.name))
   }
   for (const name of ADMINISTRATION) patch(Client, name, traced((_, [bucket]) => bucket))
-  patch(Lock, 'release', traced((lock) => bucketOfLock.get(lock)))
+  patch(Lock, 'release', traced((lock) => bucketOfLock.get(lock)?.name))
 }
 
 function uninstrument() {
@@ -68,14 +73,17 @@ function traced(bucketOf) {
     const isBatch = BATCHES.includes(operation)
     return async function (...args) {
       const bucket = bucketOf(this, args)
-      const span = start(operation, bucket)
+      const span = start(operation, bucket, this instanceof Lock ? bucketOfLock.get(this) : this)
       let result
       try {
         result = await method.apply(this, args)
-        if (result instanceof Lock) bucketOfLock.set(result, bucket)
+        if (result instanceof Lock) bucketOfLock.set(result, this)
         return result
       } catch (error) {
-        fail(span, error)
+        const isConflict = error instanceof AnnuletError && error.code === 'Conflict'
+        if (isConflict && CONDITIONAL.includes(operation)) {
+          span?.setAttribute('db.response.status_code', 'Conflict')
+        } else fail(span, error)
         throw error
       } finally {
         if (isBatch) describeBatch(span, result)
@@ -101,7 +109,7 @@ function tracedScan(method, operation) {
       span = undefined
     }
     scan.next = async () => {
-      if (!scan.isOver) span ??= start(operation, this.name)
+      if (!scan.isOver) span ??= start(operation, this.name, this)
       try {
         const step = await next()
         if (scan.isOver) end()
@@ -123,13 +131,17 @@ function tracedScan(method, operation) {
 /**
  * @param {string} operation
  * @param {unknown} bucket
+ * @param {any} source The client or bucket.
  */
-function start(operation, bucket) {
+function start(operation, bucket, source) {
+  const [cluster, host, port] = source?.[ORIGIN]() ?? []
   const hasBucket = typeof bucket === 'string'
   const attributes = {
     'db.system.name': 'annulet',
     'db.operation.name': operation,
     ...(hasBucket && { 'db.collection.name': bucket }),
+    ...(cluster && { 'db.namespace': cluster }),
+    ...(host && { 'server.address': host, 'server.port': port }),
   }
   const name = hasBucket ? `${operation} ${bucket}` : operation
   return tracer?.startSpan(name, { kind: KIND_CLIENT, attributes })

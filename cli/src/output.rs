@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// From now on, lines are discarded if standard output is closed, so that the command finishes and
 /// exits with its own code.
@@ -20,6 +21,31 @@ pub(crate) fn ignore_closed(result: Result<(), Failure>) -> Result<(), Failure> 
         Err(failure) if failure.exit() == Exit::Done => Ok(()),
         other => other,
     }
+}
+
+/// Waits until standard output is a pipe or a socket whose reader has closed it.
+pub(crate) async fn reader_gone() {
+    while !is_reader_gone() {
+        tokio::time::sleep(READER_CHECKS).await;
+    }
+}
+
+#[cfg(unix)]
+fn is_reader_gone() -> bool {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    let out = std::io::stdout();
+    // Apple's systems report nothing without an event to wait for.
+    let mut polled = [PollFd::new(&out, PollFlags::OUT)];
+    let is_polled = poll(&mut polled, Some(&Timespec::default())).is_ok();
+    is_polled
+        && polled[0]
+            .revents()
+            .intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+#[cfg(not(unix))]
+fn is_reader_gone() -> bool {
+    false
 }
 
 /// One line of text.
@@ -122,6 +148,7 @@ pub(crate) fn key_json(key: &[u8]) -> (Value, Value) {
 
 static OUTLIVES_READER: AtomicBool = AtomicBool::new(false);
 
+const READER_CHECKS: Duration = Duration::from_millis(200);
 const BRIEF_CHARACTERS: usize = 100;
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ const ROOM_TRY_MS_MIN: u32 = 250;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Bucket {
-    client: Client,
+    pub(crate) client: Client,
     name: Arc<str>,
     /// What the session has seen that it is used in.
     session: Option<Arc<State>>,

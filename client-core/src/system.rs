@@ -14,12 +14,14 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Instant,
+    started_boot_us: u64,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
         Self {
             started: Instant::now(),
+            started_boot_us: boot_us(),
         }
     }
 
@@ -31,6 +33,7 @@ impl Clock {
         Now {
             mono_ms: self.mono_ms(),
             wall_ms: wall.as_millis() as u64,
+            fraction_us: (wall.subsec_micros() % 1_000) as u16,
         }
     }
 
@@ -42,6 +45,13 @@ impl Clock {
     /// Microseconds since the clock was started.
     pub(crate) fn mono_us(&self) -> u64 {
         self.started.elapsed().as_micros() as u64
+    }
+
+    /// As [`Clock::mono_ms`], plus the time for which the machine has been suspended.
+    pub(crate) fn boot_ms(&self) -> u64 {
+        let boot_us = boot_us().wrapping_sub(self.started_boot_us);
+        // A runtime whose time is paused runs ahead of the system.
+        boot_us.max(self.mono_us()) / 1_000
     }
 
     /// The runtime's instant of a moment in monotonic milliseconds.
@@ -111,6 +121,13 @@ fn fill(bytes: &mut [u8]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_clock_of_locks_counts_a_suspension() {
+        let mut clock = super::Clock::start();
+        clock.started_boot_us = clock.started_boot_us.wrapping_sub(3_600_000_000);
+        assert!(clock.mono_ms() < 3_600_000 && clock.boot_ms() >= 3_600_000);
+    }
+
     /// The uptime includes suspension, and has a resolution of 10 ms.
     #[test]
     #[cfg(target_os = "linux")]

@@ -162,12 +162,20 @@ impl fmt::Debug for Watch {
     }
 }
 
+/// The keys of a bucket that have changed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Changed<'a> {
+    Keys(&'a [KeyHash]),
+    /// Notices were missed, so any key may have.
+    Unknown,
+}
+
 impl Client {
     /// Passes on the hashes of a bucket's changed keys. Notices can be late, repeated or lost.
     pub(crate) fn subscribe(
         &self,
         bucket: &str,
-        on_change: impl Fn(&[KeyHash]) + Send + Sync + 'static,
+        on_change: impl Fn(Changed<'_>) + Send + Sync + 'static,
     ) -> Subscription {
         Subscription::new(Subscriber::Cache(Box::new(on_change)), bucket, self)
     }

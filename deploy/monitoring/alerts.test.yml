@@ -186,6 +186,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: annulet_disk_slow{job="annulet",instance="kv-1"}
+        values: 0x4 1x20
+      - series: annulet_disk_slow{job="annulet",instance="kv-2"}
+        values: 0x4 1 0x20
+    alert_rule_test:
+      - { alertname: AnnuletSlowDisk, eval_time: 9m, exp_alerts: [] }
+      - alertname: AnnuletSlowDisk
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: The disk of kv-1 often takes over a second for a sync.
+              runbook: docs/operations/troubleshooting.md#slow-disk
+
+  - interval: 1m
+    input_series:
       - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-1"}
         values: 0+60x25
       - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-2"}

@@ -85,6 +85,14 @@ groups:
           summary: '{{ $labels.instance }} refuses new values because its disk is full.'
           runbook: docs/operations/troubleshooting.md#disk-full
 
+      - alert: AnnuletSlowDisk
+        expr: avg_over_time(annulet_disk_slow[5m]) > 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} often takes over a second for a sync.'
+          runbook: docs/operations/troubleshooting.md#slow-disk
+
       - alert: AnnuletWriteStalls
         expr: rate(annulet_store_write_stall_seconds_total[5m]) > 0.1
         for: 15m

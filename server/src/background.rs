@@ -243,6 +243,8 @@ fn node_health(state: &State) -> NodeHealth {
     health.writes_stopped = store.stall == Stall::Stopped;
     health.background_errors = store.background_errors;
     health.reclaim_suspended = store.reclaim_suspended;
+    let slow_sync = state.pipeline.slow_sync();
+    health.slow_sync_ms = slow_sync.map_or(0, |latency| latency.as_millis() as u64);
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));

@@ -34,10 +34,7 @@ pub(crate) fn mono_ms() -> u64 {
 
 /// Both clocks.
 pub(crate) fn read() -> Now {
-    Now {
-        mono_ms: mono_ms(),
-        wall_ms: now_ms(),
-    }
+    Now::new(mono_ms(), now_ms())
 }
 
 /// One node's cluster time and safe time. Requests read them without a lock.
@@ -45,6 +42,8 @@ pub(crate) fn read() -> Now {
 pub(crate) struct ClusterClock {
     clock: Mutex<NodeClock>,
     time: ArcSwap<NodeTime>,
+    /// The node's start, by the monotonic clock.
+    started_ms: u64,
 }
 
 impl ClusterClock {
@@ -54,6 +53,7 @@ impl ClusterClock {
         Self {
             time: ArcSwap::from_pointee(clock.time()),
             clock: Mutex::new(clock),
+            started_ms: mono_ms(),
         }
     }
 
@@ -65,6 +65,12 @@ impl ClusterClock {
     /// Cluster time, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
         self.time().now_ms(read())
+    }
+
+    /// The cluster time of the node's start. It follows corrections of the clock.
+    pub(crate) fn started_ms(&self, time: &NodeTime, now: Now) -> u64 {
+        let uptime_ms = now.mono_ms.saturating_sub(self.started_ms);
+        time.now_ms(now).saturating_sub(uptime_ms)
     }
 
     /// Safe time, in milliseconds since the Unix epoch.

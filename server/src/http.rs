@@ -22,6 +22,7 @@
 //! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
 //! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
 //! | `POST /v1/peer/survey` | peer | the merged answers of a share of the nodes |
+//! | `POST /v1/peer/reads` | peer | when some keys of evicting buckets were last read |
 //! | `GET /metrics` | any role | the metrics as text |
 //! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
@@ -31,7 +32,7 @@
 //! - `frames`: connections that were upgraded from HTTP/1.1
 //! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
 //! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `survey`: how all nodes are; `quarantine`: quarantined hints
+//! - `survey`: how all nodes are; `quarantine`: quarantined hints; `reads`: recent reads
 //! - `key_queue`: turns on hot keys; `top`: samples of keys; `changes`: change notices
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
@@ -46,6 +47,7 @@ pub(crate) mod key_queue;
 mod metadata;
 mod ops;
 mod quarantine;
+mod reads;
 mod repair;
 mod repoll;
 mod respond;
@@ -101,6 +103,7 @@ enum Endpoint {
     Hello,
     Propose,
     Survey,
+    Reads,
     Metrics,
     Health,
     Ready,
@@ -130,6 +133,7 @@ impl Endpoint {
             "/v1/peer/hello" => Self::Hello,
             "/v1/peer/chain" => Self::Propose,
             "/v1/peer/survey" => Self::Survey,
+            "/v1/peer/reads" => Self::Reads,
             "/metrics" => Self::Metrics,
             "/healthz" => Self::Health,
             "/readyz" => Self::Ready,
@@ -139,7 +143,9 @@ impl Endpoint {
 
     fn method(self) -> Method {
         match self {
-            Self::Ops | Self::Hello | Self::Propose | Self::TrustClocks => Method::POST,
+            Self::Ops | Self::Hello | Self::Propose | Self::TrustClocks | Self::Reads => {
+                Method::POST
+            }
             Self::Buckets | Self::Members | Self::Recover | Self::Compact => Method::POST,
             Self::View | Self::Chain | Self::Hints | Self::Status | Self::Stop => Method::GET,
             Self::StartRepair | Self::Survey | Self::Quarantine | Self::Changes => Method::POST,
@@ -165,6 +171,7 @@ impl Endpoint {
             Self::Status => "status",
             Self::Summary => "summary",
             Self::Survey => "peer_survey",
+            Self::Reads => "peer_reads",
             Self::Stop => "safe_to_stop",
             Self::Repair => "repair",
             Self::StartRepair => "repair_start",
@@ -191,7 +198,7 @@ impl Endpoint {
             Self::Repair | Self::StartRepair | Self::Summary | Self::Survey => false,
             Self::Quarantine | Self::Changes | Self::Frames => false,
             Self::Hello | Self::Metrics | Self::Health | Self::Ready | Self::Compact => false,
-            Self::TrustClocks | Self::Top => false,
+            Self::TrustClocks | Self::Top | Self::Reads => false,
         }
     }
 
@@ -213,7 +220,7 @@ impl Endpoint {
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
             // A server asks to join by itself.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
-            Self::Hello | Self::Propose | Self::Survey => Some(&[Role::Peer]),
+            Self::Hello | Self::Propose | Self::Survey | Self::Reads => Some(&[Role::Peer]),
         }
     }
 }
@@ -308,6 +315,7 @@ async fn answer(
         Endpoint::Status => status::status(state).await,
         Endpoint::Summary => survey::summary(state).await,
         Endpoint::Survey => survey::delegate(state, request).await,
+        Endpoint::Reads => reads::answer(state, request).await,
         Endpoint::Stop => status::safe_to_stop(state).await,
         Endpoint::Repair => repair::status(state).await,
         Endpoint::StartRepair => repair::start(state, request).await,

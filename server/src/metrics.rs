@@ -54,6 +54,7 @@ pub(crate) struct Metrics {
     pub(crate) reads_from_memory: Counter,
     pub(crate) write_batch: Histogram,
     pub(crate) sync_seconds: Histogram,
+    pub(crate) disk_slow: Gauge,
     pub(crate) connections: Gauge,
     pub(crate) closed: Family<ClosedLabels, Counter>,
     pub(crate) handshakes_failed: Counter,
@@ -142,6 +143,7 @@ impl Metrics {
             reads_from_memory: Counter::default(),
             write_batch: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
             sync_seconds: seconds(),
+            disk_slow: Gauge::default(),
             connections: Gauge::default(),
             closed: Family::default(),
             handshakes_failed: Counter::default(),
@@ -298,6 +300,8 @@ impl Metrics {
             "Duration of write-ahead log syncs",
             self.sync_seconds.clone(),
         );
+        let help = "1 while the latest sync of the write-ahead log has taken over a second";
+        r.register("disk_slow", help, self.disk_slow.clone());
         r.register("connections", "Open connections", self.connections.clone());
         let help =
             "Connections closed because they were idle, stalled or revoked, or to free a slot";

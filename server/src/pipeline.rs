@@ -430,6 +430,12 @@ impl Pipeline {
         since.any(|since| clock::since(since) >= self.disk_answers)
     }
 
+    /// The latency of syncs, if it is so high that the disk counts as slow.
+    pub(crate) fn slow_sync(&self) -> Option<Duration> {
+        const SLOW: Duration = Duration::from_secs(1);
+        Some(self.shared.commits.sync_latency()).filter(|latency| *latency > SLOW)
+    }
+
     /// What is queued, for the metrics.
     pub(crate) fn under_way(&self) -> UnderWay {
         let (writes_queued, write_bytes_queued) = self.shards.queued();
@@ -596,6 +602,7 @@ impl Shared {
         Moment {
             now_ms: time.now_ms(now),
             safe_ms: time.safe_ms(now),
+            started_ms: self.parts.clock.started_ms(&time, now),
             stamp: Stamp::default(),
             clock_trusted: !time.is_skewed(),
             disk_full: false,

@@ -178,6 +178,7 @@ fn write() {
     let moment = Moment {
         now_ms: WALL_MS,
         safe_ms: WALL_MS,
+        started_ms: 0,
         stamp: Stamp::at(WALL_MS),
         clock_trusted: true,
         disk_full: false,

@@ -447,6 +447,13 @@ impl Bucket {
         hit.map(|entry| shown(env, entry)).transpose()
     }
 
+    /// The cluster's name, and the host and port of the first seed.
+    #[napi]
+    pub fn origin(&self) -> Option<(String, String, u32)> {
+        let origin = facade::Origin::of_bucket(&self.bucket)?;
+        Some((origin.cluster, origin.host, origin.port.into()))
+    }
+
     #[napi]
     pub fn watch<'env>(&self, env: &'env Env, key: Key<'_>) -> Result<Vec<Unknown<'env>>> {
         shown(env, self.bucket.watch(&bytes_of(key)))

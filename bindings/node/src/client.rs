@@ -92,6 +92,13 @@ impl Client {
         shown(env, bucket.map(|bucket| Bucket::new(bucket, port)))
     }
 
+    /// The cluster's name, and the host and port of the first seed.
+    #[napi]
+    pub fn origin(&self) -> Option<(String, String, u32)> {
+        let origin = facade::Origin::of_client(&self.client)?;
+        Some((origin.cluster, origin.host, origin.port.into()))
+    }
+
     #[napi]
     pub fn default_bucket(&self) -> String {
         self.client.default_bucket()

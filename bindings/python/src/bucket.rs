@@ -338,6 +338,11 @@ impl Bucket {
         cached.map(Self::new).map_err(|error| raised(py, &error))
     }
 
+    fn origin(&self) -> Option<(String, String, u16)> {
+        let origin = facade::Origin::of_bucket(&self.bucket)?;
+        Some((origin.cluster, origin.host, origin.port))
+    }
+
     fn watch(&self, py: Python<'_>, key: Key) -> PyResult<Watch> {
         let watch = self.bucket.watch(&key.0);
         watch.map(Watch).map_err(|error| raised(py, &error))

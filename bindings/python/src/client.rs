@@ -77,6 +77,11 @@ impl Show for facade::Client {
 
 #[pymethods]
 impl Client {
+    fn origin(&self) -> Option<(String, String, u16)> {
+        let origin = facade::Origin::of_client(&self.client)?;
+        Some((origin.cluster, origin.host, origin.port))
+    }
+
     fn default_bucket(&self) -> String {
         self.client.default_bucket()
     }

@@ -1,5 +1,6 @@
 //! A watch of one key.
 
+use crate::convert::Milliseconds;
 use crate::errors::exception;
 use crate::operation::{Operation, Work};
 use crate::values::Show;
@@ -13,8 +14,12 @@ pub(crate) struct Watch(pub(crate) facade::Watch);
 
 #[pymethods]
 impl Watch {
-    fn next(&self, seen: u64) -> Operation {
-        Operation::of(Work::Watch(self.0.next(seen)))
+    #[pyo3(signature = (seen, timeout=None))]
+    fn next(&self, seen: u64, timeout: Option<Milliseconds>) -> Operation {
+        Operation::of(Work::Watch(match timeout {
+            Some(Milliseconds(timeout_ms)) => self.0.next_within(seen, timeout_ms),
+            None => self.0.next(seen),
+        }))
     }
 
     fn close(&self) {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import re
 import subprocess
 import sys
@@ -19,12 +20,15 @@ from annulet import tracing
 from annulet.cachelib import AnnuletCache as CachelibCache
 from annulet.django import AnnuletCache as DjangoCache
 from annulet.limits import AnnuletStorage
+from django.core.exceptions import ImproperlyConfigured
+from opentelemetry import context
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import SpanKind
 
 URL = "annulet:///strong?timeout_ms=30000"
+ORIGIN = ("db.namespace", "server.address", "server.port")
 PAGE = Path(__file__).parents[3] / "docs" / "tracing.md"
 
 both_apis = pytest.mark.parametrize("api", [annulet, annulet.sync], ids=["async", "blocking"])
@@ -83,7 +87,13 @@ def test_each_call_has_one_span(api: Any, spans: InMemorySpanExporter) -> None:
         ("get plain", None),
         ("buckets", None),
     ]
+    origins = {
+        tuple((one.attributes or {})[name] for name in ORIGIN) for one in spans.get_finished_spans()
+    }
+    [(cluster, host, port)] = origins
+    assert cluster and f"{host}:{port}" in Path(os.environ["ANNULET_PROFILE"]).read_text()
     assert spans.get_finished_spans()[0].attributes == {
+        **dict(zip(ORIGIN, origins.pop(), strict=True)),
         "db.system.name": "annulet",
         "db.operation.name": "put",
         "db.collection.name": "strong",
@@ -123,7 +133,7 @@ def test_a_failure_records_only_its_type(api: Any, spans: InMemorySpanExporter) 
 
     asyncio.run(main())
     assert recorded(spans, "error.type") == [
-        ("increment strong", "Conflict"),
+        ("increment strong", None),
         ("update strong", "ValueError"),
         ("multi_get strong", "InvalidInput"),
         ("delete_bucket missing", "Closed"),
@@ -165,6 +175,28 @@ def test_a_cancelled_call_has_a_span_only_if_it_started(spans: InMemorySpanExpor
         ("lock strong", "CancelledError"),
         ("release strong", None),
     ]
+
+
+def test_expected_outcomes_of_adapters_are_not_errors(spans: InMemorySpanExporter) -> None:
+    key = str(uuid.uuid4())
+    strong, plain = DjangoCache(URL, {}), DjangoCache("annulet:///plain?timeout_ms=29000", {})
+    assert strong.add(key, 1) and not strong.add(key, 1)
+    assert recorded(spans, "db.response.status_code")[-1] == ("put_if_absent strong", "Conflict")
+    assert plain.get_or_set(key, "html") == "html"
+    assert ("put_if_absent plain", None) in recorded(spans, "error.type")
+    assert not any(kind for _, kind in recorded(spans, "error.type"))
+    with pytest.raises(ImproperlyConfigured):
+        plain.add(key, 1)
+    assert recorded(spans, "error.type")[-1] == ("put_if_absent plain", "InvalidInput")
+
+
+def test_suppressed_calls_have_no_spans(spans: InMemorySpanExporter) -> None:
+    token = context.attach(context.set_value(context._SUPPRESS_INSTRUMENTATION_KEY, True))
+    try:
+        assert DjangoCache(URL, {}).get_many(["secret-absent", "secret-too"]) == {}
+    finally:
+        context.detach(token)
+    assert not spans.get_finished_spans()
 
 
 def test_adapters_record_their_client_calls(spans: InMemorySpanExporter) -> None:

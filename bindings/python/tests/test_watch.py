@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor, wait
+from datetime import timedelta
 
 import annulet
 import pytest
@@ -47,6 +48,21 @@ def test_threads_share_the_events_until_the_watch_closes(profile: str) -> None:
             wait(calls, PATIENCE, "FIRST_COMPLETED")
         events = [call.result(PATIENCE) for call in calls]
         assert [event.state for event in events if event] == ["absent"]
+
+
+def test_a_blocking_watch_times_out_and_stays_open(profile: str) -> None:
+    with annulet.sync.connect(profile=profile, timeout=30) as client:
+        bucket = client.bucket("plain")
+        with bucket.watch("watch/limited") as watch:
+            assert watch.next(timeout=PATIENCE) == annulet.WatchEvent("absent")
+            for timeout in (0, 0.01, timedelta(milliseconds=10)):
+                with pytest.raises(annulet.Timeout):
+                    watch.next(timeout=timeout)
+            bucket.put("watch/limited", "v")
+            assert watch.next(timeout=float("inf")).state == "value"
+        assert watch.next(timeout=0) is None
+        with pytest.raises(annulet.InvalidInput):
+            bucket.watch("watch/limited").next(timeout=-1)
 
 
 def test_ctrl_c_interrupts_a_loop_and_a_waiting_thread_does_not_delay_exit(profile: str) -> None:

@@ -26,7 +26,10 @@ pub(crate) async fn run(args: WatchArgs, common: &Common) -> Result<Exit, Failur
     let client = connect::client(common).await?;
     let bucket = client.bucket(args.bucket.as_deref().unwrap_or(client.default_bucket()));
     let watch = bucket.watch(bytes_of(args.key));
-    let printed = print(&watch, args.count.unwrap_or(u64::MAX), common).await;
+    let printed = tokio::select! {
+        printed = print(&watch, args.count.unwrap_or(u64::MAX), common) => printed,
+        () = output::reader_gone() => Ok(()),
+    };
     client.close().await;
     printed.map(|()| Exit::Done)
 }

@@ -14,6 +14,11 @@ fn the_hottest_and_the_largest_keys_of_every_mode_are_listed() {
             "x".repeat(bytes)
         ))
         .expect(0);
+        let larger = "x".repeat(2 * bytes);
+        run(&format!(
+            "put expired {larger} --bucket in-{mode} --ttl 1ms"
+        ))
+        .expect(0);
     }
     let top = std::thread::scope(|scope| {
         let top = scope.spawn(|| run("top --limit 3 --json").expect(0).object());

@@ -1,6 +1,8 @@
 //! `annulet watch`.
 
-use crate::support::{Dev, Running};
+use crate::support::{Dev, Running, wait_until};
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
 
 #[test]
 fn watch_prints_one_line_for_each_state() {
@@ -32,4 +34,17 @@ fn watch_prints_one_line_for_each_state() {
             .contains("missing")
     );
     run("watch k --count 0").expect(2);
+}
+
+#[test]
+#[cfg(unix)]
+fn watch_ends_with_its_reader() {
+    let dev = Dev::start();
+    let mut command = dev.place.command(&["watch", "k"]);
+    let mut watch = command.stdout(Stdio::piped()).spawn().unwrap();
+    let first = BufReader::new(watch.stdout.take().unwrap()).lines().next();
+    assert_eq!(first.unwrap().unwrap(), "absent");
+    let exit = std::thread::spawn(move || watch.wait().unwrap());
+    wait_until(|| exit.is_finished());
+    assert!(exit.join().unwrap().success());
 }

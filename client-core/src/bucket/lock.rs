@@ -96,7 +96,7 @@ impl Bucket {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let key = Bytes::copy_from_slice(name.as_ref());
         let wait_ms = self.timeout_ms(options.timeout);
-        let deadline_ms = self.mono_ms().saturating_add(wait_ms);
+        let deadline_ms = self.lease_ms().saturating_add(wait_ms);
         self.client.shared().check_open().map_err(refused)?;
         let start = self.begin_strong(&key, None, "`lock`").await?;
         let slot = (start.bucket().number, key.clone());
@@ -116,8 +116,9 @@ impl Bucket {
         &self.client.shared().writes.leases
     }
 
-    fn mono_ms(&self) -> u64 {
-        self.client.shared().clock.mono_ms()
+    /// The clock of locks. It counts suspension, because the lease runs on in the cluster.
+    fn lease_ms(&self) -> u64 {
+        self.client.shared().clock.boot_ms()
     }
 }
 

@@ -13,7 +13,7 @@ use crate::net::host::Host;
 use crate::options::{Entry, ReadOptions};
 use crate::statistics::add;
 use crate::system::boot_us;
-use crate::watch::Subscription;
+use crate::watch::{Changed, Subscription};
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::limits::BUDGET_MS_MAX;
@@ -74,11 +74,13 @@ impl Bucket {
         let store = Store::new(max_stale.as_micros() as u64, max_bytes);
         let store = Arc::new(Mutex::new(store));
         let weak = Arc::downgrade(&store);
-        let notices = self.client.subscribe(&self.name, move |hashes| {
-            if let Some(store) = weak.upgrade() {
-                lock(&store).handle_notices(hashes);
-            }
-        });
+        let notices =
+            self.client
+                .subscribe(&self.name, move |changed| match (weak.upgrade(), changed) {
+                    (Some(store), Changed::Keys(hashes)) => lock(&store).handle_notices(hashes),
+                    (Some(store), Changed::Unknown) => lock(&store).outdate_all(),
+                    (None, _) => {}
+                });
         let cache = Arc::new(NearCache {
             _notices: notices,
             writes: self.client.near_caches().add(&self.name, &store),

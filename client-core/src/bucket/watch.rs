@@ -84,6 +84,7 @@ impl Bucket {
         match start.bucket().mode {
             Mode::Lww => {
                 let operation = ReadOperation::new(start, head_only)?.including(notifier);
+                let operation = operation.without_false_misses();
                 let done = run(span, shared, operation, deadline_ms).await?;
                 Ok((State::of_lww(&done), entry(found(done))))
             }

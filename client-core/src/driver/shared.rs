@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     refreshing: tokio::sync::Mutex<()>,
     /// Who told last of a newer epoch: others may learn of it only later.
     ahead: Mutex<Vec<String>>,
-    seeds: Vec<String>,
+    pub(crate) seeds: Vec<String>,
     jitter: OpId,
     drawn: AtomicU64,
     /// Held while a view with an unknown bucket is looked for: those that were not found.

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 /// A client of one cluster, see [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct Client {
-    owned: Arc<Owned<client::Client>>,
+    pub(super) owned: Arc<Owned<client::Client>>,
     /// A copy, which a forked process may read too.
     default_bucket: Arc<str>,
 }

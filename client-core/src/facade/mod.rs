@@ -29,6 +29,7 @@ mod connect;
 mod lock;
 mod merges;
 mod options;
+mod origin;
 mod process;
 mod runtime;
 mod steps;
@@ -48,6 +49,7 @@ pub use options::{
     BucketChanges, BucketOptions, BucketPolicy, ConnectOptions, IncrementOptions, LockOptions,
     ReadOptions, ScanOptions, WriteOptions, op_id,
 };
+pub use origin::Origin;
 pub use process::{count_forks, forked, process};
 pub use runtime::{Call, Task, begin, go, spawn, wait};
 pub use steps::{Committed, Merging, NumberedPage, Scan, Update};

@@ -85,6 +85,13 @@ fn current() -> Result<Arc<Owned>> {
     }
 }
 
+/// A timer of the runtime that any thread can poll.
+pub(super) fn sleep(duration: Duration) -> Result<tokio::time::Sleep> {
+    let owned = current()?;
+    let _entered = owned.runtime.enter();
+    Ok(tokio::time::sleep(duration))
+}
+
 impl Owned {
     /// A runtime, and whom to tell that it is to be driven.
     fn start(process: u32) -> Result<(Arc<Self>, Sender<Arc<Self>>)> {

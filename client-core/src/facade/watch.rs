@@ -1,12 +1,13 @@
 //! A watch, as a handle of other languages.
 
 use super::client::Owned;
+use super::options::duration;
 use super::process::{not_ours, process};
-use super::runtime::{Call, LOOK};
+use super::runtime::{Call, LOOK, sleep};
 use crate::WatchEvent;
-use annulet_coordinator::{Error, Result};
+use annulet_coordinator::{Error, ErrorKind, Result};
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, abortable};
+use futures_util::future::{BoxFuture, Either, abortable, select};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,6 +54,24 @@ impl Watch {
     pub fn next(&self, seen: u64) -> Next {
         let owned = Arc::clone(&self.owned);
         Next(async move { owned.get()?.after(seen).await }.boxed())
+    }
+
+    /// As [`Watch::next`], but it fails with `Timeout` after this many milliseconds. The watch
+    /// stays open.
+    pub fn next_within(&self, seen: u64, timeout_ms: f64) -> Next {
+        let next = self.next(seen);
+        let limited = async move {
+            let timeout = duration("timeout", timeout_ms)?;
+            // The event is polled first, so a timeout of zero returns one that is ready.
+            match select(next, Box::pin(sleep(timeout)?)).await {
+                Either::Left((event, _)) => event,
+                Either::Right(_) => {
+                    let why = format!("the watched key did not change within {timeout:?}");
+                    Err(Error::new(ErrorKind::Timeout, why))
+                }
+            }
+        };
+        Next(limited.boxed())
     }
 
     /// See [`crate::Watch::close`]. It does nothing in a forked process.

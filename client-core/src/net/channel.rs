@@ -246,7 +246,7 @@ impl NodeChannel {
         match checked {
             Some(Ok((reply, bytes))) => {
                 let worked = has_worked(told, &reply.results);
-                let heard = Heard {
+                let mut heard = Heard {
                     round_trip_us: waited_us,
                     time_ms: reply.time_ms,
                     load: reply.load,
@@ -269,6 +269,8 @@ impl NodeChannel {
                 };
                 host.deliver(answers, |core, now| {
                     core.peers.note_over(self.node, reads);
+                    // A delay since the reply must not look like a node's clock that is behind.
+                    heard.round_trip_us = (now.mono_ms * 1_000).max(sent_us + waited_us) - sent_us;
                     core.note_reply(self.node, now, heard);
                     core.note_read_only(&reply.read_only);
                     core.peers.note_epoch(self.node, epoch);

@@ -1,6 +1,6 @@
 //! The task that reads and polls for all subscribers of one bucket. It exits with the last of them.
 
-use super::{Mailbox, WatchEvent, lock};
+use super::{Changed, Mailbox, WatchEvent, lock};
 use crate::bucket::Bucket;
 use crate::client::Client;
 use crate::driver::shared::Shared;
@@ -12,7 +12,6 @@ use annulet_coordinator::watch::{
 };
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::changes::{ChangePoll, Notices};
-use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -42,7 +41,7 @@ pub(super) enum Subscriber {
     Cache(OnChange),
 }
 
-type OnChange = Box<dyn Fn(&[KeyHash]) + Send + Sync>;
+type OnChange = Box<dyn Fn(Changed<'_>) + Send + Sync>;
 
 #[derive(Default)]
 struct Inbox {
@@ -120,6 +119,9 @@ impl Task {
         let mut open_polls = Vec::new();
         while !shared.is_closed() && self.catch_up() {
             let now_ms = shared.clock.mono_ms();
+            if self.watches.take_gap(now_ms) {
+                self.invalidate(Changed::Unknown);
+            }
             let due = self.watches.start_reads(now_ms);
             reads.extend(due.into_iter().map(|reread| read(reread, &bucket)));
             for (id, request) in self.watches.start_polls(now_ms) {
@@ -202,7 +204,8 @@ impl Task {
         let events = self.watches.handle_read(&key, &observed, now_ms);
         if let (Ok(observed), false) = (&observed, events.is_empty()) {
             // A consumer that reacts with a cached get must not see an older state.
-            self.invalidate(&[self.shared.view().hash(observed.bucket, &key)]);
+            let hash = self.shared.view().hash(observed.bucket, &key);
+            self.invalidate(Changed::Keys(&[hash]));
         }
         for (id, event) in events {
             let item = match event {
@@ -222,14 +225,16 @@ impl Task {
 
     fn handle_poll(&mut self, id: PollId, reply: Option<&Notices>) {
         if let Some(notices) = reply.filter(|notices| !notices.keys.is_empty()) {
-            self.invalidate(&notices.keys);
+            self.invalidate(Changed::Keys(&notices.keys));
         }
         self.watches
             .handle_poll(id, reply, self.shared.clock.mono_ms());
     }
 
-    fn invalidate(&self, keys: &[KeyHash]) {
-        self.caches.values().for_each(|on_change| on_change(keys));
+    fn invalidate(&self, changed: Changed<'_>) {
+        self.caches
+            .values()
+            .for_each(|on_change| on_change(changed));
     }
 }
 

@@ -52,6 +52,10 @@ pub struct Owner {
     pub tries: u32,
     /// It could not be reached, or could not do what was asked for now, the last time.
     pub absent: bool,
+    /// Its last reply said that it is recovering from a crash.
+    pub is_recovering: bool,
+    /// Its last attempt got no reply.
+    is_unreachable: bool,
 }
 
 /// The replicas of one operation under one view.
@@ -62,6 +66,8 @@ pub struct Owners {
     messages: u32,
     /// Why an owner did not do what was asked, the last that did not.
     error: Option<Error>,
+    /// A refusal at a quota, which explains a failure better than any later error.
+    quota: Option<Box<Error>>,
     /// The epoch of the view that was asked for.
     wanted_epoch: u64,
     /// How long those that are asked to read have, where that is longer than near ones have.
@@ -76,6 +82,8 @@ impl Owners {
             state: OwnerState::Idle,
             tries: 0,
             absent: false,
+            is_recovering: false,
+            is_unreachable: false,
         };
         Self {
             list: nodes.into_iter().map(idle).collect(),
@@ -142,8 +150,11 @@ impl Owners {
         node: NodeId,
         (refusal, epoch): (&Refusal, u64),
     ) -> Option<u64> {
-        self.error = Some(refusal_error(node, refusal));
-        self.note_absence(node, is_passing(refusal.kind));
+        self.note_refusal(node, refusal);
+        if let Some(owner) = self.get_mut(node) {
+            owner.absent = is_passing(refusal.kind);
+            (owner.is_recovering, owner.is_unreachable) = (refusal.recovering, false);
+        }
         if refusal.kind == RefusalKind::Overloaded {
             core.hedging.note_overload(now.mono_ms);
         }
@@ -170,7 +181,11 @@ impl Owners {
         failure: &SendFailure,
     ) {
         self.error = Some(failure_error(node, failure));
-        self.note_absence(node, is_absence(failure));
+        if let Some(owner) = self.get_mut(node) {
+            owner.absent = is_absence(failure);
+            owner.is_recovering = false;
+            owner.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
+        }
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
             core.hedging.note_overload(at.0.mono_ms);
         }
@@ -185,28 +200,81 @@ impl Owners {
         self.set(node, OwnerState::Lost);
     }
 
-    /// Why the operation cannot go on: `what` was not reached, and the last reason for it.
+    /// Why the operation cannot go on: `what` was not reached, and the reasons for it.
     pub fn failure(&mut self, what: &str) -> Error {
-        match self.error.take() {
-            // The missing quorum is only a symptom of the missing permission.
-            Some(error) if error.kind() == ErrorKind::Unauthorized => {
+        match (self.quota.take(), self.error.take()) {
+            // The missing quorum is only a symptom of the missing permission, or of the quota.
+            (_, Some(error)) if error.kind() == ErrorKind::Unauthorized => {
                 Error::new(error.kind(), error.message())
             }
-            Some(error) => Error::new(error.kind(), format!("{what}: {}", error.message())),
-            None => Error::new(
-                ErrorKind::Unavailable,
-                format!("{what}: no replica responded"),
-            ),
+            (Some(quota), _) => *quota,
+            (None, Some(error)) => {
+                let why = format!("{what}: {}{}", error.message(), self.recovery());
+                Error::new(error.kind(), why)
+            }
+            (None, None) => match self.recovery() {
+                none if none.is_empty() => Error::new(
+                    ErrorKind::Unavailable,
+                    format!("{what}: no replica responded"),
+                ),
+                recovery => Error::new(ErrorKind::Unavailable, format!("{what}{recovery}")),
+            },
         }
     }
 
-    /// Why the operation ends at its deadline: what an owner said, if all have said something,
-    /// else that time is over.
+    /// Why the operation ends at its deadline: what the replicas said, if all have said something
+    /// or one has refused at its quota, and otherwise that time is over.
     pub fn timeout(&mut self, what: &str) -> Error {
-        if self.error.is_some() && !self.any_in_flight() {
+        let has_reason = self.error.is_some() || self.recovering().next().is_some();
+        if self.is_over_quota() || has_reason && !self.any_in_flight() {
             return self.failure(what);
         }
-        Error::new(ErrorKind::Timeout, format!("{what} before the deadline"))
+        let why = format!("{what} before the deadline{}", self.recovery());
+        Error::new(ErrorKind::Timeout, why)
+    }
+
+    /// Whether a node has refused the operation at its quota.
+    pub fn is_over_quota(&self) -> bool {
+        self.quota.is_some()
+    }
+
+    /// Forgets the refusals at a quota, which no longer apply.
+    pub fn forget_quota(&mut self) {
+        self.quota = None;
+    }
+
+    /// The replicas that have refused because they are recovering from a crash.
+    pub fn recovering(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let refuses = |owner: &&Owner| owner.is_recovering && owner.state != OwnerState::Done;
+        self.list.iter().filter(refuses).map(|owner| owner.node)
+    }
+
+    /// The end of an error message, if a replica is recovering.
+    fn recovery(&self) -> String {
+        let clause = |node| {
+            format!(
+                "; node {node} is recovering from a crash, which needs the other replicas: start \
+                 any that are down"
+            )
+        };
+        self.recovering().next().map(clause).unwrap_or_default()
+    }
+
+    /// Stops retrying a recovering replica and the unreachable ones that its recovery waits for.
+    fn abandon_blocked_recovery(&mut self) {
+        let is_down = |owner: &Owner| {
+            let has_failed = matches!(owner.state, OwnerState::Waiting { .. } | OwnerState::Lost);
+            has_failed && owner.is_unreachable && owner.tries > 1
+        };
+        if self.recovering().next().is_none() || !self.list.iter().any(is_down) {
+            return;
+        }
+        for owner in &mut self.list {
+            let is_waiting = matches!(owner.state, OwnerState::Waiting { .. });
+            if is_waiting && owner.is_recovering || is_down(owner) {
+                owner.state = OwnerState::Lost;
+            }
+        }
     }
 
     /// An owner did not do what was asked: it is asked again later if the verdict, the number of
@@ -236,11 +304,16 @@ impl Owners {
             }
             Some(_) | None => OwnerState::Lost,
         };
+        self.abandon_blocked_recovery();
     }
 
-    fn note_absence(&mut self, node: NodeId, absent: bool) {
-        if let Some(owner) = self.get_mut(node) {
-            owner.absent = absent;
+    /// Notes the refusal of a replica, or of a fallback in its place.
+    pub fn note_refusal(&mut self, node: NodeId, refusal: &Refusal) {
+        if refusal.kind == RefusalKind::Quota {
+            let error = Error::new(ErrorKind::Overloaded, refusal.message.clone());
+            self.quota = Some(Box::new(error));
+        } else if !refusal.recovering {
+            self.error = Some(refusal_error(node, refusal));
         }
     }
 
@@ -556,7 +629,7 @@ fn judge_failure(failure: &SendFailure) -> Verdict {
 }
 
 /// The public error that a refusal becomes when it decides an operation.
-pub(super) fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
+fn refusal_error(node: NodeId, refusal: &Refusal) -> Error {
     let kind = match refusal.kind {
         RefusalKind::UnknownBucket | RefusalKind::WrongMode | RefusalKind::TooLarge => {
             ErrorKind::InvalidInput

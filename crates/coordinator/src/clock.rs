@@ -58,7 +58,7 @@ impl ClientClock {
     /// A timestamp for a write of this key, by the operation with this sequence number.
     pub fn mint(&mut self, key: KeyHash, sequence: u64, now: Now) -> Stamp {
         let now_ms = self.rewound_ms(now);
-        let stamp = self.hybrid.tick(now_ms);
+        let stamp = self.hybrid.tick_at(Stamp::within(now_ms, now.fraction_us));
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
@@ -127,7 +127,7 @@ mod tests {
 
     fn at(wall_ms: u64) -> Now {
         let mono_ms = wall_ms;
-        Now { mono_ms, wall_ms }
+        Now::new(mono_ms, wall_ms)
     }
 
     #[test]
@@ -153,6 +153,21 @@ mod tests {
         }
         assert_eq!(clock.reached_ms(now), 5_000, "nothing expires too early");
         assert_eq!(clock.mint(KEY, 2, now).millis(), 5_000);
+    }
+
+    #[test]
+    fn writes_of_two_clients_within_a_millisecond_are_stamped_in_order() {
+        let mut clocks = [ClientClock::default(), ClientClock::default()];
+        let mut last = Stamp::default();
+        for fraction_us in 0..1_000 {
+            let now = Now {
+                fraction_us,
+                ..at(1_000)
+            };
+            let stamp = clocks[usize::from(fraction_us % 3 == 0)].mint(KEY, 1, now);
+            assert!(stamp > last && stamp.millis() == 1_000, "{stamp:?}");
+            last = stamp;
+        }
     }
 
     #[test]

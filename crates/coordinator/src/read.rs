@@ -10,6 +10,8 @@
 //! the background. The same applies at level `available`, where the read may also have asked
 //! fallback nodes.
 //!
+//! In an evicting bucket, a read whose quorum needs a [recovering](recovery) replica is a miss.
+//!
 //! A read-only client has the stale replicas [`pull`] the record instead.
 //!
 //! | phase | outstanding requests |
@@ -22,6 +24,7 @@ mod ask;
 mod batched;
 mod lww;
 pub mod pull;
+mod recovery;
 pub mod replies;
 
 use super::attempts::{OwnerState, Owners};
@@ -103,6 +106,8 @@ pub struct Reading<S> {
     hedge_after_ms: Option<u64>,
     /// A message whose answer nobody waits for.
     trial: Option<(NodeId, Attempt)>,
+    /// See [`Reading::without_false_misses`].
+    may_miss: bool,
     completed: bool,
 }
 
@@ -149,6 +154,7 @@ impl<S: Replies> Reading<S> {
             widened: false,
             hedge_after_ms: None,
             trial: None,
+            may_miss: true,
             completed: false,
         })
     }
@@ -275,6 +281,7 @@ impl<S: Replies> Reading<S> {
                 Phase::Over => return,
             }
         }
+        self.stop_waiting_for_recovery(core, now, effects);
         if self.is_stuck() && !self.retry_without_source(core, now, effects) {
             let error = self.owners.failure(match self.phase {
                 Phase::Ask if self.widened => NOT_AS_MUCH,
@@ -512,14 +519,19 @@ impl<S: Replies> Coordinator for Reading<S> {
             .owners
             .iter()
             .any(|owner| owner.state == OwnerState::Idle);
-        let idle = idle || self.is_available();
+        let idle = idle || self.is_available() || self.owners.recovering().next().is_some();
         let slow = self.owners.next_slow_ms(self.owners.patience_ms());
         let slow = slow.filter(|_| idle);
         let hedge = self.next_hedge_ms().filter(|_| idle);
-        let soonest = [slow, hedge, self.owners.next_wake_ms()]
-            .into_iter()
-            .flatten()
-            .min();
+        let soonest = [
+            slow,
+            hedge,
+            self.next_silent_ms(),
+            self.owners.next_wake_ms(),
+        ]
+        .into_iter()
+        .flatten()
+        .min();
         Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
     }
 

@@ -131,6 +131,10 @@ pub struct StrongOperation {
     waiting: hot_key::Waiting,
     place: Place,
     may_queue: bool,
+    /// See [`StrongOperation::queue_until`].
+    queue_until_ms: Option<u64>,
+    /// The replicas that have refused a promise for a new key at their quota.
+    over_quota: Nodes,
     /// See [`StrongOperation::in_update`].
     is_update: bool,
     /// See [`StrongOperation::fenced`].
@@ -221,6 +225,8 @@ impl StrongOperation {
             waiting: hot_key::Waiting::default(),
             place: Place::Outside,
             may_queue: false,
+            queue_until_ms: None,
+            over_quota: Nodes::new(),
             is_update: false,
             is_fenced: false,
             contended_ms: None,
@@ -347,6 +353,7 @@ impl StrongOperation {
         self.ballot = core.proposer.mint(&self.slot(), above, now_ms);
         self.phase = Phase::Prepare;
         self.votes.clear();
+        self.over_quota.clear();
         self.owners.restart(self.order.iter().copied());
         self.ask_promises(core, now, effects);
     }
@@ -396,6 +403,7 @@ impl StrongOperation {
                     false if self.combined.is_some() => COUNTER_BYTES_MAX,
                     false => 0,
                 },
+                adds: self.may_add_key(),
             })),
             Phase::Accept => {
                 let proposal = self.proposal.as_ref()?;
@@ -475,7 +483,7 @@ impl StrongOperation {
             return self.give_way(core, now, effects);
         }
         // An owner that still may answer may yet turn `unknown` into `not_applied`.
-        if !self.owners.any_in_flight() {
+        if !self.owners.any_in_flight() || self.is_key_refused(core) {
             let error = self.owners.failure(TOO_FEW);
             self.fail(error, effects);
         }

@@ -152,10 +152,7 @@ pub fn joint_core(mode: Mode) -> Core {
     core
 }
 
-pub const NOW: Now = Now {
-    mono_ms: 50,
-    wall_ms: WALL_MS,
-};
+pub const NOW: Now = Now::new(50, WALL_MS);
 
 /// Begins an operation on the one key.
 pub fn begin(core: &mut Core, side: Side, level: Level) -> OpContext {

@@ -5,6 +5,7 @@
 //! answers polls: one of them then reports each quorum write, so periodic reads can be rare.
 
 mod feed;
+mod gaps;
 mod progress;
 
 use crate::error::{ErrorKind, Result};
@@ -19,6 +20,7 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use feed::Feed;
+use gaps::Gaps;
 use progress::Progress;
 pub use progress::{State, Yield};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +80,7 @@ pub struct Watches {
     feeds_max: usize,
     /// Whether a near cache wants the notices of all keys.
     wants_all: bool,
+    gaps: Gaps,
     polls: u64,
     jitter: OpId,
 }
@@ -117,6 +120,7 @@ impl Watches {
             feeds: BTreeMap::new(),
             feeds_max: 0,
             wants_all: false,
+            gaps: Gaps::default(),
             polls: 0,
             jitter: OpId {
                 sequence: seed,
@@ -247,10 +251,17 @@ impl Watches {
             .is_some_and(|feed| feed.awaits(poll.number))
     }
 
-    /// When the next read or poll is due.
+    /// Whether the driver must now invalidate all entries of the near caches, because change
+    /// notices were missed.
+    pub fn take_gap(&mut self, now_ms: u64) -> bool {
+        self.gaps.take(now_ms)
+    }
+
+    /// When the next read, poll or invalidation is due.
     pub fn next_wake_ms(&self) -> Option<u64> {
         let polls = self.feeds.values().filter_map(Feed::next_poll_ms);
-        polls.chain(self.next_read_ms()).min()
+        let others = [self.next_read_ms(), self.gaps.next_wake_ms()];
+        polls.chain(others.into_iter().flatten()).min()
     }
 
     /// Takes the result of a read, and returns the events for the key's watches.
@@ -304,6 +315,9 @@ impl Watches {
             exposed.retain(|key| !self.is_covered(key));
             return self.read_soon(&exposed, now_ms);
         };
+        if self.wants_all && feed.has_gap(notices) {
+            self.gaps.record();
+        }
         let unknown = feed.handle_reply(notices, draw, now_ms);
         let changed = notices.keys.iter().flat_map(|hash| feed.keys_at(*hash));
         let changed: Vec<_> = changed.cloned().collect();

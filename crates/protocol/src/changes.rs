@@ -9,12 +9,16 @@ use crate::ids::{ClusterId, NodeId};
 use crate::message::is_false;
 use serde::{Deserialize, Serialize};
 
-/// The most key hashes in a poll or its reply.
+/// The most key hashes in a poll, and in its reply unless it sets [`ChangePoll::whole_log`].
 pub const KEYS_MAX: usize = 1_024;
+/// The changes in a node's log, and so the most key hashes in any reply.
+pub const CHANGES_MAX: usize = 16_384;
 /// The longest time for which a node holds back its reply, in milliseconds.
 pub const WAIT_MS_MAX: u32 = 10_000;
-/// The longest poll or reply.
+/// The longest poll.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// The longest reply.
+const REPLY_BYTES_MAX: usize = 10 * CHANGES_MAX;
 
 /// A position in a node's change log of one bucket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +47,9 @@ pub struct ChangePoll {
     /// Also report the bucket's other keys, if they fit in the reply.
     #[serde(default, skip_serializing_if = "is_false")]
     pub all: bool,
+    /// With `all`, the reply may have up to [`CHANGES_MAX`] keys, so it is never partial.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub whole_log: bool,
     /// How long to wait for a change. A node waits at most [`WAIT_MS_MAX`].
     #[serde(default)]
     pub wait_ms: u32,
@@ -57,8 +64,8 @@ pub struct Notices {
     pub epoch: u64,
     /// The cursor for the next poll.
     pub cursor: Cursor,
-    /// The keys that have changed since the poll's cursor.
-    #[serde(default, deserialize_with = "bounded::list::<KEYS_MAX, _, _>")]
+    /// The keys that have changed since the poll's cursor. A long list may repeat keys.
+    #[serde(default, deserialize_with = "bounded::list::<CHANGES_MAX, _, _>")]
     pub keys: Vec<KeyHash>,
     /// Too many keys have changed, so only those that the poll listed are reported.
     #[serde(default, skip_serializing_if = "is_false")]
@@ -87,9 +94,9 @@ impl Notices {
     /// # Errors
     /// If it is malformed or exceeds a limit.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        codec::limit("bytes", bytes.len(), MESSAGE_BYTES_MAX)?;
+        codec::limit("bytes", bytes.len(), REPLY_BYTES_MAX)?;
         let notices: Self = codec::decode(bytes)?;
-        codec::no_more("keys", notices.keys.len(), KEYS_MAX)?;
+        codec::no_more("keys", notices.keys.len(), CHANGES_MAX)?;
         Ok(notices)
     }
 }

@@ -1,7 +1,8 @@
 //! Hybrid logical time: the wall clock's milliseconds, made strictly rising.
 //!
 //! Source: Kulkarni et al., "Logical Physical Clocks", 2014, packed into one word as 48 bits of
-//! milliseconds and 16 bits of counter; a full counter carries into the milliseconds.
+//! milliseconds and 16 bits of counter; a full counter carries into the milliseconds. Clients start
+//! the counter at the fraction of the millisecond, which orders the writes of different clients.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,6 +13,7 @@ use std::fmt;
 pub struct Stamp(pub u64);
 
 const COUNTER_BITS: u32 = 16;
+const COUNTS_PER_US: u16 = 64;
 /// Largest physical part that fits a stamp; the year 10889.
 const MILLIS_MAX: u64 = u64::MAX >> COUNTER_BITS;
 
@@ -19,6 +21,10 @@ impl Stamp {
     /// The first stamp of a millisecond since the Unix epoch.
     pub fn at(ms: u64) -> Self {
         Self(ms.min(MILLIS_MAX) << COUNTER_BITS)
+    }
+    /// The first stamp of a microsecond within that millisecond.
+    pub fn within(ms: u64, fraction_us: u16) -> Self {
+        Self(Self::at(ms).0 | u64::from(fraction_us.min(999) * COUNTS_PER_US))
     }
     /// The physical part, in milliseconds since the Unix epoch.
     pub fn millis(self) -> u64 {
@@ -49,7 +55,12 @@ pub struct HybridClock {
 impl HybridClock {
     /// A stamp above all that this clock gave or observed, at or after `now_ms`.
     pub fn tick(&mut self, now_ms: u64) -> Stamp {
-        self.last = Stamp::at(now_ms).max(self.last.next());
+        self.tick_at(Stamp::at(now_ms))
+    }
+
+    /// As [`HybridClock::tick`], at or after `now`.
+    pub fn tick_at(&mut self, now: Stamp) -> Stamp {
+        self.last = now.max(self.last.next());
         self.last
     }
 

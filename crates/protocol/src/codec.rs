@@ -14,6 +14,7 @@ use crate::metadata::{BucketReply, BucketRequest, ChainReply, ChainRequest, Delt
 use crate::metadata::{ChainAnswer, ChainQuestion, Offer};
 use crate::status::{DAMAGED_MAX, STOP_REASONS_MAX, StatusReport, StopReply};
 use crate::view::View;
+use bytes::Bytes;
 pub use large::{Pieces, sharing};
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +131,14 @@ pub fn decode_stop_reply(bytes: &[u8]) -> Result<StopReply, DecodeError> {
     let reply: StopReply = decode(bytes)?;
     no_more("reasons", reply.reasons.len(), STOP_REASONS_MAX)?;
     Ok(reply)
+}
+
+/// Decodes a message that is one byte string.
+///
+/// # Errors
+/// If it is anything else.
+pub fn decode_bytes(bytes: &[u8]) -> Result<Bytes, DecodeError> {
+    decode(bytes)
 }
 
 /// Reads a peer's greeting.

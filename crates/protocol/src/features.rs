@@ -193,6 +193,12 @@ impl View {
         limits[at.ok()?].limit
     }
 
+    /// Whether the bucket with this number evicts values at its size limit.
+    #[doc(hidden)]
+    pub fn evicts(&self, bucket: u32) -> bool {
+        self.size_limit(bucket).is_some_and(|limit| limit.evict)
+    }
+
     /// The revoked certificates, sorted by id.
     pub fn revoked(&self) -> &[RevokedCertificate] {
         &self.tip.features.revoked

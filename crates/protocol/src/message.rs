@@ -357,6 +357,9 @@ pub struct Refusal {
     /// The range's `closed` mark, if that is in the future. A write stamped above it is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed: Option<crate::clock::Stamp>,
+    /// The node is recovering from a crash, for which it needs the other replicas.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub recovering: bool,
 }
 
 impl Refusal {
@@ -367,6 +370,17 @@ impl Refusal {
             message: message.into(),
             retry_after_ms: None,
             closed: None,
+            recovering: false,
+        }
+    }
+
+    /// The refusal of a node that may have lost acknowledged writes in a crash.
+    pub fn recovering() -> Self {
+        let why = "this node is recovering from a crash, and must first compare its data with the \
+                   other replicas";
+        Self {
+            recovering: true,
+            ..Self::new(RefusalKind::Behind, why)
         }
     }
 }

@@ -94,6 +94,10 @@ pub struct NodeHealth {
     /// The number of quarantined hints, each of which may be a write that no replica has.
     #[serde(skip_serializing_if = "is_zero")]
     pub quarantined_hints: u64,
+    /// The latency of the latest sync of the write-ahead log in milliseconds, if it is over a
+    /// second. Otherwise 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub slow_sync_ms: u64,
 }
 
 /// A node's progress in streaming one moving partition.

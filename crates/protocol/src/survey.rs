@@ -213,6 +213,10 @@ named! {
         Other = "other",
         /// It holds quarantined hints.
         QuarantinedHints = "quarantined_hints",
+        /// Its disk takes over a second for a sync.
+        SlowDisk = "slow_disk",
+        /// Expired values count towards a full quota, because its safe time is behind.
+        ExpiryDelayed = "expiry_delayed",
     }
     else Other
 }

@@ -28,9 +28,20 @@ pub struct Now {
     pub mono_ms: u64,
     /// Milliseconds since the Unix epoch by the machine's clock.
     pub wall_ms: u64,
+    /// The microseconds since the start of that millisecond. Only timestamps use them.
+    pub fraction_us: u16,
 }
 
 impl Now {
+    /// The start of a millisecond.
+    pub const fn new(mono_ms: u64, wall_ms: u64) -> Self {
+        Self {
+            mono_ms,
+            wall_ms,
+            fraction_us: 0,
+        }
+    }
+
     /// The wall clock minus the monotonic clock. It changes when the wall clock is set, and when
     /// the machine is suspended.
     fn base_ms(self) -> i64 {

@@ -7,7 +7,7 @@ use crate::repair::digest::Digest;
 use crate::repair::fingerprints::Replaced;
 use crate::storage::layout::register;
 use annulet_protocol::ballot::Ballot;
-use annulet_protocol::changes::{ChangePoll, Cursor, KEYS_MAX, Notices};
+use annulet_protocol::changes::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use bytes::Bytes;
@@ -50,6 +50,7 @@ struct OpenPoll<W> {
     /// Sorted.
     keys: Vec<KeyHash>,
     all: bool,
+    whole_log: bool,
     /// Present until there is something to report.
     waker: Option<W>,
     /// Where the report starts, once there is one.
@@ -96,6 +97,7 @@ impl<W> ChangeLogs<W> {
         let mut open = OpenPoll {
             keys,
             all: poll.all,
+            whole_log: poll.whole_log,
             waker: Some(waker),
             from: poll.cursor,
         };
@@ -137,11 +139,15 @@ impl<W> ChangeLogs<W> {
             poll.from
         });
         let reset = changes.is_none();
-        let partial = poll.all && changes.as_ref().is_some_and(|all| all.len() > KEYS_MAX);
+        let is_long = poll.all && changes.as_ref().is_some_and(|all| all.len() > KEYS_MAX);
+        let partial = is_long && !poll.whole_log;
         let is_wanted = |key: &KeyHash| (poll.all && !partial) || poll.lists(*key);
         let mut keys: Vec<_> = changes.into_iter().flatten().filter(is_wanted).collect();
-        keys.sort_unstable();
-        keys.dedup();
+        // Writers wait for the logs, so a long reply is only copied.
+        if partial || !is_long {
+            keys.sort_unstable();
+            keys.dedup();
+        }
         Some(Notices {
             node,
             epoch,
@@ -235,8 +241,6 @@ impl<W> OpenPoll<W> {
     }
 }
 
-/// The changes in one log. It only has to bridge the time between two polls of a client.
-const CHANGES_MAX: usize = 16_384;
 /// The most buckets with a log.
 const LOGS_MAX: usize = 256;
 /// The most keys that all open polls list together.

@@ -123,6 +123,8 @@ pub struct Moment<'a> {
     pub now_ms: u64,
     /// Safe time, by which everything is decided that cannot be undone. 0: there is none yet.
     pub safe_ms: u64,
+    /// The cluster time at which this node started.
+    pub started_ms: u64,
     /// The first of as many stamps as there are mutations, above all that this start of the server
     /// was given before.
     pub stamp: Stamp,
@@ -245,7 +247,11 @@ impl Replica {
             // What is left here of a key that this server does not own, or not yet, is no answer:
             // it may have been deleted since.
             let placed = self.place(moment, asked, read.bucket, &read.key);
-            let (placed, owned) = match placed.and_then(|place| self.readable(place)) {
+            let readable = |place| match self.is_cache_in_recovery(moment, place) {
+                true => Ok(place),
+                false => self.readable(place),
+            };
+            let (placed, owned) = match placed.and_then(readable) {
                 Err(_) if read.hinted => {
                     (self.locate(moment, asked, read.bucket, &read.key), false)
                 }
@@ -268,7 +274,10 @@ impl Replica {
             if is_damage(&answer) {
                 damaged.push(keys[at].clone());
             }
-            answer
+            match self.is_cache_in_recovery(moment, place) && !self.serves_unrecovered() {
+                true => place::unless_stale(moment, answer),
+                false => answer,
+            }
         };
         let asked_for = asked_for.into_iter();
         let answers = asked_for.map(|asked| asked.map_or_else(Answer::Refused, &mut answer));

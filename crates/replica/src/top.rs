@@ -3,7 +3,7 @@
 //! Requests are counted with the Misra-Gries algorithm (1982): a count is too low by at most one in
 //! [`COUNTERS_MAX`] of all requests. Sizes come from the counted keys and a part of each bucket.
 
-use crate::storage::layout::{self, StoredValue};
+use crate::storage::layout;
 use crate::storage::{Family, Span, Store, StoreError};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::hash::{KeyHash, parse_storage_key, storage_key};
@@ -66,6 +66,7 @@ impl Sample {
     }
 
     /// Adds the sizes. Each bucket is read from the ring position `from`, which should be random.
+    /// A value that has expired by `now_ms` has no size.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -74,6 +75,7 @@ impl Sample {
         store: &impl Store,
         view: &View,
         from: KeyHash,
+        now_ms: u64,
     ) -> Result<TopKeys, StoreError> {
         let mut top = TopKeys::default();
         for (hash, Counter { usage, .. }) in &self.0 {
@@ -88,7 +90,7 @@ impl Sample {
                 .flatten();
             let mut usage = usage.clone();
             usage.bytes = entry
-                .and_then(|entry| size(bucket.mode, entry))
+                .and_then(|entry| size(bucket.mode, entry, now_ms))
                 .unwrap_or(0);
             keep_if_large(&mut top.largest, usage.bytes, || usage.clone());
             top.hottest.push(usage);
@@ -109,7 +111,7 @@ impl Sample {
                     bytes = bytes.saturating_sub(key.len() + entry.len());
                     if let Some((hash, number, key)) = parse_storage_key(&key)
                         && !self.0.contains_key(&hash)
-                        && let Some(size) = size(bucket.mode, entry)
+                        && let Some(size) = size(bucket.mode, entry, now_ms)
                     {
                         keep_if_large(&mut top.largest, size, || usage(number, key, size));
                     }
@@ -135,26 +137,26 @@ fn keep_if_large(largest: &mut Vec<KeyUsage>, bytes: u64, usage: impl FnOnce() -
     }
 }
 
-/// The bytes of a stored entry's values.
-fn size(mode: Mode, entry: Bytes) -> Option<u64> {
-    Some(match mode {
-        Mode::Lww => match layout::decode(entry).ok()?.value {
-            StoredValue::Inline(value) => value.len() as u64,
-            other => other.apart_bytes(),
-        },
+/// The bytes of a stored entry's values. `None`: it has no value that is live.
+fn size(mode: Mode, entry: Bytes, now_ms: u64) -> Option<u64> {
+    match mode {
+        Mode::Lww => {
+            let stored = layout::decode(entry).ok()?;
+            stored.head.is_live(now_ms).then(|| stored.value_bytes())
+        }
         Mode::Siblings => {
             let stored = layout::siblings::decode(entry).ok()?;
-            stored
-                .apart
-                .map_or(stored.record.value_bytes() as u64, |apart| {
-                    apart.value_bytes
-                })
+            let live = stored.record.without_expired(now_ms);
+            // Values that are stored apart have only a total size, which includes expired ones.
+            let apart = stored.apart.map(|apart| apart.value_bytes);
+            (live.iter().len() > 0).then(|| apart.unwrap_or(live.value_bytes() as u64))
         }
         Mode::Strong => {
             let stored = layout::register::decode(entry).ok()?;
-            stored.accepted()?.value.register.head.length.into()
+            let head = stored.accepted()?.value.register.head;
+            head.is_live(now_ms).then_some(head.length.into())
         }
-    })
+    }
 }
 
 #[cfg(test)]
@@ -177,7 +179,7 @@ mod tests {
             assert!(sample.0.len() <= COUNTERS_MAX);
         }
         let top = sample
-            .finish(&MemoryStore::default(), &view, KeyHash(0))
+            .finish(&MemoryStore::default(), &view, KeyHash(0), 0)
             .unwrap();
         assert_eq!(
             (&top.hottest[0].key[..], top.hottest.len()),

@@ -1,4 +1,4 @@
-//! Reports the storage engine's write stalls and background errors in the log and the metrics.
+//! Reports a slow disk, write stalls and background errors in the log and the metrics.
 
 use super::in_store;
 use crate::state::State;
@@ -13,7 +13,22 @@ pub(super) async fn run(state: &Arc<State>) {
         state.metrics.note_health(health, EVERY);
         log_changes(last, health);
         last = health;
+        report_slow_disk(state);
         tokio::time::sleep(EVERY).await;
+    }
+}
+
+fn report_slow_disk(state: &State) {
+    let latency = state.pipeline.slow_sync();
+    let was_slow = state.metrics.disk_slow.set(latency.is_some().into()) == 1;
+    match latency {
+        Some(latency) if !was_slow => tracing::warn!(
+            ?latency,
+            "slow disk: syncs of the write-ahead log take over a second; check the disk, or \
+             replace the node"
+        ),
+        None if was_slow => tracing::info!("syncs of the write-ahead log are fast again"),
+        Some(_) | None => {}
     }
 }
 

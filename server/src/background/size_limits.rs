@@ -1,7 +1,12 @@
 //! Measures the buckets that have a size limit, publishes full quotas, and sends evictions.
 //! `annulet_replica::capacity` decides; this module supplies timers and connections.
+//!
+//! # Layout
+//! - this file: the task, and the eviction writes
+//! - `meters`: the part on the request path; `reads`: asks other replicas about recent reads
 
 mod meters;
+mod reads;
 
 use super::repair::anti_entropy::with_local;
 use super::request::ask_under;
@@ -9,19 +14,22 @@ use super::{in_store, note};
 use crate::clock;
 use crate::state::State;
 use crate::storage::wrap::Plain;
+use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::REQUEST_OVERHEAD_BYTES;
-use annulet_protocol::message::Answer;
+use annulet_protocol::message::{Answer, Operation};
 use annulet_replica::capacity::eviction::{Evictions, Evictor};
 use annulet_replica::capacity::{Share, Usage};
 use annulet_replica::repair::anti_entropy::Local;
 use annulet_replica::rules::{FullQuota, Mutation};
 use meters::Meter;
 pub(crate) use meters::Meters;
+use reads::Silent;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -33,8 +41,11 @@ const STARVED_TICK: Duration = Duration::from_millis(4);
 const IDLE_MS: u64 = 1_000;
 /// The time and the reply size that a batch of evictions has.
 const REQUEST_LIMITS: (Duration, usize) = (Duration::from_secs(2), REQUEST_OVERHEAD_BYTES);
+/// The bytes of the writes in one request, each counted as its key and a header.
+const BATCH_BYTES: usize = 256 << 10;
+const HEADER_BYTES: usize = 512;
 /// A peer with this many unanswered batches gets further evictions by anti-entropy.
-const IN_FLIGHT_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 64;
 
 /// The task's state, which moves to a blocking thread for each step.
 #[derive(Default)]
@@ -42,12 +53,15 @@ struct Limiter {
     epoch: u64,
     buckets: BTreeMap<u32, Limited>,
     next_idle_ms: u64,
+    silent: Arc<Silent>,
 }
 
 struct Limited {
     meter: Arc<Meter>,
     evictor: Evictor,
     usage: Usage,
+    /// The answers of the other replicas, while the evictor waits for them.
+    reads: Option<oneshot::Receiver<Vec<(KeyHash, u64)>>>,
 }
 
 /// The batches of evictions that peers have not answered yet.
@@ -65,9 +79,10 @@ pub(super) async fn run(state: &Arc<State>) {
     // The stored view may have a limit that was raised or removed since.
     while !state.epochs.begun(clock::now() + idle).await {}
     loop {
+        let shared = Arc::clone(state);
         let stepped = in_store(state, move |state| {
             let mono_ms = clock::since(started).as_millis() as u64;
-            let batches = with_local(state, mono_ms, |local| limiter.step(state, local));
+            let batches = with_local(state, mono_ms, |local| limiter.step(&shared, local));
             (limiter, batches)
         });
         let Some((next, batches)) = stepped.await else {
@@ -83,11 +98,18 @@ pub(super) async fn run(state: &Arc<State>) {
             }
         }
         if !is_cut {
-            sleep(STARVED_TICK).await;
-            drop(timeout(TICK - STARVED_TICK, meters.starved.notified()).await);
+            let tick = async {
+                sleep(STARVED_TICK).await;
+                drop(timeout(TICK - STARVED_TICK, meters.starved.notified()).await);
+            };
+            tokio::select! {
+                () = tick => {}
+                () = meters.answered.notified() => continue,
+            }
         }
         if !is_evicting {
             tokio::select! {
+                () = meters.answered.notified() => {}
                 () = meters.written.notified() => {}
                 Ok(()) = views.changed() => {}
                 () = sleep(idle) => {}
@@ -100,7 +122,7 @@ impl Limiter {
     /// Measures the buckets that may have changed, and chooses their evictions.
     fn step(
         &mut self,
-        state: &State,
+        state: &Arc<State>,
         local: &Local<'_, Plain<'_>>,
     ) -> Vec<(Arc<Meter>, Evictions)> {
         let is_new_epoch = self.epoch != local.moment.view.ordinal();
@@ -113,30 +135,27 @@ impl Limiter {
             self.publish_purge_delays(state);
         }
         let (mut batches, mut full_quotas) = (Vec::new(), Vec::new());
-        for (
-            &bucket,
-            Limited {
-                meter,
-                evictor,
-                usage,
-            },
-        ) in &mut self.buckets
-        {
+        for (&bucket, limited) in &mut self.buckets {
+            let meter = Arc::clone(&limited.meter);
             let (max_bytes, evicts) = (meter.limit.max_bytes, meter.limit.evict);
             let was_written = meter.was_written.swap(false, Ordering::Relaxed);
-            if measures_all || was_written || evicts && usage.is_full() {
-                *usage = evictor.share().usage(local, max_bytes);
-                meter.publish(*usage);
+            if measures_all || was_written || evicts && limited.usage.is_full() {
+                let share = limited.evictor.share();
+                limited.usage = share.usage(local, max_bytes);
+                meter.publish(limited.usage);
+                let is_delayed =
+                    !evicts && limited.usage.is_full() && share.awaits_safe_time(local);
+                meter.is_expiry_delayed.store(is_delayed, Ordering::Relaxed);
             }
-            if is_new_epoch && usage.is_estimate {
+            if is_new_epoch && limited.usage.is_estimate {
                 state.upkeep.repair.index_now();
             }
             if evicts {
-                let batch = evictor.step(local, state.upkeep.meters.recency(), *usage);
-                if batch.is_cut || !batch.writes.is_empty() || !batch.expired.is_empty() {
-                    batches.push((Arc::clone(meter), batch));
+                let batch = limited.evict(state, local, &self.silent);
+                if batch.is_cut || !batch.is_empty() {
+                    batches.push((meter, batch));
                 }
-            } else if usage.is_full() {
+            } else if limited.usage.is_full() {
                 full_quotas.push(FullQuota { bucket, max_bytes });
             }
         }
@@ -154,16 +173,13 @@ impl Limiter {
         let mut shares = Share::all(local, |bucket| meters.contains_key(&bucket));
         let limited = |(bucket, meter)| {
             let share = shares.remove(&bucket).unwrap_or_default();
-            let evictor = Evictor::new(share, state.node, view.ordinal());
-            let usage = Usage::default();
-            (
-                bucket,
-                Limited {
-                    meter,
-                    evictor,
-                    usage,
-                },
-            )
+            let limited = Limited {
+                meter,
+                evictor: Evictor::new(share, state.node, view.ordinal()),
+                usage: Usage::default(),
+                reads: None,
+            };
+            (bucket, limited)
         };
         self.buckets = meters.into_iter().map(limited).collect();
         self.epoch = view.ordinal();
@@ -175,6 +191,30 @@ impl Limiter {
             let is_delayed = delays.iter().any(|delay| delay.bucket == *bucket);
             limited.meter.series.purge_delayed.set(is_delayed.into());
         }
+    }
+}
+
+impl Limited {
+    fn evict(
+        &mut self,
+        state: &Arc<State>,
+        local: &Local<'_, Plain<'_>>,
+        silent: &Arc<Silent>,
+    ) -> Evictions {
+        match self.reads.as_mut().map(oneshot::Receiver::try_recv) {
+            None | Some(Err(oneshot::error::TryRecvError::Empty)) => {}
+            Some(reads) => {
+                self.evictor.handle_reads(reads.unwrap_or_default());
+                self.reads = None;
+            }
+        }
+        let recency = state.upkeep.meters.recency();
+        let mut batch = self.evictor.step(local, recency, self.usage);
+        if !batch.questions.is_empty() {
+            let questions = std::mem::take(&mut batch.questions);
+            self.reads = Some(reads::ask(state, questions, silent));
+        }
+        batch
     }
 }
 
@@ -193,14 +233,16 @@ impl Sender {
         )
         .await;
         // This node goes first. If its usage could not fall, it would empty the other replicas.
-        let answers = ask_under(state, state.node, (epoch, own), REQUEST_LIMITS).await;
-        let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
-        if !answers.is_ok_and(|all| all.is_empty() || all.iter().any(is_written)) {
-            return false;
+        for writes in requests(own) {
+            let answers = ask_under(state, state.node, (epoch, writes), REQUEST_LIMITS).await;
+            let is_written = |answer: &Answer| matches!(answer, Answer::Written(_));
+            if !answers.is_ok_and(|all| all.iter().any(is_written)) {
+                return false;
+            }
         }
         for (peer, writes) in batch.writes {
             let in_flight = self.in_flight.entry(peer).or_default();
-            if *in_flight < IN_FLIGHT_MAX {
+            for writes in requests(writes).take(IN_FLIGHT_MAX - *in_flight) {
                 *in_flight += 1;
                 let state = Arc::clone(state);
                 self.requests.spawn(async move {
@@ -211,4 +253,21 @@ impl Sender {
         }
         true
     }
+}
+
+/// Divides eviction writes into requests.
+fn requests(writes: Vec<Operation>) -> impl Iterator<Item = Vec<Operation>> {
+    let mut writes = writes.into_iter();
+    std::iter::from_fn(move || {
+        let (mut request, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(operation) = writes.next()
+        {
+            if let Operation::Write(write) = &operation {
+                bytes += write.key.len() + HEADER_BYTES;
+            }
+            request.push(operation);
+        }
+        (!request.is_empty()).then_some(request)
+    })
 }

@@ -182,10 +182,17 @@ pub(super) async fn answer(
         is_held_back: is_held_back(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
-    await_epoch(state, &request, arrived + budget).await?;
+    // A client is told of the recovery for each operation, so that a cache can answer with a miss.
+    let is_recovering = !is_peer && state.epochs.is_recovering();
+    if !is_recovering {
+        await_epoch(state, &request, arrived + budget).await?;
+    }
     let read_only = |scope: &Scope| scope.read_only(&state.view(), &request.operations);
     let read_only = caller.scope().map(read_only).unwrap_or_default();
-    let answered = run(state, request, (arrived, budget), (caller.scope(), is_peer)).await;
+    let answered = match is_recovering {
+        true => Ok(refuse_all(&request.operations)),
+        false => run(state, request, (arrived, budget), (caller.scope(), is_peer)).await,
+    };
     let mut answered = answered.map_err(|Failed| {
         let why = "the store failed, so the write outcome is unknown; this node is shutting down";
         refusal(
@@ -224,6 +231,14 @@ pub(super) async fn answer(
         response.extensions_mut().insert(Rest(value, tail.into()));
     }
     Ok(response)
+}
+
+fn refuse_all(operations: &[Operation]) -> Answered {
+    Answered {
+        answers: vec![Answer::Refused(Refusal::recovering()); operations.len()],
+        shares: Default::default(),
+        may_have_written: false,
+    }
 }
 
 /// The value that an answer brings, if it may be large.

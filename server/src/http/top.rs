@@ -71,6 +71,7 @@ pub(super) async fn answer(state: &Arc<State>, uri: &Uri) -> Result<Response, Re
             &Plain(state.pipeline.engine()),
             &state.view(),
             KeyHash(random::spread()),
+            state.pipeline.clock().now_ms(),
         )
     });
     let top = top

@@ -157,6 +157,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
     let has_errors = health.background_errors > 0 || health.reclaim_suspended;
     let is_ready = state.epochs.has_begun() && !state.stopping.load(Ordering::Acquire);
     let is_lagging = repair.lags.iter().any(RepairLag::is_overdue);
+    let delays = state.upkeep.meters.expiry_delays();
     let checks = [
         (Problem::DiskFull, disk == DiskState::Full),
         (Problem::DiskFilling, disk == DiskState::Filling),
@@ -168,6 +169,8 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
         (Problem::RepairLag, is_lagging),
         (Problem::MoveBlocked, !report.damaged.is_empty()),
         (Problem::QuarantinedHints, health.quarantined_hints > 0),
+        (Problem::SlowDisk, health.slow_sync_ms > 0),
+        (Problem::ExpiryDelayed, !delays.is_empty()),
     ];
     let found = checks.into_iter().filter(|(_, is_found)| *is_found);
     summary.problems = NodeGroup::all(found.map(|(problem, _)| (state.node, problem)));

@@ -1,8 +1,7 @@
 //! The group commit that all write shards share.
 //!
 //! The first shard to arrive leads: it writes the batches of all waiting shards as one, and syncs.
-//! Shards that arrive meanwhile form the next group. Nothing is written during a sync, so a crash
-//! can tear only the last record of the write-ahead log; see `storage::wal`.
+//! Shards that arrive meanwhile form the next group.
 
 use super::Shared;
 use crate::clock;
@@ -11,7 +10,7 @@ use annulet_replica::storage::durability::SyncPoint;
 use annulet_replica::storage::{Batch, StoreError};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct GroupCommit {
@@ -28,6 +27,9 @@ struct State {
     followers: usize,
     /// The time of the first write since the last sync.
     unsynced: Option<Instant>,
+    /// The start of the sync in progress, and the duration of the last one that finished.
+    sync_began: Option<Instant>,
+    last_sync: Duration,
     /// After a failure, nothing more is written.
     failure: Option<StoreError>,
 }
@@ -71,6 +73,13 @@ impl GroupCommit {
     /// The time of the oldest write that is not durable yet.
     pub(super) fn unsynced(&self) -> Option<Instant> {
         self.lock().unsynced
+    }
+
+    /// The duration of the last sync, or of the one in progress if that is longer already.
+    pub(super) fn sync_latency(&self) -> Duration {
+        let state = self.lock();
+        let running = state.sync_began.map(clock::since);
+        running.unwrap_or_default().max(state.last_sync)
     }
 
     /// The batches that wait for the next group.
@@ -152,11 +161,15 @@ fn write(shared: &Shared, group: Group, unsynced: &mut Option<Instant>) -> Resul
     }
     if needs_sync || wants_sync && unsynced.is_some() {
         let began = clock::now();
+        shared.commits.lock().sync_began = Some(began);
         shared.parts.engine.sync()?;
         *unsynced = None;
         let written = shared.written.load(Ordering::SeqCst);
         shared.synced.send_replace(written);
-        let seconds = clock::since(began).as_secs_f64();
+        let (took, mut state) = (clock::since(began), shared.commits.lock());
+        (state.sync_began, state.last_sync) = (None, took);
+        drop(state);
+        let seconds = took.as_secs_f64();
         shared.parts.metrics.sync_seconds.observe(seconds);
     }
     shared.lobby.synced(point);

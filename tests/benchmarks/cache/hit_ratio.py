@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import annulet
 import annulet.sync
 
-from cache.servers import valkey
+from cache.servers import delayed, valkey
 from figures import Figure
 from harness import Build
 from nodes import cluster
@@ -24,6 +24,8 @@ REQUESTS = 200_000
 REQUESTS_PER_SECOND = 8000
 BATCH_KEYS = 100
 COUNTS = 12
+# The added latency between the client and the third node.
+FAR_S = 0.002
 VALUE = os.urandom(1000)
 
 Trace = list[list[str]]
@@ -34,20 +36,23 @@ def measure(build: Build, scale: float) -> Iterator[Figure]:
     weights = [1 / rank for rank in range(1, len(keys) + 1)]
     requests = random.Random(0).choices(keys, weights, k=len(keys) * REQUESTS // KEYS)
     trace = [requests[at : at + BATCH_KEYS] for at in range(0, len(requests), BATCH_KEYS)]
-    ours, held = on_annulet(build, trace, len(keys) // 10 * (len(keys[0]) + len(VALUE)))
-    theirs, their_held = on_valkey(trace, round(held))
-    text = f"values held of {len(keys):,}: Annulet {held:,.0f}, Valkey {their_held:,.0f}"
-    yield Figure(text, "within 2%", abs(their_held / held - 1) <= 0.02)
-    text = f"hit ratio: Annulet {ours:.1%}, Valkey {theirs:.1%}"
-    text += f", exact LRU {on_exact_lru(trace, round(held)):.1%}"
-    yield Figure(text, "at most 3 points lower", ours >= theirs - 0.03)
+    limit = len(keys) // 10 * (len(keys[0]) + len(VALUE))
+    for level in ("quorum", "one"):
+        ours, held = on_annulet(build, trace, limit, level)
+        theirs, their_held = on_valkey(trace, round(held))
+        text = f"values held of {len(keys):,}: Annulet {held:,.0f}, Valkey {their_held:,.0f}"
+        yield Figure(text, "within 2%", abs(their_held / held - 1) <= 0.02)
+        text = f"hit ratio at {level}: Annulet {ours:.1%}, Valkey {theirs:.1%}"
+        text += f", exact LRU {on_exact_lru(trace, round(held)):.1%}"
+        yield Figure(text, "at most 2 points lower", ours >= theirs - 0.02)
 
 
-def on_annulet(build: Build, trace: Trace, limit: int) -> tuple[float, float]:
-    with cluster(build) as nodes:
+def on_annulet(build: Build, trace: Trace, limit: int, level: str) -> tuple[float, float]:
+    with cluster(build) as nodes, delayed(nodes.addresses[3], FAR_S) as far:
         nodes.await_feature_level(build)
-        nodes.cli("bucket", "create", "pages", "--cache", limit)
-        with annulet.sync.connect(profile=nodes.profile) as client:
+        nodes.cli("bucket", "create", "pages", "--cache", limit, "--read-level", level)
+        address_map = {nodes.addresses[3]: far}
+        with annulet.sync.connect(profile=nodes.profile, address_map=address_map) as client:
             bucket = client.bucket("pages")
             return replay(
                 trace,

@@ -1,9 +1,12 @@
-"""The load generator and the Valkey server that the cases share."""
+"""The load generator, the Valkey server and the delaying relay of the cases."""
 
 from __future__ import annotations
 
 import json
+import socket
 import tempfile
+import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -57,3 +60,28 @@ def valkey() -> Iterator[Any]:
         parser = "with" if redis.utils.HIREDIS_AVAILABLE else "without"
         print(f"  Valkey {version_of(program)}, redis-py {redis.__version__} {parser} hiredis")
         yield client
+
+
+@contextmanager
+def delayed(address: str, seconds: float) -> Iterator[str]:
+    """Yields the address of a relay that holds back each reply from `address`."""
+    host, port = address.rsplit(":", 1)
+
+    def copy(source: socket.socket, target: socket.socket, delay: float) -> None:
+        target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with suppress(OSError):
+            while data := source.recv(1 << 20):
+                time.sleep(delay)
+                target.sendall(data)
+            target.shutdown(socket.SHUT_WR)
+
+    def accept(listener: socket.socket) -> None:
+        with suppress(OSError):
+            while True:
+                near, far = listener.accept()[0], socket.create_connection((host, int(port)))
+                for arguments in ((near, far, 0), (far, near, seconds)):
+                    threading.Thread(target=copy, args=arguments, daemon=True).start()
+
+    with socket.create_server((HOST, 0)) as listener:
+        threading.Thread(target=accept, args=[listener], daemon=True).start()
+        yield f"{HOST}:{listener.getsockname()[1]}"

@@ -253,10 +253,7 @@ impl World {
         // Ballots of coarse clocks lie between each other's.
         let step_ms = if self.setup.coarse { 64 } else { 1 };
         let wall_ms = self.now_ms + self.clients[client].clock_ahead_ms;
-        Now {
-            mono_ms: self.now_ms,
-            wall_ms: wall_ms / step_ms * step_ms,
-        }
+        Now::new(self.now_ms, wall_ms / step_ms * step_ms)
     }
 
     fn take(&mut self, event: Event) {
@@ -525,6 +522,7 @@ impl World {
         Moment {
             now_ms: self.now_ms,
             safe_ms: self.now_ms,
+            started_ms: 0,
             stamp: Stamp::default(),
             clock_trusted: true,
             disk_full: false,

@@ -38,6 +38,7 @@
 //! | `lost` | a read sees every write acknowledged before it, where their levels overlap |
 //! | `monotonic` | a read never sees less than an earlier read, where their levels overlap |
 //! | `resurrected` | what was deleted does not come back |
+//! | `order` | a write does not lose to an earlier one whose timestamp is slightly higher |
 //! | `expired` | an expired value is never shown, a value that is not is never hidden |
 //! | `handed-over` | what was acknowledged by servers that keep it comes to the owners |
 //! | `hints` | in the end nobody keeps anything for a server that is there |

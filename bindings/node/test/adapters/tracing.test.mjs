@@ -20,13 +20,16 @@ const exporter = new sdk.InMemorySpanExporter()
 new sdk.NodeTracerProvider({ spanProcessors: [new sdk.SimpleSpanProcessor(exporter)] }).register()
 const client = await connect({ timeoutMs: 30_000 })
 const bucket = client.bucket('strong')
+const [, host, port] = /seeds = \[\s*"(.*?):(\d+)"/.exec(readFileSync(process.env.ANNULET_PROFILE, 'utf8'))
+const CLUSTER = 'test'
 after(() => client.close())
 beforeEach(() => instrument(trace))
 
 /** Compares the whole of the only span of `call`, so that no key or value can be in it. */
 async function check(operation, call, extra = {}) {
   exporter.reset()
-  await ('error.type' in extra ? Promise.allSettled([call()]) : call())
+  const rejects = 'error.type' in extra || 'db.response.status_code' in extra
+  await (rejects ? Promise.allSettled([call()]) : call())
   const contents = ({ name, kind, attributes, status, events }) =>
     ({ name, kind, attributes, status, events })
   assert.deepEqual(exporter.getFinishedSpans().map(contents), [
@@ -37,6 +40,9 @@ async function check(operation, call, extra = {}) {
         'db.system.name': 'annulet',
         'db.operation.name': operation,
         'db.collection.name': 'strong',
+        'db.namespace': CLUSTER,
+        'server.address': host,
+        'server.port': Number(port),
         ...extra,
       },
       status: { code: 'error.type' in extra ? SpanStatusCode.ERROR : SpanStatusCode.UNSET },
@@ -78,7 +84,8 @@ test('a batch has its size and its first error', async () => {
 test('a failure has a type but no message, and reaches the caller', async () => {
   await bucket.put('taken', 'v')
   await assert.rejects(bucket.putIfAbsent('taken', 'v'), { code: 'Conflict' })
-  await check('putIfAbsent', () => bucket.putIfAbsent('taken', 'v'), { 'error.type': 'Conflict' })
+  const conflict = { 'db.response.status_code': 'Conflict' }
+  await check('putIfAbsent', () => bucket.putIfAbsent('taken', 'v'), conflict)
   await check('setBucket', () => client.setBucket('strong', 7), { 'error.type': 'TypeError' })
   const signal = AbortSignal.abort('secret')
   await check('get', () => bucket.get('taken', { signal }), { 'error.type': '_OTHER' })

@@ -6,7 +6,8 @@ Each operation is written once, as a coroutine. Those of a blocking `Store` neve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from contextvars import ContextVar
 from copy import copy
 from dataclasses import dataclass
 from hashlib import sha256
@@ -30,6 +31,23 @@ _CLEAR_BATCH = 1000
 _NOT_STRONG = "requires a bucket of mode strong"
 _NOT_INTEGER = "not a 64-bit integer"
 _OVERFLOW = "overflow"
+
+
+# True during a call that may also find out that the bucket is not strong.
+_is_probing = ContextVar("annulet_is_probing", default=False)
+
+
+def is_probe_result(error: BaseException) -> bool:
+    """Whether an error only tells a store to fall back to an approximate operation."""
+    return _is_probing.get() and isinstance(error, InvalidInput) and _NOT_STRONG in error.message
+
+
+async def _probe(call: Awaitable[_T], *, has_fallback: bool) -> _T:
+    token = _is_probing.set(has_fallback)
+    try:
+        return await call
+    finally:
+        _is_probing.reset(token)
 
 
 def finish(operation: Coroutine[Any, Any, _T]) -> _T:
@@ -117,12 +135,12 @@ class Store:
             return await self.remove(key)
         if not self._connection.is_not_strong:
             try:
-                written = await self._bucket().update(
+                update = self._bucket().update(
                     self._key(key),
                     lambda old: DELETE if old is None else value,
                     ttl=max(ttl, _TTL_MIN),
                 )
-                return written is not None
+                return await _probe(update, has_fallback=True) is not None
             except InvalidInput as error:
                 if _NOT_STRONG not in error.message:
                     raise
@@ -185,7 +203,8 @@ class Store:
         if ttl > 0 and self._is_exact():
             try:
                 ttl = max(ttl, _TTL_MIN)
-                await self._bucket().put_if_absent(self._key(key), value, ttl=ttl)
+                put = self._bucket().put_if_absent(self._key(key), value, ttl=ttl)
+                await _probe(put, has_fallback=self._is_approximate)
                 return True
             except Conflict:
                 return False
@@ -202,9 +221,8 @@ class Store:
         ttl = None if ttl is None else max(ttl, _TTL_MIN)
         if self._is_exact():
             try:
-                return await self._bucket().increment(
-                    self._key(key), by, ttl=ttl, must_exist=ttl is None
-                )
+                call = self._bucket().increment(self._key(key), by, ttl=ttl, must_exist=ttl is None)
+                return await _probe(call, has_fallback=self._is_approximate)
             except Conflict:
                 raise KeyError(key) from None
             except InvalidInput as error:

@@ -35,9 +35,9 @@ class WatchCalls:
         self._seen = 0
         self._taking = RLock()
 
-    def _next(self) -> Generator[Any, Any, WatchEvent | None]:
+    def _next(self, timeout: object = None) -> Generator[Any, Any, WatchEvent | None]:
         """The steps that get the next event, or `None` once the watch is closed."""
-        while (numbered := (yield self._native.next(self._seen))) is not None:
+        while (numbered := (yield self._native.next(self._seen, timeout))) is not None:
             number, fields = numbered
             event = WatchEvent(*fields)
             with self._taking:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import nullcontext, suppress
+from datetime import timedelta
 from functools import wraps
 
 from . import _annulet, _calls
@@ -136,13 +137,23 @@ class Watch(WatchCalls):
         return self
 
     def __next__(self) -> WatchEvent:
+        event = self.next()
+        if event is None:
+            raise StopIteration
+        return event
+
+    def next(self, timeout: float | timedelta | None = None) -> WatchEvent | None:
+        """Waits for the next event, or returns `None` once the watch is closed.
+
+        Raises `Timeout` after `timeout` seconds, and leaves the watch open.
+        """
         try:
-            event: WatchEvent | None = _drive(self._next())
+            event: WatchEvent | None = _drive(self._next(timeout))
+        except Timeout:
+            raise
         except Error:
             self._native.close()
             raise
-        if event is None:
-            raise StopIteration
         return event
 
     def close(self) -> None:

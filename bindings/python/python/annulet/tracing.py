@@ -14,19 +14,30 @@ from functools import wraps
 from inspect import isfunction
 from typing import Any
 
-from opentelemetry import trace
+from opentelemetry import context, trace
 
-from . import Error, _async, _calls, sync
-from ._store import BlockingBucket
+from . import Conflict, Error, _async, _calls, sync
+from ._store import BlockingBucket, is_probe_result
 
 __all__ = ["instrument", "uninstrument"]
 
 _Method = Callable[..., Any]
+# The cluster's name, and the host and port of the first seed.
+_Origin = tuple[str, str, int] | None
 
 _CLIENT_CALLS = ("buckets", "create_bucket", "delete_bucket", "set_bucket")
 _SCANS = ("scan", "scan_entries")
 # These only create a handle.
 _UNTRACED = ("cached", "watch")
+# For these, `Conflict` is an answer: the condition does not hold, or the lock is taken.
+_CONDITIONAL = (
+    "delete_if_version",
+    "increment",
+    "increment_detailed",
+    "lock",
+    "put_if_absent",
+    "put_if_version",
+)
 _BUCKET_CALLS = tuple(
     name
     for name, member in vars(_calls.BucketCalls).items()
@@ -92,7 +103,7 @@ def _awaitable(method: _Method, tracer: trace.Tracer) -> _Method:
 def _scan(method: _Method, _tracer: trace.Tracer) -> _Method:
     def labelled(self: Any, **options: Any) -> Any:
         scan = method(self, **options)
-        scan._native = _Labelled(scan._native, method.__name__, self.name)
+        scan._native = _Labelled(scan._native, method.__name__, self.name, self._native.origin())
         return scan
 
     return labelled
@@ -149,12 +160,22 @@ class _Call:
         self._bucket = bucket if isinstance(bucket, str) else None
         if self._bucket:
             self._attributes["db.collection.name"] = self._bucket
+        has_origin = isinstance(target, _calls.BucketCalls | _calls.ClientCalls) or self._bucket
+        self._origin: _Origin = target._native.origin() if has_origin else None
+        if self._origin:
+            cluster, host, port = self._origin
+            self._attributes |= {"server.address": host, "server.port": port}
+            if cluster:
+                self._attributes["db.namespace"] = cluster
         if self._is_batch:
             items = arguments[0] if arguments else options.get("keys", options.get("entries"))
             self._attributes |= _batch_size(items)
 
     @contextmanager
     def span(self) -> Iterator[trace.Span]:
+        if context.get_value(context._SUPPRESS_INSTRUMENTATION_KEY):
+            yield trace.INVALID_SPAN
+            return
         name = f"{self._operation} {self._bucket}" if self._bucket else self._operation
         span = self._tracer.start_span(
             name, kind=trace.SpanKind.CLIENT, attributes=self._attributes
@@ -165,7 +186,10 @@ class _Call:
             # The end of a scan.
             raise
         except BaseException as error:
-            _fail(span, error)
+            if isinstance(error, Conflict) and self._operation in _CONDITIONAL:
+                span.set_attribute("db.response.status_code", "Conflict")
+            elif not is_probe_result(error):
+                _fail(span, error)
             raise
         finally:
             span.end()
@@ -177,7 +201,7 @@ class _Call:
             if error := next((one for one in result if isinstance(one, Error)), None):
                 _fail(span, error)
         elif isinstance(result, _calls.LockCalls):
-            result._native = _Labelled(result._native, self._operation, self._bucket)
+            result._native = _Labelled(result._native, self._operation, self._bucket, self._origin)
         return result
 
 
@@ -199,10 +223,14 @@ class _Pending:
 class _Labelled:
     """A native lock or scan, with the call and the bucket that it came from."""
 
-    def __init__(self, native: Any, operation: str, bucket: str | None) -> None:
+    def __init__(self, native: Any, operation: str, bucket: str | None, origin: _Origin) -> None:
         self._native = native
+        self._origin = origin
         self.operation = operation
         self.bucket = bucket
+
+    def origin(self) -> _Origin:
+        return self._origin
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._native, name)

@@ -33,7 +33,12 @@ impl Claim {
             let options = WriteOptions::default();
             let start = bucket.begin_write(self.key.clone(), &options).await?;
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
-            let until_ms = bucket.mono_ms() + self.ttl_ms;
+            let until_ms = bucket.lease_ms() + self.ttl_ms;
+            // The lease runs during the wait for a turn, and a renewal has less of it left.
+            let queue_until_ms = match condition {
+                Condition::Version(_) => 0,
+                _ => bucket.client.shared().clock.mono_ms() + self.ttl_ms / 3,
+            };
             let change = Change::Set {
                 value: value_of(&self.id),
                 expires_at_ms: Some(bucket.now_ms() + self.ttl_ms),
@@ -41,6 +46,7 @@ impl Claim {
             };
             let (deadline_ms, hash) = (start.deadline_ms, start.hash);
             let operation = StrongOperation::new(start, Task::Write(change))?.fenced();
+            let operation = operation.queue_until(queue_until_ms);
             let version = bucket.drive(operation, deadline_ms).await?.written;
             let version = version.unwrap_or_default();
             bucket.remember(hash, || Known::Register(version));
@@ -69,7 +75,8 @@ impl Claim {
             let start = bucket.begin_call(Side::Write, call).await.map_err(unsent)?;
             let _turn = bucket.turn(&start).await.map_err(unsent)?;
             let delete = Task::Write(Change::Delete { condition });
-            let done = bucket.run_strong(start.clone(), delete).await?;
+            let operation = StrongOperation::new(start.clone(), delete)?.queue_until(0);
+            let done = bucket.drive(operation, start.deadline_ms).await?;
             let tombstone = done.written.unwrap_or_default();
             bucket.note(&start, By::Write, || Known::Register(tombstone));
             Ok(tombstone)
@@ -96,7 +103,7 @@ impl Claim {
             None => Holder::None,
             Some((_, value)) if value != value_of(&self.id) => Holder::Another(value),
             Some((head, _)) => {
-                let now_ms = bucket.mono_ms();
+                let now_ms = bucket.lease_ms();
                 let expires_at_ms = head.expires_at_ms.unwrap_or(u64::MAX);
                 let left_ms = expires_at_ms.saturating_sub(bucket.now_ms());
                 let until_ms = now_ms + left_ms.min(self.ttl_ms);

@@ -76,7 +76,7 @@ impl Handle {
 
     pub(super) fn is_held(&self) -> bool {
         let lease = self.status.borrow().lease;
-        !self.control.borrow().is_stopped && lease.is_held(self.bucket.mono_ms())
+        !self.control.borrow().is_stopped && lease.is_held(self.bucket.lease_ms())
     }
 
     /// Starts the release, or ends the backoff of one that has failed.
@@ -266,7 +266,7 @@ impl Task {
     }
 
     fn now_ms(&self) -> u64 {
-        self.claim.bucket.mono_ms()
+        self.claim.bucket.lease_ms()
     }
 }
 

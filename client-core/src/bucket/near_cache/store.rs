@@ -29,6 +29,8 @@ pub(super) struct Store {
     /// At most one for each call in flight.
     reads: HashMap<Bytes, InFlight>,
     last_id: u64,
+    /// The results of the reads up to this one are no longer hits.
+    outdated_id: u64,
     /// The last view seen and the bucket's number in it, if it has the bucket.
     bucket: Option<(Arc<View>, u32)>,
 }
@@ -37,6 +39,7 @@ struct Cached {
     key: Box<[u8]>,
     found: Found,
     consistency: Consistency,
+    read_id: u64,
     until_us: u64,
 }
 
@@ -57,13 +60,15 @@ impl Store {
             entries: Cache::with_weighter(max_bytes, BySize),
             reads: HashMap::new(),
             last_id: 0,
+            outdated_id: 0,
             bucket: None,
         }
     }
 
     pub(super) fn hit(&self, key: &[u8], options: &ReadOptions, now_us: u64) -> Option<Found> {
         let cached = self.entry(key)?;
-        let is_hit = now_us < cached.until_us && cached.consistency == consistency(options);
+        let is_fresh = now_us < cached.until_us && cached.read_id > self.outdated_id;
+        let is_hit = is_fresh && cached.consistency == consistency(options);
         is_hit.then(|| cached.found.clone())
     }
 
@@ -107,6 +112,7 @@ impl Store {
             key: key.into(),
             found,
             consistency: consistency(&read.options),
+            read_id: id,
             until_us: read.started_us + self.max_stale_us.min(ttl_us),
         };
         self.entries.insert(hash, cached);
@@ -140,6 +146,12 @@ impl Store {
             self.reads
                 .retain(|key, _| !changed.contains(&view.hash(*number, key)));
         }
+    }
+
+    /// Ends all hits. The entries stay, so that an unchanged large value is not read again.
+    pub(super) fn outdate_all(&mut self) {
+        self.outdated_id = self.last_id;
+        self.reads.clear();
     }
 
     /// Drops everything if the bucket has been deleted or replaced.

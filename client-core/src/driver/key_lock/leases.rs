@@ -50,7 +50,7 @@ impl Leases {
     pub(crate) fn join(&self, slot: Slot, clock: Clock) -> Result<Position> {
         let mut table = lock(&self.table);
         if table.queues.len() >= table.sweep_at {
-            let now_ms = clock.mono_ms();
+            let now_ms = clock.boot_ms();
             table
                 .queues
                 .retain(|_, shared| !lock(&shared.queue).is_idle(now_ms));
@@ -106,7 +106,7 @@ impl Position {
 
     /// Passes the result of an attempt to the waiters behind.
     pub(crate) fn report(&self, error: &Error) {
-        let obstacle = Obstacle::new(error, self.clock.mono_ms());
+        let obstacle = Obstacle::new(error, self.clock.boot_ms());
         self.shared.obstacle.send_replace(Some(obstacle));
     }
 
@@ -124,7 +124,7 @@ impl Position {
     }
 
     async fn expire(&self, deadline_ms: u64) -> Error {
-        let left_ms = deadline_ms.saturating_sub(self.clock.mono_ms());
+        let left_ms = deadline_ms.saturating_sub(self.clock.boot_ms());
         tokio::time::sleep(Duration::from_millis(left_ms)).await;
         let mut obstacles = self.shared.obstacle.subscribe();
         loop {

@@ -88,6 +88,8 @@ pub enum Fault {
     ProposalForgotten,
     /// Every write of a bundle receives the reply that was meant for the first.
     BundleReplyShared,
+    /// A put is stamped above a recent tombstone although it may have been read.
+    RestampedBlindly,
 }
 
 impl OpContext {
@@ -130,6 +132,9 @@ impl Core {
 
     pub(crate) fn shares_bundle_replies(&self) -> bool {
         breaks!(self, BundleReplyShared)
+    }
+    pub(crate) fn restamps_blindly(&self) -> bool {
+        breaks!(self, RestampedBlindly)
     }
     pub(crate) fn repairs(&self) -> bool {
         !breaks!(self, RepairOff)

@@ -18,7 +18,7 @@ mod change;
 mod hints;
 mod restamp;
 
-use crate::attempts::{Owner, OwnerState, Owners, failure_error, refusal_error, travel_ms};
+use crate::attempts::{Owner, OwnerState, Owners, failure_error, travel_ms};
 use crate::client::{Core, Now, OpContext};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::{Attempt, Coordinator, Effect, Effects, Response, SendFailure};
@@ -261,6 +261,7 @@ impl WriteOperation {
         };
         let attempt = self.owners.name();
         self.holders.asked(holder, attempt, owner);
+        self.restamps.may_be_readable = true;
         if let Some(hint) = self.change.hint(&self.start, owners, source) {
             self.push(holder, attempt, hint, now, effects);
         }
@@ -277,7 +278,7 @@ impl WriteOperation {
                 } else {
                     self.holders.failed(holder);
                 }
-                self.owners.note_error(refusal_error(holder, &refusal));
+                self.owners.note_refusal(holder, &refusal);
             }
             Ok(_) => {
                 self.uncertain = true;
@@ -323,6 +324,7 @@ impl WriteOperation {
     fn take(&mut self, core: &mut Core, now: Now, node: NodeId, written: Written) {
         self.owners.set(node, OwnerState::Done);
         self.taken.push(node);
+        self.restamps.may_be_readable |= written.superseded.is_none();
         if let Some(version) = written.superseded {
             core.clock.observe(self.start.hash, version.stamp, now);
             self.superseded = self.superseded.max(Some(version));
@@ -368,7 +370,7 @@ impl WriteOperation {
             if self.overtake_earlier_version(core, now, effects) {
                 return;
             }
-            self.completed = true;
+            (self.completed, self.restamps.lookup) = (true, None);
             let version = self
                 .change
                 .head()
@@ -406,7 +408,7 @@ impl WriteOperation {
         let applied = self.uncertain || self.is_taken();
         self.owners.restart([]);
         self.holders = Fallbacks::default();
-        (self.minted, self.telling) = (None, None);
+        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
         if self.completed {
             return;
         }
@@ -440,10 +442,14 @@ impl Coordinator for WriteOperation {
             return None;
         }
         let slow = self.owners.next_slow_ms(self.patience_ms());
-        let soonest = [slow, self.owners.next_wake_ms()]
-            .into_iter()
-            .flatten()
-            .min();
+        let soonest = [
+            slow,
+            self.owners.next_wake_ms(),
+            self.restamps.next_wake_ms(),
+        ]
+        .into_iter()
+        .flatten()
+        .min();
         Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
     }
 
@@ -482,6 +488,12 @@ impl Coordinator for WriteOperation {
             self.take_from_holder(core, now, node, response);
             self.leave_hints(core, now, &mut effects);
             self.conclude(core, now, &mut effects);
+            return effects;
+        }
+        if self.restamps.awaits((node, attempt)) {
+            self.take_lookup(core, now, (node, attempt), &response);
+            self.conclude(core, now, &mut effects);
+            self.leave_hints(core, now, &mut effects);
             return effects;
         }
         if self.telling == Some((node, attempt)) {
@@ -538,7 +550,7 @@ impl Coordinator for WriteOperation {
         self.uncertain |= self.holders.any_asked();
         self.holders = Fallbacks::default();
         // Of other owners the minter asks by itself.
-        (self.minted, self.telling) = (None, None);
+        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
         self.change.restart();
         // The replies that make one quorum are of one epoch.
         if !core.mixes_epochs() {
@@ -574,18 +586,26 @@ impl Coordinator for WriteOperation {
             self.send(node, now, &mut effects);
         }
         self.leave_hints(core, now, &mut effects);
+        let was_looking = self.restamps.lookup.is_some();
         self.conclude(core, now, &mut effects);
+        if was_looking {
+            self.leave_hints(core, now, &mut effects);
+        }
         effects
     }
 
     fn is_idle(&self) -> bool {
-        !self.owners.any_in_flight() && !self.holders.any_asked() && self.telling.is_none()
+        !self.owners.any_in_flight()
+            && !self.holders.any_asked()
+            && self.telling.is_none()
+            && self.restamps.lookup.is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.owners.expects(node, attempt)
             || self.holders.expects(node, attempt)
             || self.telling == Some((node, attempt))
+            || self.restamps.awaits((node, attempt))
     }
 
     fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
@@ -599,7 +619,7 @@ impl Coordinator for WriteOperation {
         self.completed = true;
         self.owners.restart([]);
         self.holders = Fallbacks::default();
-        (self.minted, self.telling) = (None, None);
+        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
         Vec::new()
     }
 }

@@ -70,7 +70,7 @@ mod tests {
             (25_001, 2, false),
         ] {
             assert_eq!(
-                reconnects.handle_heartbeat(Now { mono_ms, wall_ms }),
+                reconnects.handle_heartbeat(Now::new(mono_ms, wall_ms)),
                 expected
             );
         }

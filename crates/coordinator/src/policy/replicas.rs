@@ -72,6 +72,8 @@ struct Peer {
     tried_ms: Option<u64>,
     /// Until when it is taken to have no room for records of others.
     full_until_ms: u64,
+    /// The last bucket whose quota it has reached, and until when that is assumed.
+    quota: (u32, u64),
 }
 
 /// The recent latency of one node.
@@ -228,6 +230,17 @@ impl Peers {
     pub fn is_full(&self, node: NodeId, now_ms: u64) -> bool {
         let peer = self.peers.get(&node);
         peer.is_some_and(|peer| now_ms < peer.full_until_ms)
+    }
+
+    /// Records that a peer has refused a new key at the quota of a bucket.
+    pub fn note_quota(&mut self, node: NodeId, bucket: u32, now_ms: u64) {
+        self.peers.entry(node).or_default().quota = (bucket, now_ms + FULL_MS);
+    }
+
+    /// Whether a peer has recently refused a new key of this bucket.
+    pub fn is_at_quota(&self, node: NodeId, bucket: u32, now_ms: u64) -> bool {
+        let quota = self.peers.get(&node).map(|peer| peer.quota);
+        quota.is_some_and(|(full, until_ms)| full == bucket && now_ms < until_ms)
     }
 
     /// Whether to try a peer that is not asked otherwise. If so, it is tried: not again for a

@@ -12,6 +12,7 @@ mod anywhere;
 mod limited;
 mod purged;
 mod read_only;
+mod recovery;
 mod tails;
 
 fn read_by(mut core: Core, level: Level, head_only: bool) -> Rig<ReadOperation> {

@@ -58,8 +58,9 @@ impl StrongOperation {
             core.proposer.note_round(&slot, true);
         }
         // A write that may have been accepted must know before too many others come after it, so it
-        // goes before those that may simply wait.
-        let tries = match self.exposed {
+        // goes before those that may simply wait. So does the holder of a lock.
+        let is_urgent = self.queue_until_ms == Some(0) && self.lost_rounds <= LEADS;
+        let tries = match self.exposed || is_urgent {
             true => 1,
             false => self.lost_rounds.min(LEADS).max(core.proposer.crowd(&slot)) + 1,
         };

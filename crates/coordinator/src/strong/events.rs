@@ -10,7 +10,7 @@ use crate::lww::write::may_have_arrived;
 use crate::policy::admission::Class;
 use crate::{Attempt, Coordinator, Effect, Effects, Response};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::message::Answer;
+use annulet_protocol::message::{Answer, RefusalKind};
 use annulet_protocol::register::Change;
 use annulet_protocol::view::View;
 use std::sync::Arc;
@@ -63,6 +63,11 @@ impl Coordinator for StrongOperation {
                 let refused = (&refusal, epoch.unwrap_or(0));
                 let newer = self.owners.refused(core, (now, &self.start), node, refused);
                 effects.extend(newer.map(Effect::NeedView));
+                if refusal.kind == RefusalKind::Quota && self.phase == Phase::Prepare {
+                    let bucket = self.start.bucket().number;
+                    core.peers.note_quota(node, bucket, now.mono_ms);
+                    self.over_quota.push(node);
+                }
             }
             Ok(answer) => self.take(core, now, node, answer, &mut effects),
             Err(failure) => {
@@ -207,9 +212,10 @@ impl Coordinator for StrongOperation {
 
 impl StrongOperation {
     fn patience_ms(&self) -> u64 {
+        let is_patient = self.may_queue && self.queue_until_ms.is_none();
         match self.phase {
             Phase::Look | Phase::Fetch => self.owners.patience_ms(),
-            Phase::Accept if self.outbid && self.may_queue && self.carries() && !self.exposed => {
+            Phase::Accept if self.outbid && is_patient && self.carries() && !self.exposed => {
                 DECIDING_MS
             }
             // It is waited for to see whether it refuses as well.

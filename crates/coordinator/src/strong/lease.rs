@@ -1,7 +1,7 @@
 //! The decisions of a lock: who may try to take it, when to renew it, and how to free it.
 //!
 //! A lock is a key of a strong bucket whose value names its holder and has a TTL. All times here
-//! are by the monotonic clock.
+//! are by a monotonic clock that counts suspension.
 
 pub mod acquire;
 pub mod queue;

@@ -5,6 +5,9 @@
 //! one. The other replicas are asked when one of the first refuses, fails or is slow. If the key is
 //! contended, all replicas are asked at once, because some will refuse. A replica that was not
 //! asked for a promise still accepts the proposal.
+//!
+//! A promise for a new key is stored for a grace period, so a replica at its quota refuses one. The
+//! replicas with room are not asked while those that have recently refused can prevent a quorum.
 
 use super::{Phase, StrongDone, StrongOperation};
 use crate::Effects;
@@ -12,6 +15,8 @@ use crate::attempts::OwnerState;
 use crate::client::{Core, Now};
 use crate::strong::round::Basis;
 use annulet_protocol::ids::NodeId;
+use annulet_protocol::register::{Change, Condition};
+use annulet_ring::placement::replicas::Nodes;
 
 /// How long a promise is waited for before another owner is asked as well.
 pub(super) const PROMPT_MS: u64 = 20;
@@ -33,11 +38,44 @@ impl StrongOperation {
         let contended = self.lost_rounds > 0 || core.proposer.crowd(&self.slot()) > 0;
         let mut order = self.order.clone();
         core.rank_writers(&self.start.op, &self.quorum, &mut order, now);
+        let blocking = self.blocking_quotas(core, now);
+        order.retain(|node| blocking.is_empty() || blocking.contains(node));
         for node in order {
             if wanted(self, node) || contended && self.is_idle_owner(node) {
                 self.send(node, now, effects);
             }
         }
+    }
+
+    /// Whether the round may store a value for a key that has none.
+    pub(super) fn may_add_key(&self) -> bool {
+        let adds = match &self.change {
+            Change::Set { condition, .. } => !matches!(condition, Condition::Version(_)),
+            _ => self.combined.is_some(),
+        };
+        adds && self.tried.is_none() && self.votes.highest().is_none()
+    }
+
+    /// Whether refusals at the quota decide the prepare phase without the replicas that are down.
+    pub(super) fn is_key_refused(&self, core: &Core) -> bool {
+        let mut silent = self.owners.outstanding();
+        self.phase == Phase::Prepare
+            && !self.over_quota.is_empty()
+            && silent.all(|(node, _)| core.peers.is_away(node))
+    }
+
+    /// The replicas that will probably refuse the key at their quota, if that prevents a quorum.
+    fn blocking_quotas(&self, core: &Core, now: Now) -> Nodes {
+        let bucket = self.start.bucket().number;
+        let may_refuse = |node: &NodeId| {
+            let is_pending = self.is_idle_owner(*node) || self.counts(*node);
+            core.peers.is_at_quota(*node, bucket, now.mono_ms)
+                && !self.votes.has(*node)
+                && (is_pending || self.over_quota.contains(node))
+        };
+        let full: Nodes = self.order.iter().copied().filter(may_refuse).collect();
+        let blocks = self.may_add_key() && !self.quorum.is_possible(|node| full.contains(&node));
+        if blocks { full } else { Nodes::new() }
     }
 
     /// Some owners were asked for a promise: what follows from what they accepted?
@@ -53,7 +91,15 @@ impl StrongOperation {
             if self.is_fenced && basis.ballot.number >= self.ballot.number {
                 return self.begin_round(core, now, effects);
             }
+            self.owners.forget_quota();
             return self.propose(core, now, &basis, effects);
+        }
+        if !self.may_add_key() {
+            // The key exists, and the replicas that refused it have only missed its writes.
+            self.owners.forget_quota();
+            for node in std::mem::take(&mut self.over_quota) {
+                self.owners.set(node, OwnerState::Idle);
+            }
         }
         self.ask_promises(core, now, effects);
         self.give_up_if_stuck(core, now, effects);

@@ -153,6 +153,16 @@ impl StrongOperation {
         }
     }
 
+    /// For the writes of a lock, whose lease runs meanwhile: waits for a turn only until this
+    /// monotonic time, and only briefly for a silent replica. 0 skips the queue and most backoff.
+    #[must_use]
+    pub fn queue_until(self, until_ms: u64) -> Self {
+        Self {
+            queue_until_ms: Some(until_ms),
+            ..self
+        }
+    }
+
     /// Takes over the turn that the client's previous operation on the key has parked.
     pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
         self.may_queue = !core.hot_keys.is_disabled;
@@ -177,7 +187,7 @@ impl StrongOperation {
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
         let has_turn = matches!(self.place, Place::Holding(turn) if now_ms < turn.expires_ms);
         let is_wanted = (is_hot || self.contended_ms.is_some()) && self.tried.is_none();
-        if !is_wanted || has_turn || !self.may_queue || now_ms >= self.last_turn_ms() {
+        if !is_wanted || has_turn || !self.may_queue || now_ms >= self.end_of_wait_ms() {
             return None;
         }
         self.start.owners().all().find(|node| {
@@ -223,7 +233,7 @@ impl StrongOperation {
         self.place = Place::Waiting {
             has_answered,
             from: self.send_queue(node, now, queue, effects),
-            until_ms: self.last_turn_ms().min(now.mono_ms + patience_ms),
+            until_ms: self.end_of_wait_ms().min(now.mono_ms + patience_ms),
         };
     }
 
@@ -271,7 +281,9 @@ impl StrongOperation {
                     return self.fail(super::outcome::contention(), effects);
                 }
                 self.stop_waiting(effects);
-                core.hot_keys.avoid(node, now.mono_ms, FAILED_MS);
+                if self.queue_until_ms.is_none_or(|ms| now.mono_ms < ms) {
+                    core.hot_keys.avoid(node, now.mono_ms, FAILED_MS);
+                }
                 self.begin(core, now, effects);
             }
             Place::Parked { until_ms } if until_ms <= now.mono_ms => {
@@ -378,6 +390,11 @@ impl StrongOperation {
             let from = self.send_queue(turn.node, now, queue, effects);
             self.place = Place::Releasing { from };
         }
+    }
+
+    fn end_of_wait_ms(&self) -> u64 {
+        let own_ms = self.queue_until_ms.unwrap_or(u64::MAX);
+        own_ms.min(self.last_turn_ms())
     }
 
     fn last_turn_ms(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! The sequence of polls with which a client follows one node's change log of one bucket.
 
 use super::INTERVAL_MS;
-use annulet_protocol::changes::{ChangePoll, Cursor, KEYS_MAX, Notices, WAIT_MS_MAX};
+use annulet_protocol::changes::{CHANGES_MAX, ChangePoll, Cursor, KEYS_MAX, Notices, WAIT_MS_MAX};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::view::View;
 use bytes::Bytes;
@@ -69,6 +69,11 @@ impl Feed {
         self.cursor.is_some() && self.failures == 0
     }
 
+    /// Whether a reply leaves out changes since the previous one.
+    pub(super) fn has_gap(&self, notices: &Notices) -> bool {
+        self.cursor.is_some() && (notices.reset || notices.partial)
+    }
+
     pub(super) fn awaits(&self, id: u64) -> bool {
         self.open.as_ref().is_some_and(|open| open.id == id)
     }
@@ -114,6 +119,7 @@ impl Feed {
             cursor: self.cursor,
             keys: listed.map(|(hash, _)| *hash).collect(),
             all: all || !is_listed,
+            whole_log: true,
             wait_ms: if waits { wait_ms } else { 0 },
         }
     }
@@ -127,6 +133,10 @@ impl Feed {
         if is_reset && self.was_reset {
             // The client cannot keep up, and must not reread all keys without a pause.
             self.next_ms = now_ms + upper_half(INTERVAL_MS, draw);
+        }
+        if notices.keys.len() > CHANGES_MAX / 4 {
+            // The log could overflow during the usual gap.
+            self.next_ms = self.next_ms.min(now_ms + GAP_MS);
         }
         self.was_reset = is_reset && self.cursor.is_some();
         (self.cursor, self.epoch, self.failures) = (Some(notices.cursor), notices.epoch, 0);

@@ -94,6 +94,7 @@ impl World {
                     self.events.entry(id).or_default().push((version, event));
                 }
             }
+            self.watches.take_gap(now_ms);
             self.answer_polls();
             self.watches
                 .start_reads(now_ms)

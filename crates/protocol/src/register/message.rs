@@ -34,6 +34,10 @@ pub struct Prepare {
     /// sent: it is read from one owner, by the ballot that it was accepted under.
     #[serde(default)]
     pub value_bytes_max: u32,
+    /// The round will add a value if the key has none. A replica at its quota then stores no
+    /// promise for a new key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adds: bool,
 }
 
 /// Asks an owner to accept a register, unless it promised a higher ballot.

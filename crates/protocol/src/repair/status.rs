@@ -119,6 +119,8 @@ named! {
         Draining = "draining",
         /// A member has older hints to deliver.
         Hints = "hints",
+        /// Expired values count towards a full quota, because safe time is behind.
+        ExpiredInQuota = "expired_in_quota",
     }
     else Other
 }

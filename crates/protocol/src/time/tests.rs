@@ -9,7 +9,7 @@ const DAY: i64 = 86_400_000;
 /// The clocks of a machine that is `skew_ms` ahead.
 fn at(mono_ms: u64, skew_ms: i64) -> Now {
     let wall_ms = (START_MS + mono_ms).saturating_add_signed(skew_ms);
-    Now { mono_ms, wall_ms }
+    Now::new(mono_ms, wall_ms)
 }
 
 fn sample(now: Now, skew_ms: i64) -> Sample {

@@ -120,6 +120,7 @@ fn prepares_never_change() {
             key: KEY,
             ballot: ballot(6, 0xbb),
             value_bytes_max: 0,
+            adds: false,
         }),
         "9181a77072657061726584a66275636b657401a36b6579c4036b6579a662616c6c6f7482a66e\
          756d62657206a870726f706f736572c410bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbaf76616c75\

@@ -5,9 +5,11 @@
 //! instead would let a stale replica bring back an overwritten value.
 //!
 //! Every replica evicts its part of the excess, so there is no evictor to elect or to replace.
+//! Clients read at some replicas only, so an evictor first asks the others when its candidates were
+//! last read. A round therefore takes two steps: one samples and asks, and the next evicts.
 
 use super::expiry::KEPT_MS;
-use super::recency::Recency;
+use super::recency::{AHEAD_MS_MAX, KEYS_MAX, Recency};
 use super::{SEEK, Share, Usage};
 use crate::repair::anti_entropy::Local;
 use crate::rules::{Moment, Task};
@@ -19,24 +21,23 @@ use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Operation, Source, Write};
 use annulet_protocol::record::{Expiry, Head, Kind, Record};
+use annulet_protocol::repair::RangeId;
 use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The expiry time of an evicted value. It has passed on every clock, however slow.
 pub const EVICTED_AT_MS: u64 = 1;
 /// The least number of values in a sample, if the share has that many.
 const SAMPLE: usize = 128;
-/// The bytes of writes in one step, each counted as its key and a header. They fit in one request.
-const BATCH_BYTES: usize = 256 << 10;
-const HEADER_BYTES: usize = 512;
-/// One step removes at most this fraction of the share, because the other replicas evict too.
-const STEP_DIVISOR: u64 = 16;
+/// A sample ends at this many values, and a round at this many victims.
+const SAMPLE_MAX: usize = KEYS_MAX / 2;
+const VICTIMS_MAX: usize = SAMPLE_MAX / 4;
+/// One round removes at most this fraction of the share, because the other replicas evict too.
+const ROUND_DIVISOR: u64 = 16;
 /// The most records that one step reads.
 const SCANNED_MAX: usize = 32_768;
-/// A time of use further in the future is from a wrong clock, and does not protect the value.
-const AHEAD_MS_MAX: u64 = 60_000;
 
 /// The state of eviction in a node's share of one bucket.
 #[derive(Debug)]
@@ -45,13 +46,30 @@ pub struct Evictor {
     sample: Vec<Candidate>,
     /// The ranges that the sample has passed.
     passed: usize,
-    /// The victims that are left from the last sample, least recently used first.
+    /// The victims that are left from earlier samples, least recently used first.
     victims: VecDeque<Candidate>,
+    round: Round,
+    /// For each range that was searched for oversized values, its lowest size since.
+    searched: BTreeMap<RangeId, u64>,
+    /// The search in progress.
+    search: Share,
+}
+
+#[derive(Debug, Default)]
+enum Round {
+    #[default]
+    Sampling,
+    Asking,
+    /// The times of the last reads at the other replicas.
+    Answered(BTreeMap<KeyHash, u64>),
 }
 
 /// The result of one step.
 #[derive(Debug, Default)]
 pub struct Evictions {
+    /// The keys to ask each other replica about. If there are any, eviction waits for
+    /// [`Evictor::handle_reads`].
+    pub questions: BTreeMap<NodeId, Vec<KeyHash>>,
     /// The writes for each replica, including this node. Anti-entropy makes up for lost ones.
     pub writes: BTreeMap<NodeId, Vec<Operation>>,
     /// Tasks that drop expired values on this node only. Another replica may have a renewal.
@@ -62,7 +80,7 @@ pub struct Evictions {
     pub is_cut: bool,
 }
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 struct Candidate {
     key: Bytes,
     hash: KeyHash,
@@ -70,6 +88,8 @@ struct Candidate {
     value_bytes: u64,
     /// The time of the last read, write or renewal. `None`: the value has expired.
     used_ms: Option<u64>,
+    /// When it was sampled.
+    sampled_ms: u64,
 }
 
 impl Evictor {
@@ -83,6 +103,9 @@ impl Evictor {
             sample: Vec::new(),
             passed: 0,
             victims: VecDeque::new(),
+            round: Round::default(),
+            searched: BTreeMap::new(),
+            search: Share::default(),
         }
     }
 
@@ -91,70 +114,132 @@ impl Evictor {
         &self.share
     }
 
-    /// Chooses this node's part of the values that exceed the limit, if the bucket evicts.
+    /// Works towards evicting this node's part of the values that exceed the limit, if the bucket
+    /// evicts.
     pub fn step(
         &mut self,
         local: &Local<'_, impl Store>,
         recency: &Recency,
         usage: Usage,
     ) -> Evictions {
-        let (moment, mut done) = (local.moment, Evictions::default());
-        let view = moment.view;
+        let (view, mut done) = (local.moment.view, Evictions::default());
         let number = self.share.ranges.front().map(|range| range.bucket);
-        let evicts = |number: &u32| view.size_limit(*number).is_some_and(|limit| limit.evict);
-        let Some(bucket) = number.filter(evicts).and_then(|number| view.bucket(number)) else {
+        let number = number.filter(|number| view.evicts(*number));
+        let Some(bucket) = number.and_then(|number| view.bucket(number)) else {
             return done;
         };
         let copies = ReplicaSet::of(view, bucket, KeyHash(0)).count().max(1);
         let excess = usage.bytes.saturating_sub(usage.limit_bytes);
         let part = excess.div_ceil(copies as u64);
-        let mut wanted = part.min(usage.bytes.div_ceil(STEP_DIVISOR));
-        let (mut chosen, mut budget, mut room) = (BTreeMap::new(), SCANNED_MAX, BATCH_BYTES);
-        while wanted > 0 && room > 0 {
-            let is_new_sample = self.victims.is_empty();
-            if is_new_sample {
-                self.take_sample(local, recency, usage, &mut budget);
-            }
-            let Some(victim) = self.victims.pop_front() else {
-                break;
-            };
-            if chosen.contains_key(&victim.key) {
-                // The cursor has gone once around the share.
-                break;
-            }
-            if is_new_sample || victim.is_current(local, recency) {
-                wanted = wanted.saturating_sub(victim.bytes());
-                room = room.saturating_sub(victim.key.len() + HEADER_BYTES);
-                chosen.insert(victim.key.clone(), victim);
+        let wanted = part.min(usage.bytes.div_ceil(ROUND_DIVISOR));
+        if wanted > 0 && self.evict_oversized(local, (bucket, usage), &mut done) {
+            return done;
+        }
+        if wanted > 0 && matches!(self.round, Round::Sampling) {
+            done.is_cut = !self.take_sample(local, recency, wanted);
+            if !done.is_cut {
+                done.questions = self.questions(local, bucket);
+                self.round = match done.questions.is_empty() {
+                    true => Round::Answered(BTreeMap::new()),
+                    false => Round::Asking,
+                };
             }
         }
-        done.is_cut = wanted > 0 && (budget == 0 || room == 0);
-        for victim in chosen.into_values() {
-            done.add(moment, bucket, victim);
+        if let Round::Answered(reads) = &mut self.round {
+            let reads = std::mem::take(reads);
+            self.round = Round::Sampling;
+            self.choose_victims(&reads, usage);
+            self.evict(local, recency, (bucket, wanted), &mut done);
         }
         done
     }
 
-    /// Extends the sample. Once it is complete, its expired values and its least recently used
-    /// quarter become the victims. While writers wait it is half, which needs half the reading.
+    /// Takes the reads that the other replicas have reported. A silent replica has none.
+    pub fn handle_reads(&mut self, reads: impl IntoIterator<Item = (KeyHash, u64)>) {
+        let mut latest = BTreeMap::new();
+        for (hash, read_ms) in reads {
+            let known = latest.entry(hash).or_insert(read_ms);
+            *known = read_ms.max(*known);
+        }
+        self.round = Round::Answered(latest);
+    }
+
+    /// Evicts the values that alone exceed the node's share, and would otherwise push out all
+    /// others first. Returns whether the step ends here.
+    fn evict_oversized(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        (bucket, usage): (&Bucket, Usage),
+        done: &mut Evictions,
+    ) -> bool {
+        if self.search.ranges.is_empty() {
+            for range in &self.share.ranges {
+                let bytes = local.totals(*range).map_or(0, |totals| totals.bytes);
+                let lowest = self.searched.get_mut(range).map_or(0, |lowest| {
+                    *lowest = bytes.min(*lowest);
+                    *lowest
+                });
+                if bytes - lowest > usage.limit_bytes {
+                    self.search.ranges.push_back(*range);
+                    self.searched.insert(*range, bytes);
+                }
+            }
+        }
+        let (mut read, mut found) = (0, 0);
+        while let Some(&range) = self.search.ranges.front() {
+            if read >= SCANNED_MAX || found >= VICTIMS_MAX {
+                done.is_cut = true;
+                break;
+            }
+            let page = self.search.page(local, range);
+            read += page.entries.len() + SEEK;
+            if !page.cut {
+                self.search.ranges.pop_front();
+            }
+            let values = page.entries.into_iter();
+            let values = values.filter_map(|(key, entry)| Candidate::of(local.moment, key, entry));
+            for value in values.filter(|value| value.bytes() > usage.limit_bytes) {
+                // The range shrinks by this much, and may grow again before it is next measured.
+                let lowest = self.searched.entry(range).or_default();
+                *lowest = lowest.saturating_sub(value.bytes());
+                found += 1;
+                done.add(local.moment, bucket, value);
+            }
+        }
+        done.is_cut || found > 0
+    }
+
+    /// Extends the sample until its oldest quarter and the earlier victims are enough for a round.
+    /// Returns `false` if that takes another step.
     fn take_sample(
         &mut self,
         local: &Local<'_, impl Store>,
         recency: &Recency,
-        usage: Usage,
-        budget: &mut usize,
-    ) {
-        while self.sample.len() < SAMPLE && self.passed < self.share.ranges.len() {
-            if *budget == 0 {
-                return;
+        wanted: u64,
+    ) -> bool {
+        let left: u64 = self.victims.iter().map(Candidate::bytes).sum();
+        if left >= wanted || self.victims.len() >= VICTIMS_MAX {
+            return true;
+        }
+        let (mut bytes, mut read) = (self.sample.iter().map(Candidate::bytes).sum::<u64>(), 0);
+        while self.passed < self.share.ranges.len()
+            && self.sample.len() < SAMPLE_MAX
+            && (self.sample.len() < SAMPLE || left + bytes / 4 < wanted)
+        {
+            if read >= SCANNED_MAX {
+                return false;
             }
             let range = self.share.ranges[0];
             if local.totals(range).is_none_or(|totals| totals.keys > 0) {
                 let page = self.share.page(local, range);
-                *budget = budget.saturating_sub(page.entries.len() + SEEK);
-                let candidate = |(key, entry)| Candidate::of(local.moment, recency, key, entry);
-                let candidates = page.entries.into_iter().filter_map(candidate);
-                self.sample.extend(candidates);
+                read += page.entries.len() + SEEK;
+                for (key, entry) in page.entries {
+                    if let Some(mut value) = Candidate::of(local.moment, key, entry) {
+                        value.note_read(value.local_read_ms(local.moment, recency));
+                        bytes += value.bytes();
+                        self.sample.push(value);
+                    }
+                }
                 if page.cut {
                     continue;
                 }
@@ -163,42 +248,111 @@ impl Evictor {
             self.share.ranges.rotate_left(1);
             self.passed += 1;
         }
+        self.passed = 0;
+        true
+    }
+
+    /// Earlier victims are included, because they may have been read since.
+    fn questions<S>(
+        &self,
+        local: &Local<'_, S>,
+        bucket: &Bucket,
+    ) -> BTreeMap<NodeId, Vec<KeyHash>> {
+        let mut questions = BTreeMap::<_, Vec<_>>::new();
+        for value in self.victims.iter().chain(&self.sample) {
+            for replica in ReplicaSet::of(local.moment.view, bucket, value.hash).all() {
+                questions.entry(replica).or_default().push(value.hash);
+            }
+        }
+        questions.remove(&local.replica.node);
+        questions
+    }
+
+    /// The sample's expired values and its least recently used quarter become victims. While
+    /// writers wait it is half, which needs half the reading.
+    fn choose_victims(&mut self, reads: &BTreeMap<KeyHash, u64>, usage: Usage) {
+        let read_ms = |value: &Candidate| reads.get(&value.hash).copied();
+        self.victims
+            .retain(|victim| !victim.is_read_since(read_ms(victim)));
         let mut sample = std::mem::take(&mut self.sample);
+        for value in &mut sample {
+            value.note_read(read_ms(value));
+        }
         sample.sort_by_key(|one| one.used_ms);
         let expired = sample.partition_point(|one| one.used_ms.is_none());
         let divisor = if usage.headroom() == 0 { 2 } else { 4 };
         sample.truncate(sample.len().div_ceil(divisor).max(expired));
-        (self.victims, self.passed) = (sample.into(), 0);
+        self.victims.extend(sample);
+    }
+
+    fn evict(
+        &mut self,
+        local: &Local<'_, impl Store>,
+        recency: &Recency,
+        (bucket, mut wanted): (&Bucket, u64),
+        done: &mut Evictions,
+    ) {
+        // A small share is sampled again before its victims are used up.
+        let mut chosen = BTreeSet::new();
+        while wanted > 0
+            && chosen.len() < VICTIMS_MAX
+            && let Some(victim) = self.victims.pop_front()
+        {
+            if victim.is_current(local, recency) && chosen.insert(victim.key.clone()) {
+                wanted = wanted.saturating_sub(victim.bytes());
+                done.add(local.moment, bucket, victim);
+            }
+        }
+        done.is_cut = wanted > 0 && !chosen.is_empty();
     }
 }
 
 impl Candidate {
-    fn of(moment: Moment<'_>, recency: &Recency, key: Bytes, entry: Bytes) -> Option<Self> {
+    fn of(moment: Moment<'_>, key: Bytes, entry: Bytes) -> Option<Self> {
         let stored = layout::decode(entry).ok()?;
         let head = stored.head;
         if head.kind != Kind::Value || stored.value == StoredValue::Gone {
             return None;
         }
         let (hash, ..) = parse_storage_key(&key)?;
-        let times = [Some(head.newest().millis()), recency.read_ms(hash)];
-        let times = times.into_iter().flatten();
-        let used_ms = times.filter(|ms| *ms <= moment.now_ms + AHEAD_MS_MAX).max();
+        let written_ms = Some(head.newest().millis()).filter(|ms| is_plausible(moment, *ms));
         Some(Self {
             key,
             hash,
             head,
             value_bytes: stored.value_bytes(),
-            used_ms: head.is_live(moment.now_ms).then(|| used_ms.unwrap_or(0)),
+            used_ms: head.is_live(moment.now_ms).then(|| written_ms.unwrap_or(0)),
+            sampled_ms: moment.now_ms,
         })
     }
 
-    /// Whether the value has been neither used nor removed since it was sampled.
+    fn local_read_ms(&self, moment: Moment<'_>, recency: &Recency) -> Option<u64> {
+        let read_ms = recency.read_ms(self.hash);
+        read_ms.filter(|ms| is_plausible(moment, *ms))
+    }
+
+    fn note_read(&mut self, read_ms: Option<u64>) {
+        self.used_ms = self.used_ms.and(self.used_ms.max(read_ms));
+    }
+
+    /// Whether a read is nearer to the time of the sample than to the last known use. It then is
+    /// another one, and not the same with the delay of a different reply.
+    fn is_read_since(&self, read_ms: Option<u64>) -> bool {
+        let times = self.used_ms.zip(read_ms);
+        times.is_some_and(|(used_ms, read_ms)| {
+            read_ms > used_ms.midpoint(self.sampled_ms.max(used_ms))
+        })
+    }
+
+    /// Whether the value has been neither used here nor removed since it was sampled.
     fn is_current(&self, local: &Local<'_, impl Store>, recency: &Recency) -> bool {
         let keys = std::slice::from_ref(&self.key);
         let Some(Ok(Some(entry))) = local.store.read(Family::Records, keys).pop() else {
             return false;
         };
-        Self::of(local.moment, recency, self.key.clone(), entry).as_ref() == Some(self)
+        let stored = Self::of(local.moment, self.key.clone(), entry);
+        stored.is_some_and(|stored| stored.head == self.head)
+            && !self.is_read_since(self.local_read_ms(local.moment, recency))
     }
 
     fn name(&self) -> &[u8] {
@@ -210,7 +364,16 @@ impl Candidate {
     }
 }
 
+fn is_plausible(moment: Moment<'_>, used_ms: u64) -> bool {
+    used_ms <= moment.now_ms + AHEAD_MS_MAX
+}
+
 impl Evictions {
+    /// Whether there is nothing to apply.
+    pub fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.expired.is_empty()
+    }
+
     fn add(&mut self, moment: Moment<'_>, bucket: &Bucket, victim: Candidate) {
         let (number, mut head) = (bucket.number, victim.head);
         if head.is_expired(moment.safe_ms.saturating_sub(KEPT_MS)) {

@@ -6,6 +6,7 @@
 use super::{SEEK, Share};
 use crate::repair::anti_entropy::Local;
 use crate::repair::sweep::{Cutoff, Found};
+use crate::rules::Moment;
 use crate::storage::Store;
 use annulet_protocol::repair::RangeId;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,6 +17,12 @@ pub const KEPT_MS: u64 = 10_000;
 const PASS_MS: u64 = 2_000;
 /// A step ends after about this many records.
 const STEP: usize = 1_024;
+
+/// How much later than usual expired values are removed, if safe time is noticeably behind.
+pub fn delay_ms(moment: Moment<'_>) -> Option<u64> {
+    let lag_ms = moment.now_ms.saturating_sub(moment.safe_ms);
+    (moment.safe_ms > 0 && lag_ms > KEPT_MS).then_some(lag_ms)
+}
 
 /// The state of one node's search.
 #[derive(Debug, Default)]

@@ -44,6 +44,12 @@ fn overflow_resets_a_late_poll_but_not_a_waiting_one() {
     assert!(append(&mut logs, 2, CHANGES_MAX).is_empty());
     let crowded = ask(&mut logs, poll(&[1], true, Some(cursor)));
     assert!(crowded.partial && !crowded.reset && crowded.keys.is_empty());
+    let whole = ChangePoll {
+        whole_log: true,
+        ..poll(&[1], true, Some(cursor))
+    };
+    let whole = ask(&mut logs, whole);
+    assert!(!whole.partial && whole.keys == [KeyHash(2); CHANGES_MAX]);
     assert_eq!(append(&mut logs, 1, 1), [7]);
     let waited = finish(&mut logs, ticket);
     assert_eq!((waited.reset, waited.keys), (false, vec![KeyHash(1)]));

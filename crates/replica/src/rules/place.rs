@@ -7,9 +7,10 @@ use crate::repair::marks::Standing;
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
-use annulet_protocol::limits::KEY_BYTES_MAX;
-use annulet_protocol::message::{Refusal, RefusalKind};
+use annulet_protocol::limits::{KEY_BYTES_MAX, SKEW_MS_MAX};
+use annulet_protocol::message::{Answer, Refusal, RefusalKind};
 use annulet_protocol::metadata::{generation_of, number_of};
+use annulet_protocol::record::Record;
 use annulet_ring::placement::replicas::ReplicaSet;
 
 /// A position in a bucket.
@@ -32,13 +33,6 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The rejection by a replica that is recovering.
-pub(super) fn recovering() -> Refusal {
-    let why = "this node is recovering from a crash and must first compare the key's range with \
-               the other replicas";
-    Refusal::new(RefusalKind::Behind, why)
-}
-
 impl Replica {
     /// Where a key lies, if this server answers for it at all. The mode is the one that the
     /// operation is for.
@@ -52,7 +46,7 @@ impl Replica {
         let place = self.locate(moment, asked, bucket, key)?;
         let place = self.stand(moment, place)?;
         match place.standing.has_lost_marks() && !self.serves_unrecovered() {
-            true => Err(recovering()),
+            true => Err(Refusal::recovering()),
             false => Ok(place),
         }
     }
@@ -83,9 +77,14 @@ impl Replica {
     /// Rejects a read of a range that may lack acknowledged writes.
     pub(super) fn readable<'a>(&self, place: Place<'a>) -> Result<Place<'a>, Refusal> {
         match place.standing.loss.is_some() && !self.serves_unrecovered() {
-            true => Err(recovering()),
+            true => Err(Refusal::recovering()),
             false => Ok(place),
         }
+    }
+
+    /// Whether reads are answered before the range is recovered, subject to [`unless_stale`].
+    pub(super) fn is_cache_in_recovery(&self, moment: Moment<'_>, place: Place<'_>) -> bool {
+        place.standing.loss.is_some() && moment.view.evicts(place.bucket.number)
     }
 
     /// This node's standing at a storage key. The default if it does not replicate the key.
@@ -184,5 +183,21 @@ impl Replica {
         let place = self.locate(moment, asked, bucket, key)?;
         self.admit_owners(moment, place, owners)?;
         Ok(place)
+    }
+}
+
+/// Passes only a record whose write began after this node started. No write that the node lost can
+/// have replaced it: losing one takes a reboot, which lasts longer than clocks may differ.
+pub(super) fn unless_stale(moment: Moment<'_>, answer: Answer) -> Answer {
+    match &answer {
+        Answer::Found(Record { head, .. }) | Answer::FoundHead(head)
+            if moment.clock_trusted
+                && (moment.started_ms..=moment.now_ms + SKEW_MS_MAX)
+                    .contains(&head.op.first_sent_ms) =>
+        {
+            answer
+        }
+        Answer::Refused(_) => answer,
+        _ => Answer::Refused(Refusal::recovering()),
     }
 }

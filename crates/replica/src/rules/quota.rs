@@ -3,11 +3,12 @@
 //! Deletes, renewals, repair and streaming always pass. Refusing repair would stop purging.
 
 use super::Moment;
+use crate::capacity::expiry::delay_ms;
 use crate::storage::layout::register::Stored as Acceptor;
 use crate::storage::layout::{Stored, StoredValue};
 use annulet_protocol::message::{Refusal, RefusalKind, Source};
 use annulet_protocol::record::{Kind, Record};
-use annulet_protocol::register::message::Accept;
+use annulet_protocol::register::message::{Accept, Prepare};
 
 /// An existing value may always grow to this many bytes, so that counters keep counting.
 const FREE_BYTES: u64 = 32;
@@ -40,7 +41,32 @@ pub(super) fn refuse_growth(
         moment.view.bucket(bucket)?.name,
         limit.max_bytes
     );
-    Some(Refusal::new(RefusalKind::Quota, why))
+    Some(with_expiry_delay(
+        moment,
+        Refusal::new(RefusalKind::Quota, why),
+    ))
+}
+
+/// Adds to a refusal why expired values still count, if safe time is behind.
+pub(super) fn with_expiry_delay(moment: Moment<'_>, mut refusal: Refusal) -> Refusal {
+    if let Some(delay_ms) = delay_ms(moment) {
+        refusal.message += &format!(
+            "; expired values are removed {} s late, because safe time is behind: check the \
+             clocks, then run `annulet cluster trust-clocks`",
+            delay_ms / 1_000
+        );
+    }
+    refusal
+}
+
+/// Judges the prepare of a put. A promise for a new key would be stored for a grace period.
+pub(super) fn refuse_prepare(
+    moment: Moment<'_>,
+    prepare: &Prepare,
+    acceptor: &Acceptor,
+) -> Option<Refusal> {
+    let is_new = prepare.adds && *acceptor == Acceptor::default();
+    is_new.then(|| refuse_growth(moment, prepare.bucket, None, 0))?
 }
 
 /// Judges an `lww` write, or a hint, against the record that it would replace.

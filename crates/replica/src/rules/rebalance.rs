@@ -73,7 +73,7 @@ impl Replica {
                 && ReplicaSet::of(view, bucket, asked.from).contains(self.node)
         };
         if view.buckets.iter().any(has_lost) && !self.serves_unrecovered() {
-            return Err(super::place::recovering());
+            return Err(Refusal::recovering());
         }
         let between = Between {
             view,

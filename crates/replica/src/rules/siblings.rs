@@ -328,7 +328,13 @@ impl Replica {
         let latest = Stamp::at(moment.now_ms.saturating_add(self.skew_ms_max));
         let stamp = moment.stamp.min(latest).max(standing.marks.closed.next());
         let put = record.put(context, write, (actor, stamp), most);
-        let put = put.map_err(put_refusal)?;
+        let put = put.map_err(put_refusal).map_err(|refusal| {
+            let is_expired = |sibling: &Sibling| sibling.write.is_expired(moment.now_ms);
+            match record.iter().any(is_expired) {
+                true => super::quota::with_expiry_delay(moment, refusal),
+                false => refusal,
+            }
+        })?;
         let grown =
             super::quota::refuse_growth(moment, mint.bucket, before, record.value_bytes() as u64);
         if let (Some(refusal), Put::Minted(_)) = (grown, &put) {

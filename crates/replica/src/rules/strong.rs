@@ -199,7 +199,8 @@ impl Replica {
         (prepare, floor): (&Prepare, Stamp),
         acceptor: &mut Stored,
     ) -> Answer {
-        if let Some(refusal) = refuse_ballot(moment, prepare.ballot, acceptor) {
+        let over_quota = || super::quota::refuse_prepare(moment, prepare, acceptor);
+        if let Some(refusal) = refuse_ballot(moment, prepare.ballot, acceptor).or_else(over_quota) {
             return Answer::Refused(refusal);
         }
         match acceptor.prepare(prepare.ballot) {

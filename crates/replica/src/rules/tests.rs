@@ -71,6 +71,7 @@ impl Rig {
         Moment {
             now_ms: self.now_ms,
             safe_ms: self.now_ms,
+            started_ms: 0,
             stamp: self.stamp,
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,

@@ -203,10 +203,10 @@ impl Reader<'_> {
             }
         };
         core.install(state.view());
-        let now = Now {
-            mono_ms: clock::since(state.upkeep.delegate.started).as_millis() as u64,
-            wall_ms: (self.wall_ms)(state),
-        };
+        let now = Now::new(
+            clock::since(state.upkeep.delegate.started).as_millis() as u64,
+            (self.wall_ms)(state),
+        );
         Ok(step(core, now))
     }
 }

@@ -10,7 +10,7 @@ use annulet_protocol::codec::request_bytes_max;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::limits::PAGE_BYTES_MAX;
 use annulet_protocol::message::{Answer, Operation};
-use annulet_protocol::repair::status::{FullRepair, RepairLag, RepairReport};
+use annulet_protocol::repair::status::{FullRepair, LISTED_MAX, RepairLag, RepairReport};
 use annulet_replica::repair::anti_entropy::{Action, AntiEntropy, Local, Timing};
 use annulet_replica::repair::maintenance::{Maintenance, Progress, STEP_BYTES};
 use annulet_replica::rules::{Moment, Mutation};
@@ -113,9 +113,11 @@ pub(in crate::background) fn with_local<T>(
     work: impl FnOnce(&Local<'_, Plain<'_>>) -> T,
 ) -> T {
     let (served, ranges) = (state.served(), state.pipeline.ranges());
+    let (time, now) = (state.pipeline.clock().time(), clock::read());
     let moment = Moment {
-        now_ms: state.pipeline.clock().now_ms(),
-        safe_ms: state.pipeline.clock().safe_ms(),
+        now_ms: time.now_ms(now),
+        safe_ms: time.safe_ms(now),
+        started_ms: state.pipeline.clock().started_ms(&time, now),
         stamp: Stamp::default(),
         clock_trusted: state.pipeline.trusts_clock(),
         disk_full: false,
@@ -146,6 +148,9 @@ pub(crate) async fn report(state: &Arc<State>) -> Option<RepairReport> {
         for share in &mut report.buckets {
             state.upkeep.meters.report(share);
         }
+        let delays = &mut report.purge_delays;
+        delays.splice(..0, state.upkeep.meters.expiry_delays());
+        delays.truncate(LISTED_MAX);
         report
     })
     .await

@@ -6,7 +6,7 @@ use crate::metrics::buckets::{BucketMetrics, Series};
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::record::{Kind, Record};
-use annulet_protocol::repair::status::BucketShare;
+use annulet_protocol::repair::status::{BucketShare, PurgeDelay, PurgeDelayCause};
 use annulet_protocol::size_limit::SizeLimit;
 use annulet_protocol::view::View;
 use annulet_replica::capacity::Usage;
@@ -34,6 +34,8 @@ pub(crate) struct Meters {
     pub(super) written: Notify,
     /// Wakes it ahead of its next tick, because a writer is waiting.
     pub(super) starved: Notify,
+    /// Wakes it because the other replicas have reported their reads.
+    pub(super) answered: Notify,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,8 @@ pub(super) struct Meter {
     pub(super) limit: SizeLimit,
     pub(super) series: Series,
     pub(super) was_written: AtomicBool,
+    /// The quota is full, and safe time delays the removal of expired values.
+    pub(super) is_expiry_delayed: AtomicBool,
     is_nearly_full: AtomicBool,
     /// The bytes that writers may add until the next measurement.
     credit: AtomicU64,
@@ -83,7 +87,7 @@ impl Meters {
         new
     }
 
-    pub(super) fn recency(&self) -> &Recency {
+    pub(crate) fn recency(&self) -> &Recency {
         self.recency.get_or_init(|| Recency::new(SLOTS))
     }
 
@@ -92,6 +96,15 @@ impl Meters {
         let is_short =
             |meter: &Arc<Meter>| !meter.limit.evict && meter.is_nearly_full.load(Relaxed);
         self.buckets.load().get(&bucket).is_some_and(is_short)
+    }
+
+    /// The full quotas whose expired values wait for safe time.
+    pub(crate) fn expiry_delays(&self) -> Vec<PurgeDelay> {
+        let delay = |(bucket, meter): (&u32, &Arc<Meter>)| {
+            let delay = PurgeDelay::new(*bucket, PurgeDelayCause::ExpiredInQuota, None);
+            meter.is_expiry_delayed.load(Relaxed).then_some(delay)
+        };
+        self.buckets.load().iter().filter_map(delay).collect()
     }
 
     /// Adds a bucket's counters to its report.
@@ -204,6 +217,7 @@ impl Meter {
             limit,
             series: metrics.series(name),
             was_written: AtomicBool::new(false),
+            is_expiry_delayed: AtomicBool::new(false),
             is_nearly_full: AtomicBool::new(false),
             credit: AtomicU64::new(u64::MAX),
             credited: Notify::new(),

@@ -243,6 +243,7 @@ impl<'a> Strong<'a> {
                 with_log: true,
             }),
             Message::Prepare(number, client) => Operation::Prepare(Prepare {
+                adds: false,
                 bucket: BUCKET,
                 key: KEY,
                 ballot: ballot(number, client),

@@ -148,7 +148,7 @@ impl Client {
             Some(Fault::StepIgnored) => wall_ms,
             _ => cluster.true_ms - self.suspended_ms,
         };
-        Now { mono_ms, wall_ms }
+        Now::new(mono_ms, wall_ms)
     }
 
     /// Begins an operation, after a check of the time if that is in doubt.

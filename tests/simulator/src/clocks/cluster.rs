@@ -67,7 +67,7 @@ impl Cluster {
             is_cut_off: false,
             marks: RangeMarks::default(),
             started_ms: None,
-            clock: NodeClock::new(None, Now { mono_ms, wall_ms }),
+            clock: NodeClock::new(None, Now::new(mono_ms, wall_ms)),
             stored_safe_ms: None,
             replica: Replica::new(*id, Incarnation::default()),
             store: MemoryStore::default(),
@@ -183,10 +183,10 @@ impl Cluster {
 
     fn now(&self, node: usize) -> Now {
         let at = &self.nodes[node];
-        Now {
-            mono_ms: at.started_ms.map_or(0, |ms| self.true_ms - ms),
-            wall_ms: self.true_ms.saturating_add_signed(at.skew_ms),
-        }
+        Now::new(
+            at.started_ms.map_or(0, |ms| self.true_ms - ms),
+            self.true_ms.saturating_add_signed(at.skew_ms),
+        )
     }
 
     fn moment(&self, node: usize) -> Moment<'_> {
@@ -196,6 +196,7 @@ impl Cluster {
         Moment {
             now_ms,
             safe_ms: if follows { now_ms } else { time.safe_ms(now) },
+            started_ms: 0,
             stamp: Stamp::at(now_ms),
             clock_trusted: !time.is_skewed(),
             disk_full: false,

@@ -253,6 +253,7 @@ impl Replicas {
         Moment {
             now_ms: NOW_MS,
             safe_ms: NOW_MS,
+            started_ms: 0,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,

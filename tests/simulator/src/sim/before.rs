@@ -81,6 +81,7 @@ impl World {
         };
         let [accepted, late] = [1, 2].map(|client| self.propose(client));
         let promised = Mutation::Prepare(Prepare {
+            adds: false,
             bucket: late.bucket,
             key: late.key.clone(),
             ballot: late.ballot,
@@ -237,6 +238,7 @@ impl World {
         let moment = Moment {
             now_ms,
             safe_ms: now_ms,
+            started_ms: 0,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,

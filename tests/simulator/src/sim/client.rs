@@ -8,6 +8,8 @@ use super::sessions::Floor;
 use super::workload::Errand;
 use super::world::{Event, World};
 use annulet_coordinator::Error;
+#[cfg(feature = "faults")]
+use annulet_coordinator::client::Fault as ClientFault;
 use annulet_coordinator::client::{Core, Home, Now};
 use annulet_coordinator::lww::touch::{TouchDone, TouchOperation};
 use annulet_coordinator::lww::write::{WriteDone, WriteOperation};
@@ -90,6 +92,11 @@ pub(crate) struct Running {
     pub(crate) scanned: Vec<(u64, usize)>,
     /// It asks more owners than its level needs, for what its session has seen.
     pub(crate) widened: bool,
+    /// A replica has refused it because it is recovering.
+    pub(crate) met_recovery: bool,
+    /// The writes and hints that it has sent, and the replies that report a higher version.
+    pub(crate) writes: usize,
+    pub(crate) superseded: usize,
     /// When the machine wants to be woken, as it said when it was last called.
     pub(crate) wake_ms: Option<u64>,
 }
@@ -252,6 +259,9 @@ impl Running {
             level: None,
             scanned: Vec::new(),
             widened: false,
+            met_recovery: false,
+            writes: 0,
+            superseded: 0,
             wake_ms: None,
         }
     }
@@ -272,7 +282,13 @@ impl Running {
             // What a touch reads first is not what it is for.
             Ok(
                 Answer::Found(_) | Answer::FoundHead(_) | Answer::Siblings(_) | Answer::Absent(_),
-            ) => !matches!(self.machine, Machine::Touch(_) | Machine::DeleteSiblings(_)),
+            ) => !matches!(
+                self.machine,
+                Machine::Touch(_)
+                    | Machine::DeleteSiblings(_)
+                    | Machine::Write(_)
+                    | Machine::BatchedWrite(_)
+            ),
             Ok(Answer::FoundMany(_) | Answer::Page(_) | Answer::Promise(_)) => true,
             Ok(_) | Err(_) => false,
         }
@@ -307,7 +323,10 @@ impl Client {
         match fault {
             Fault::None => {}
             #[cfg(feature = "faults")]
-            Fault::Client(fault) => core.fault = Some(fault),
+            Fault::Client(fault) => {
+                core.clock.yields_within_skew = fault != ClientFault::RestampedBlindly;
+                core.fault = Some(fault);
+            }
             #[cfg(feature = "faults")]
             _ => {}
         }
@@ -363,6 +382,10 @@ impl World {
         Now {
             mono_ms: self.now_us / 1_000 + at.mono_offset_ms,
             wall_ms: self.true_ms().saturating_add_signed(at.skew_ms),
+            fraction_us: match at.core.clock.yields_within_skew {
+                true => 0,
+                false => (self.now_us % 1_000) as u16,
+            },
         }
     }
 
@@ -404,6 +427,16 @@ impl World {
         let Some(running) = operations.get_mut(&op) else {
             return;
         };
+        running.met_recovery |= match &response {
+            Ok(Answer::Refused(refusal)) => refusal.recovering,
+            Ok(Answer::FoundMany(found)) => found.refusals.iter().any(|one| one.recovering),
+            _ => false,
+        };
+        if let Ok(Answer::Written(written)) = &response
+            && running.machine.awaits(from.0, from.1)
+        {
+            running.superseded += usize::from(written.superseded.is_some());
+        }
         if let Some(sent) = running.sent.get_mut(&from.1) {
             sent.take(&response);
             if running.counts(&response) {
@@ -557,6 +590,8 @@ impl World {
         }
         let sent = Sent::new(&running.machine, send);
         running.sent.insert(send.attempt, sent);
+        let is_write = matches!(send.operation, Operation::Write(_) | Operation::Hint(_));
+        running.writes += usize::from(is_write);
         if matches!(running.machine, Machine::Strong(_)) {
             return self.note_round(op, send);
         }
@@ -652,6 +687,7 @@ fn path_of(running: &mut Running, send: &Outgoing, cause: Cause) -> Option<&'sta
         Operation::Write(_) => Some("blocking_repair"),
         Operation::ReadMany(_) if completed => Some("batched_get_check"),
         Operation::ReadMany(_) => Some("batched_get"),
+        Operation::Read(_) if matches!(running.machine, Machine::Write(_)) => Some("put_lookup"),
         Operation::Read(_) if matches!(running.machine, Machine::BatchedGet(_)) => {
             Some("left_alone")
         }

@@ -591,6 +591,7 @@ impl Coverage {
         ];
         self.missing_of(pairs(&[
             ("limits", EVICTIONS),
+            ("exemption", &["cache_miss_during_a_recovery"]),
             ("refusal", &["quota"]),
             ("purge", &["expired"]),
         ]))

@@ -111,7 +111,9 @@ impl World {
         if self.scenario.repair.is_none() {
             return;
         }
+        let started_ms = self.true_ms() + self.oracle.clock_error_ms();
         let at = &mut self.servers[server];
+        at.started_ms = started_ms;
         let loss = at.suspects.take();
         if loss == Some(Loss::Synced) && at.part.is_some() {
             let written = at.store.write(vec![resync::mark()]);

@@ -11,6 +11,8 @@
 //! client knows. It need not show what was taken by newer lists, by which that one may own the key
 //! no more, and it makes no fact. What all owners had by the same lists or older ones it must show.
 
+mod order;
+
 use super::causal::Causal;
 use super::levels::{Needs, PerRegion};
 use super::touches::Touches;
@@ -37,6 +39,8 @@ pub(crate) struct Oracle {
     expiries: BTreeSet<(Version, Stamp, u64)>,
     /// Versions that a server holds or held.
     stored: BTreeSet<Version>,
+    /// Those of them that a server could have returned.
+    readable: BTreeSet<Version>,
     /// Versions of writes that were said not to be applied.
     not_applied: BTreeSet<Version>,
     /// Versions of writes that were acknowledged by servers that keep them for the owners.
@@ -70,6 +74,8 @@ struct Key {
     facts: BTreeMap<Needs, Fact>,
     /// The newest write that was acknowledged and that no owner had then: it is kept for them.
     promise: Option<(Freshness, u64)>,
+    /// The versions that were sent, with their operations.
+    versions: BTreeMap<Version, (u64, Kind)>,
     /// The newest record that a replica has purged.
     purged: Option<Freshness>,
     buried: Option<Buried>,
@@ -126,6 +132,7 @@ impl Oracle {
             group,
             facts,
             promise: None,
+            versions: BTreeMap::new(),
             purged: None,
             buried: None,
         });
@@ -167,6 +174,7 @@ impl Oracle {
         let version = record.head.version;
         match self.minted.get(&version) {
             None => {
+                self.check_restamp(op, &record.head);
                 self.minted.insert(version, (op, record.clone()));
             }
             Some((first, sent)) if *first == op && sent == record => {}
@@ -300,8 +308,9 @@ impl Oracle {
         self.doubled.insert(version);
     }
 
-    /// A server stored a record.
-    pub(crate) fn stored(&mut self, version: Version) {
+    /// A server accepted a record. It is not readable there if the server had a higher version.
+    pub(crate) fn stored(&mut self, version: Version, is_readable: bool) {
+        self.readable.extend(is_readable.then_some(version));
         self.stored.insert(version);
         if self.not_applied.contains(&version) && !self.doubled.contains(&version) {
             let why = format!("{version:?} was said not to be applied, and a server stored it");
@@ -516,6 +525,11 @@ impl Oracle {
     /// Furthest that a client may misjudge an expiry, in milliseconds.
     pub(crate) fn expiry_margin_ms(&self) -> u64 {
         self.clock_error_ms + 1 + CLOCK_FOLLOWS_MS
+    }
+
+    /// The largest error of a client's clock so far, in milliseconds.
+    pub(crate) fn clock_error_ms(&self) -> u64 {
+        self.clock_error_ms
     }
 
     /// A client took a sample of a server's clock that was this far off.

@@ -16,7 +16,16 @@ impl World {
         let Some((exists, errand)) = self.note_end(client, op) else {
             return;
         };
+        let at = &self.clients[client];
+        let may_miss =
+            at.operations[&op].met_recovery && at.core.view().evicts(errand.bucket.number);
         match result {
+            // A cache may lose any value.
+            Ok(ReadDone { head: None, .. }) if may_miss => {
+                self.coverage
+                    .hit("exemption", "cache_miss_during_a_recovery");
+                self.oracle.forget(op);
+            }
             Ok(done) => {
                 self.oracle.counted(op, self.answered(client, op));
                 self.follow(&errand);
@@ -65,6 +74,7 @@ impl World {
                 let newest = done.superseded.unwrap_or(done.version).max(done.version);
                 let key = (errand.bucket.number, errand.key);
                 self.session_saw(client, key, (newest, level));
+                self.check_order(client, op, &done);
                 self.oracle.written(op, done.version);
             }
             Err(error) => {

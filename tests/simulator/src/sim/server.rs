@@ -81,6 +81,8 @@ pub(crate) struct Server {
     pub(crate) skew_ms: i64,
     /// The part of the skew that is a step forward, which safe time does not follow.
     pub(crate) step_ms: u64,
+    /// When its last reboot would have ended. Simulated restarts are faster than real ones.
+    pub(crate) started_ms: u64,
     pub(crate) clock_trusted: bool,
     pub(crate) disk_full: bool,
     pub(crate) full_quotas: Vec<FullQuota>,
@@ -171,6 +173,7 @@ impl Server {
             life: 0,
             skew_ms,
             step_ms: 0,
+            started_ms: 0,
             clock_trusted: true,
             disk_full: false,
             full_quotas: Vec::new(),
@@ -205,6 +208,7 @@ impl Server {
         Moment {
             now_ms,
             safe_ms: now_ms - self.step_ms,
+            started_ms: self.started_ms,
             stamp: Stamp::default(),
             clock_trusted: self.clock_trusted,
             disk_full: self.disk_full,
@@ -508,7 +512,7 @@ impl World {
             self.note_overdue(mutation);
         }
         if let (Mutation::Hint(hint), Answer::Written(_)) = (mutation, answer) {
-            self.oracle.stored(hint.record.head.version);
+            self.oracle.stored(hint.record.head.version, true);
         }
         if let (Mutation::Mint(mint), Answer::Minted(_)) = (mutation, answer) {
             if self.servers[server].disk_full {
@@ -526,13 +530,14 @@ impl World {
             }
             self.repair_register(server, (accept.bucket, &accept.key));
         }
-        if let (Mutation::Write(write), Answer::Written(_)) = (mutation, answer) {
+        if let (Mutation::Write(write), Answer::Written(written)) = (mutation, answer) {
             let new = write.source == Source::FirstHand && !write.record.value.is_empty();
             if new && self.servers[server].disk_full {
                 self.oracle
                     .fail("full", format!("server {server} took {write:?}"));
             }
-            self.oracle.stored(write.record.head.version);
+            let is_readable = written.superseded.is_none();
+            self.oracle.stored(write.record.head.version, is_readable);
         }
     }
 

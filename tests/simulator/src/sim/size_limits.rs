@@ -42,7 +42,12 @@ impl World {
             let (usage, evictions) = self.with_local(server, |_, local| {
                 let usage = share.usage(local, max_bytes);
                 let mut evictor = Evictor::new(share, local.replica.node, random);
-                (usage, evictor.step(local, &Recency::new(1), usage))
+                let mut evictions = evictor.step(local, &Recency::new(1), usage);
+                if !evictions.questions.is_empty() {
+                    evictor.handle_reads([]);
+                    evictions = evictor.step(local, &Recency::new(1), usage);
+                }
+                (usage, evictions)
             });
             if usage.is_full() {
                 let max_bytes = BYTES_MIN;

@@ -1,5 +1,6 @@
 //! What clients do in strong buckets, and what they are told.
 
+use super::Fault;
 use super::client::{Machine, Running};
 use super::histories::{Asked, Moment, What};
 use super::oracle::KeyId;
@@ -308,7 +309,13 @@ impl World {
             }),
         ) = (ask, &task)
         else {
-            return StrongOperation::new(start, task);
+            // Some writes skip the queue, as the renewals of locks do.
+            let skips_queue = self.options.fault == Fault::None && start.op.sequence % 7 == 6;
+            let operation = StrongOperation::new(start, task)?;
+            return Ok(match skips_queue {
+                true => operation.queue_until(0),
+                false => operation,
+            });
         };
         self.histories
             .declare_increment(start.op, value.clone(), amounts.clone());

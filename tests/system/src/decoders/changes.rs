@@ -1,7 +1,7 @@
 //! Checks of the decoders of change polls and their replies.
 
 use super::messages::round_trip;
-use annulet_protocol::changes::{ChangePoll, KEYS_MAX, Notices};
+use annulet_protocol::changes::{CHANGES_MAX, ChangePoll, KEYS_MAX, Notices};
 
 pub(super) fn poll(bytes: &[u8]) -> bool {
     round_trip(bytes, ChangePoll::decode)
@@ -11,6 +11,6 @@ pub(super) fn poll(bytes: &[u8]) -> bool {
 
 pub(super) fn notices(bytes: &[u8]) -> bool {
     round_trip(bytes, Notices::decode)
-        .inspect(|notices| assert!(notices.keys.len() <= KEYS_MAX))
+        .inspect(|notices| assert!(notices.keys.len() <= CHANGES_MAX))
         .is_some()
 }

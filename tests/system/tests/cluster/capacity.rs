@@ -2,7 +2,7 @@
 
 use annulet::admin::BucketSpec;
 use annulet::{Bucket, BucketChanges, Client, Error, ErrorKind, Level, Mode, Ttl, WriteOptions};
-use annulet_tests::cluster::calls::{until, until_within, write_at};
+use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
 use annulet_tests::cluster::relay::Passage;
 use annulet_tests::cluster::wire::{metric_of, repair_report};
 use annulet_tests::cluster::{Cluster, Options};
@@ -73,10 +73,7 @@ async fn a_cache_takes_ten_times_its_limit_and_keeps_what_is_read() {
     let cluster = Cluster::start(3).await;
     let admin = cluster.admin().await;
     let name = "a\"b\\c";
-    let spec = BucketSpec {
-        read_level: Some(Level::All),
-        ..BucketSpec::cache(MAX_BYTES)
-    };
+    let spec = BucketSpec::cache(MAX_BYTES);
     let (cache, sessions) = (create(&admin, name, spec).await, admin.bucket("default"));
     sessions.put("session", PAGE).await.unwrap();
     cache.put("hot", PAGE).await.unwrap();
@@ -94,13 +91,131 @@ async fn a_cache_takes_ten_times_its_limit_and_keeps_what_is_read() {
     assert_eq!(cache.touch("page0", Ttl::Never).await.unwrap(), None);
     assert!(sessions.exists("session").await.unwrap());
     let hits = r#"annulet_bucket_hits_total{bucket="a\"b\\c"}"#;
-    assert!(metric_of(&cluster, 0, hits).await >= (10 * PAGES) as f64);
-    assert!(metric_of(&cluster, 0, "annulet_bucket_misses_total").await >= 1.0);
+    let (mut hit_count, mut miss_count) = (0.0, 0.0);
+    for node in 0..3 {
+        hit_count += metric_of(&cluster, node, hits).await;
+        miss_count += metric_of(&cluster, node, "annulet_bucket_misses_total").await;
+    }
+    assert!(hit_count >= (2 * 10 * PAGES) as f64 && miss_count >= 2.0);
     admin.delete_bucket(name).await.unwrap();
     until("the series are removed", async || {
         metric_of(&cluster, 0, hits).await == 0.0
     })
     .await;
+}
+
+/// Writes three times the limit in cold keys, and reads the hot ones after every tenth of it.
+async fn check_hot_keys_stay(cache: &Bucket, level: Level, prefix: &str) {
+    let hot: Vec<_> = (0..10).map(|n| Bytes::from(format!("hot{n}"))).collect();
+    for turn in 0..30 {
+        for found in cache.multi_get_with(hot.clone(), &read_at(level)).await {
+            assert!(found.unwrap().is_some(), "{prefix}: turn {turn}");
+        }
+        for number in 0..PAGES / 10 {
+            let key = format!("{prefix}/{turn}/{number}");
+            cache.put(key, PAGE).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_at_any_replica_protects_a_key_from_a_distant_or_restarted_one() {
+    let mut cluster = Cluster::start_with(Options {
+        relays: true,
+        ..Options::servers(3)
+    })
+    .await;
+    let admin = cluster.admin().await;
+    let cache = create(&admin, "cache", BucketSpec::cache(MAX_BYTES)).await;
+    for number in 0..10 {
+        let (key, all) = (format!("hot{number}"), write_at(Level::All));
+        cache.put_with(key, PAGE, &all).await.unwrap();
+    }
+    cluster.relay(2).delay(Duration::from_millis(10));
+    check_hot_keys_stay(&cache, Level::Quorum, "quorum").await;
+    check_hot_keys_stay(&cache, Level::One, "one").await;
+    assert!(cluster.stop(2));
+    check_hot_keys_stay(&cache, Level::Quorum, "down").await;
+    cluster.restart(2).await;
+    check_hot_keys_stay(&cache, Level::Quorum, "restarted").await;
+    cluster.signal(2, "STOP");
+    check_hot_keys_stay(&cache, Level::Quorum, "silent").await;
+    until_it_fits(&cluster, 0, &admin, "cache").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_value_larger_than_the_cache_evicts_only_itself() {
+    let cluster = Cluster::start(3).await;
+    let admin = cluster.admin().await;
+    let cache = create(&admin, "cache", BucketSpec::cache(MAX_BYTES)).await;
+    let keys = || (0..PAGES / 2).map(|number| Bytes::from(format!("page{number}")));
+    let written = cache.multi_put(keys().map(|key| (key, PAGE))).await;
+    assert!(written.iter().all(Result::is_ok));
+    for _ in 0..3 {
+        cache
+            .put("export", vec![0; MAX_BYTES as usize])
+            .await
+            .unwrap();
+        until("it is evicted", async || {
+            !cache.exists("export").await.unwrap()
+        })
+        .await;
+    }
+    let found = cache.multi_get(keys()).await;
+    assert!(found.into_iter().all(|entry| entry.unwrap().is_some()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_store_nothing_and_name_the_quota_while_a_node_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    let (admin, mut buckets) = (cluster.admin().await, Vec::new());
+    for &mode in Mode::ALL {
+        let bucket = create(&admin, &format!("quota-{mode}"), quota(mode)).await;
+        for prefix in ["a", "b", "c"] {
+            fill(&bucket, prefix, &WriteOptions::default()).await;
+        }
+        buckets.push(bucket);
+    }
+    cluster.kill(2);
+    let records = async || {
+        let shares = repair_report(&cluster, 0).await.buckets;
+        shares
+            .iter()
+            .map(|share| share.keys + share.headers)
+            .sum::<u64>()
+    };
+    let before = records().await;
+    for (bucket, number) in buckets.iter().flat_map(|b| (0..100).map(move |n| (b, n))) {
+        let error = bucket.put(format!("new{number}"), PAGE).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Overloaded, "{error}");
+        let named = format!("bucket `{}` has reached its quota", bucket.name());
+        assert!(error.message().starts_with(&named), "{error}");
+    }
+    // Repair may still bring a few values that only some replicas accepted at the limit.
+    assert!(records().await < before + 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the cluster must be down for a time"
+)]
+async fn expired_values_that_wait_for_safe_time_are_named_with_the_remedy() {
+    let mut cluster = Cluster::start(3).await;
+    let admin = cluster.admin().await;
+    let bucket = create(&admin, "quota", quota(Mode::Lww)).await;
+    (0..3).for_each(|node| assert!(cluster.stop(node)));
+    sleep_until(Instant::now() + Duration::from_secs(20)).await;
+    cluster.start_all().await;
+    let error = fill(&bucket, "page", &expiring(Duration::from_secs(1))).await;
+    assert!(error.message().contains("trust-clocks"), "{error}");
+    for args in [&[][..], &["--summary"]] {
+        until("the status says why", async || {
+            let (code, text) = cluster.status(args);
+            code == Some(1) && text.contains("expired values fill") && text.contains("trust-clocks")
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

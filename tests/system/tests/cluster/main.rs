@@ -25,6 +25,8 @@ mod migration;
 mod near_cache;
 mod outage;
 mod plan;
+#[cfg(target_os = "linux")]
+mod power;
 mod primitives;
 mod promises;
 mod purge;
@@ -35,6 +37,7 @@ mod regions;
 mod relay;
 mod repair;
 mod repair_commands;
+mod restamp;
 mod rolling;
 mod scan;
 mod sessions;

@@ -381,3 +381,43 @@ async fn a_notice_drops_the_entry_that_another_client_changed() {
         assert!(is_hit(&near, "unchanged"));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bulk_changes_invalidate_their_keys_and_missed_notices_invalidate_all() {
+    let (mut cluster, writer) = start(1).await;
+    let (client, relays) = cluster.relayed_client().await;
+    let (near, plain) = (cached(&client, "default"), writer.bucket("default"));
+    let is_new = async |key: &str| near.get(key).await.is_ok_and(|entry| entry.is_some());
+    // The first notice shows that the client has a position in the node's log.
+    for key in (0..).map(|number| format!("first {number}")) {
+        warm(&near, &key).await;
+        plain.put(&key, "").await.unwrap();
+        let seen = until("a notice", async || is_new(&key).await);
+        if tokio::time::timeout(SECOND, seen).await.is_ok() {
+            break;
+        }
+    }
+    // The delay lets thousands of changes collect between two polls.
+    for (count, is_complete) in [(5_000, true), (40_000, false)] {
+        let (changed, other) = (format!("changed {count}"), format!("other {count}"));
+        warm(&near, &changed).await;
+        warm(&near, &other).await;
+        relays[0].change(|link| link.delay_back = 5 * SECOND);
+        let bulk = keys(count).chain([changed.clone().into()]);
+        let written = plain.multi_put(bulk.map(|key| (key, Bytes::new()))).await;
+        assert!(written.iter().all(Result::is_ok));
+        relays[0].delay(Duration::ZERO);
+        until("the change", async || is_new(&changed).await).await;
+        assert!(is_hit(&near, &other) || !is_complete);
+    }
+    warm(&near, "unseen").await;
+    relays[0].set(Passage::Refused);
+    plain.put("unseen", "").await.unwrap();
+    assert!(cluster.stop(0));
+    cluster.restart(0).await;
+    relays[0].set(Passage::Open);
+    until("the change before a restart", async || {
+        is_new("unseen").await
+    })
+    .await;
+}

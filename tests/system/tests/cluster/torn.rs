@@ -11,7 +11,7 @@ fn rows() -> impl Iterator<Item = (Bytes, Bytes)> {
 }
 
 /// Waits until `/readyz` of a server answers with this word.
-async fn until_says(cluster: &Cluster, node: usize, word: &str) {
+pub(crate) async fn until_says(cluster: &Cluster, node: usize, word: &str) {
     let request = wire::http("GET", "/readyz", "text/plain", 0, b"");
     until(word, async || {
         let answer = wire::ask(cluster, node, None, &request).await;

@@ -11,12 +11,20 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "reclaim_suspended": health.reclaim_suspended,
         "log_lines_dropped": health.log_lines_dropped,
         "quarantined_hints": health.quarantined_hints,
+        "slow_sync_ms": health.slow_sync_ms,
     })
 }
 
 /// One line for each problem.
 pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
     let mut lines = Vec::new();
+    if health.slow_sync_ms > 0 {
+        lines.push(format!(
+            "slow disk: a sync takes {:.1} s, which delays its writes; check the disk, or replace \
+             the node",
+            health.slow_sync_ms as f64 / 1_000.0
+        ));
+    }
     if health.writes_stopped || health.writes_delayed {
         let how = if health.writes_stopped {
             "stopped"

@@ -149,6 +149,11 @@ fn explain(cause: Cause) -> (&'static str, &'static str) {
             "the clocks jumped, or the whole cluster was stopped",
             "check the clocks, then wait or run `annulet cluster trust-clocks`",
         ),
+        Cause::ExpiredInQuota => (
+            "expired values fill the quota, because safe time is behind after a stop of the whole \
+             cluster or a jump of the clocks",
+            "check the clocks, then run `annulet cluster trust-clocks`",
+        ),
         Cause::ClosedInFuture => (
             "ranges are closed in the future",
             "until that time, only clients of 0.3.0 or later can write to all of them",

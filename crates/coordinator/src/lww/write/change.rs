@@ -185,8 +185,7 @@ impl WriteOperation {
         let Change::Touch(touch) = &self.change else {
             return false;
         };
-        let limit = self.start.view.size_limit(self.start.bucket().number);
-        limit.is_some_and(|limit| limit.evict)
+        self.start.view.evicts(self.start.bucket().number)
             && self.taken.is_empty()
             && !self.owners.any_in_flight()
             && self.quorum.is_met(|node| touch.lacking.contains(&node))

@@ -1,30 +1,66 @@
 //! Stamps a write again when an earlier event with a higher timestamp would discard it.
 //!
-//! Another client may have written the key in the same millisecond, or with a clock that is
-//! slightly ahead. After the clocks of most nodes were ahead, future timestamps also remain in
-//! versions and in the `closed` marks of ranges. The expiry time stays as it was, in cluster time.
+//! Another client may have written the key with a clock that is slightly ahead. After the clocks of
+//! most nodes were ahead, future timestamps also remain in versions and in the `closed` marks of
+//! ranges. The expiry time stays as it was, in cluster time.
+//!
+//! A recent tombstone may instead be a reaction to this very put, which a reader found on the first
+//! replica. A put therefore passes such a tombstone only if no node has stored the put. Replies do
+//! not say whether the higher version is a tombstone, so the put may have to read its header.
 
 use super::{Change, Fallbacks, WriteDone, WriteOperation};
-use crate::Effects;
+use crate::attempts::OwnerState;
 use crate::client::{Core, Now};
 use crate::error::{Error, ErrorKind};
+use crate::{Attempt, Effects, Response};
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::{Answer, Operation, Read};
+use annulet_protocol::record::{Kind, Version};
 use annulet_protocol::time::client::CLOSE_MS;
 
 /// The most times that one write is stamped again. Each replica may have a different mark.
 const RESTAMPS_MAX: u8 = 4;
 
-/// How often a write has been stamped again, and why.
-#[derive(Clone, Copy, Debug, Default)]
+/// How often a write has been stamped again, and what it knows about a higher version.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Restamps {
     count: u8,
     /// It is above every version that its quorum held, so a higher one is a concurrent write.
     is_above_quorum: bool,
+    /// A replica has stored it, or a hint was sent.
+    pub(super) may_be_readable: bool,
+    pub(super) lookup: Option<Box<Lookup>>,
+}
+
+/// The read that finds out whether a higher version is a tombstone.
+#[derive(Clone, Debug)]
+pub(super) struct Lookup {
+    /// The highest version that the quorum reported.
+    version: Version,
+    /// The kind of that version, or the version that has replaced it and its kind.
+    found: Option<(Version, Kind)>,
+    unanswered: Vec<(NodeId, Attempt)>,
+    /// The end of the wait for these replies and for lagging replicas, by the monotonic clock.
+    until_ms: u64,
+}
+
+impl Restamps {
+    /// Whether this message is a lookup that has no reply yet.
+    pub(super) fn awaits(&self, from: (NodeId, Attempt)) -> bool {
+        let lookup = self.lookup.as_ref();
+        lookup.is_some_and(|lookup| lookup.unanswered.contains(&from))
+    }
+
+    pub(super) fn next_wake_ms(&self) -> Option<u64> {
+        self.lookup.as_ref().map(|lookup| lookup.until_ms)
+    }
 }
 
 impl WriteOperation {
     /// Starts over if the quorum holds a higher version that may have been written before this
-    /// call. Returns whether it does.
+    /// call. Returns `false` if the write is to succeed as it is.
     pub(super) fn overtake_earlier_version(
         &mut self,
         core: &mut Core,
@@ -53,9 +89,97 @@ impl WriteOperation {
         if self.restamps.is_above_quorum || !overtakes {
             return false;
         }
+        let is_put = record.head.kind == Kind::Value;
+        let may_undo_delete = is_put && !is_future(winner.stamp) && !core.restamps_blindly();
+        let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
+        let is_value = found == Some((winner, Kind::Value));
+        let is_unread = self.may_be_unread() && !self.owners.any_in_flight();
+        if may_undo_delete && !is_value && !is_unread {
+            return self.await_lookup(core, now, winner, effects);
+        }
         self.restamps.is_above_quorum = true;
         self.restamp(core, now, winner.stamp, effects);
         true
+    }
+
+    /// Whether every replica has reported a higher version without storing the write, or still may.
+    fn may_be_unread(&self) -> bool {
+        let may_report = |state| matches!(state, OwnerState::Done | OwnerState::InFlight { .. });
+        let mut replicas = self.owners.iter();
+        !self.uncertain && !self.restamps.may_be_readable && replicas.all(|o| may_report(o.state))
+    }
+
+    /// Waits while the put may still get to pass `winner`. Returns `false` once it has lost.
+    fn await_lookup(
+        &mut self,
+        core: &Core,
+        now: Now,
+        winner: Version,
+        effects: &mut Effects<WriteDone>,
+    ) -> bool {
+        let Some(lookup) = &self.restamps.lookup else {
+            self.begin_lookup(now, winner, effects);
+            return true;
+        };
+        let is_in_time = now.mono_ms < lookup.until_ms;
+        if lookup.found.is_some() {
+            let mut lagging = self.owners.outstanding();
+            let is_prompt = lagging.all(|(node, _)| !core.peers.is_away(node));
+            return is_in_time && is_prompt && self.may_be_unread();
+        }
+        if is_in_time && !lookup.unanswered.is_empty() {
+            return true;
+        }
+        // These levels promise no order, and must stay writable.
+        if matches!(self.start.level, Level::One | Level::Available) {
+            return false;
+        }
+        let why = "the key has a version with a higher timestamp, and no replica returned it, so \
+                   this write could not be ordered: retry the write";
+        self.fail(Error::new(ErrorKind::Unavailable, why), effects);
+        true
+    }
+
+    fn begin_lookup(&mut self, now: Now, version: Version, effects: &mut Effects<WriteDone>) {
+        let read = Read {
+            head_only: true,
+            ..Read::new(self.start.bucket().number, self.start.key.clone())
+        };
+        let mut unanswered = Vec::new();
+        for node in self.start.owners().all() {
+            let attempt = self.owners.name();
+            unanswered.push((node, attempt));
+            self.push(node, attempt, Operation::Read(read.clone()), now, effects);
+        }
+        let half_left_ms = self.start.deadline_ms.saturating_sub(now.mono_ms) / 2;
+        self.restamps.lookup = Some(Box::new(Lookup {
+            version,
+            found: None,
+            unanswered,
+            until_ms: now.mono_ms + half_left_ms.max(1),
+        }));
+    }
+
+    /// Takes the reply to a lookup. A replica that lacks the version is ignored.
+    pub(super) fn take_lookup(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        from: (NodeId, Attempt),
+        response: &Response,
+    ) {
+        let Some(lookup) = &mut self.restamps.lookup else {
+            return;
+        };
+        lookup.unanswered.retain(|other| *other != from);
+        if let Ok(Answer::FoundHead(head)) = response
+            && head.version >= lookup.version
+        {
+            lookup.found = Some((head.version, head.kind));
+            lookup.unanswered.clear();
+            core.clock.observe(self.start.hash, head.version.stamp, now);
+            self.superseded = self.superseded.max(Some(head.version));
+        }
     }
 
     /// Whether a new timestamp would get the write past this `closed` mark.
@@ -83,6 +207,7 @@ impl WriteOperation {
             return self.fail(Error::new(ErrorKind::Unavailable, why), effects);
         }
         self.restamps.count += 1;
+        self.restamps.lookup = None;
         let stamp = core.clock.mint(hash, sequence, now);
         self.change.restamp(&self.start, stamp);
         (self.holders, self.superseded) = (Fallbacks::default(), None);

@@ -1,6 +1,7 @@
 //! Tests of which replicas a round asks for promises.
 
 use super::*;
+use annulet_protocol::message::Refusal;
 
 #[test]
 fn another_owner_promises_where_one_refuses_fails_or_takes_long() {
@@ -51,14 +52,49 @@ fn a_reserved_ballot_lapses_after_half_the_grace_period() {
             level: None,
             timeout_ms: TIMEOUT_MS,
         };
-        let later = Now {
-            mono_ms: NOW.mono_ms + age_ms,
-            wall_ms: NOW.wall_ms + age_ms,
-        };
+        let later = Now::new(NOW.mono_ms + age_ms, NOW.wall_ms + age_ms);
         let start = core.begin(later, Side::Write, call).expect("a sound call");
         let mut write =
             StrongOperation::new(start, set("w", Condition::Always)).expect("a sound task");
         write.start(&mut core, later);
         assert_eq!(write.phase, expected);
     }
+}
+
+fn at_quota() -> Answer {
+    Answer::Refused(Refusal::new(RefusalKind::Quota, "the quota is full"))
+}
+
+fn adds(rig: &StrongRig) -> bool {
+    let last = &rig.sent.last().unwrap().operation;
+    matches!(last, Operation::Prepare(prepare) if prepare.adds)
+}
+
+#[test]
+fn a_put_at_the_quota_names_it_and_then_spares_the_replica_with_room() {
+    let mut rig = start(set("v", Condition::Always));
+    assert!(adds(&rig));
+    rig.answer(1, at_quota());
+    rig.respond(2, 1, Err(not_sent()));
+    rig.answer(3, at_quota());
+    let error = rig.result().as_ref().unwrap_err();
+    assert_eq!(error.message(), "the quota is full");
+    let refused = (ErrorKind::Overloaded, Some(Outcome::NotApplied), false);
+    assert_eq!(rig.outcome(), refused);
+    let mut rig = start_in(rig.core, set("v", Condition::Always));
+    rig.answer(1, at_quota());
+    rig.answer(3, at_quota());
+    assert_eq!(rig.sent_since(0), [(1, "prepare"), (3, "prepare")]);
+    assert_eq!(rig.outcome(), refused);
+}
+
+#[test]
+fn a_replica_at_its_quota_that_missed_a_key_is_asked_again() {
+    let mut rig = start(set("v", Condition::Always));
+    rig.answer(1, at_quota());
+    rig.respond(3, 1, Err(not_sent()));
+    rig.promise(2, &shows(1, &SHORT, None));
+    assert_eq!(rig.sent_since(3), [(1, "prepare")]);
+    assert!(!adds(&rig));
+    assert!(!adds(&start(set("v", Condition::Version(ballot(1))))));
 }

@@ -180,3 +180,23 @@ fn a_write_that_one_replica_accepted_asks_all_for_its_outcome_instead_of_queuein
     rig.pass(10);
     assert_eq!(rig.sent_since(3), [1, 2, 3].map(|node| (node, "look")));
 }
+
+#[test]
+fn a_write_of_a_lock_does_not_spend_its_lease_on_a_silent_queue() {
+    for (until_ms, first) in [(0, "prepare"), (NOW.mono_ms + 30, "queue")] {
+        let mut hot = preempted();
+        hot.answer(1, WAIT);
+        let call = Call {
+            bucket: "b",
+            key: Bytes::from_static(KEY),
+            level: None,
+            timeout_ms: 2_000,
+        };
+        let start = hot.core.begin(NOW, Side::Write, call).unwrap();
+        let operation = StrongOperation::new(start, set("v", Condition::Always)).unwrap();
+        let mut rig = Rig::new(hot.core, operation.queue_until(until_ms));
+        assert_eq!(last(&rig).1, first);
+        rig.pass(30);
+        assert_eq!(last(&rig).1, "prepare");
+    }
+}

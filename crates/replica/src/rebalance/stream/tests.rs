@@ -70,6 +70,7 @@ impl Cluster {
         Moment {
             now_ms: NOW_MS,
             safe_ms: NOW_MS,
+            started_ms: 0,
             stamp: Stamp::at(NOW_MS),
             clock_trusted: true,
             disk_full: false,
@@ -110,6 +111,7 @@ impl Cluster {
 
     fn prepare(&self, server: usize, key: &str, number: u64) -> Answer {
         let prepare = Prepare {
+            adds: false,
             bucket: STRONG,
             key: Bytes::copy_from_slice(key.as_bytes()),
             ballot: Ballot {

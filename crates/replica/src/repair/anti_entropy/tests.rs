@@ -48,6 +48,7 @@ struct Node {
     is_outdated: bool,
     takes_values: bool,
     full_quotas: Vec<FullQuota>,
+    started_ms: u64,
 }
 
 struct Cluster {
@@ -73,6 +74,7 @@ impl Node {
             is_outdated: false,
             takes_values: true,
             full_quotas: Vec::new(),
+            started_ms: 0,
         }
     }
 
@@ -80,6 +82,7 @@ impl Node {
         Moment {
             now_ms,
             safe_ms: now_ms,
+            started_ms: self.started_ms,
             stamp: Stamp::at(now_ms),
             clock_trusted: true,
             disk_full: false,
@@ -366,6 +369,7 @@ impl Cluster {
 
     fn prepare(&self, id: u64, ballot: Ballot) -> Answer {
         let prepare = Prepare {
+            adds: false,
             bucket: STRONG,
             key: text("k"),
             ballot,

@@ -25,6 +25,7 @@ fn outbid(number: u64) -> Answer {
 
 fn prepare(number: u64) -> Mutation {
     Mutation::Prepare(Prepare {
+        adds: false,
         bucket: STRONG,
         key: KEY,
         ballot: ballot(number),
@@ -325,6 +326,7 @@ fn operations_of_another_mode_are_refused_both_ways() {
     };
     for bucket in [GROUP, SIBLINGS] {
         let prepare = Prepare {
+            adds: false,
             bucket,
             ..prepare.clone()
         };

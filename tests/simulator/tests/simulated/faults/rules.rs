@@ -77,6 +77,11 @@ fn a_touch_that_undoes_a_later_one_is_noticed() {
 }
 
 #[test]
+fn a_put_that_is_stamped_above_the_delete_of_its_own_value_is_noticed() {
+    noticed(1, Fault::Client(Client::RestampedBlindly), &["resurrected"]);
+}
+
+#[test]
 fn hints_that_are_counted_like_owners_are_noticed() {
     noticed(1, Fault::Client(Client::HintsCounted), &["quorum"]);
 }

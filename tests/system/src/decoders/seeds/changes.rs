@@ -19,6 +19,7 @@ pub(super) fn add(seeds: &mut Seeds) {
             cursor: Some(cursor),
             keys: keys.clone(),
             all: true,
+            whole_log: false,
             wait_ms: 10_000,
         };
         seeds.add("change_poll", name, encode(&poll));
@@ -30,6 +31,13 @@ pub(super) fn add(seeds: &mut Seeds) {
             partial: true,
             reset: true,
         };
-        seeds.add("notices", name, encode(&notices));
+        let mut bytes = encode(&notices);
+        if notices.keys.len() > KEYS_MAX {
+            seeds.add("notices", "whole_log", bytes.clone());
+            bytes.truncate(KEYS_MAX / 8);
+            seeds.add("notices", "truncated", bytes);
+        } else {
+            seeds.add("notices", name, bytes);
+        }
     }
 }

@@ -159,6 +159,7 @@ fn add_requests(seeds: &mut Seeds) {
         with_log: true,
     };
     let prepare = Prepare {
+        adds: false,
         bucket: BUCKET,
         key: KEY,
         ballot: ballot(3),

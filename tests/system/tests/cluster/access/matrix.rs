@@ -65,6 +65,7 @@ async fn every_route_admits_exactly_its_roles(frames: bool) {
         ("POST", "/v1/peer/hello", "peer"),
         ("POST", "/v1/peer/chain", "peer"),
         ("POST", "/v1/peer/survey", "peer"),
+        ("POST", "/v1/peer/reads", "peer"),
         ("GET", "/healthz", &everyone),
         ("GET", "/readyz", &everyone),
     ];

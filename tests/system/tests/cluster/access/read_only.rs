@@ -190,6 +190,7 @@ async fn a_strong_key_whose_writer_died_in_a_round_is_read_with_a_node_down(fram
     let op = op(&cluster, 1).await;
     for node in 0..3 {
         let prepare = Prepare {
+            adds: false,
             bucket: STRONG,
             key: "k".into(),
             ballot: Ballot {

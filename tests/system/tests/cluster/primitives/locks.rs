@@ -188,3 +188,47 @@ async fn close_waits_for_a_background_release() {
     drop(lock);
     assert!(client.close().now_or_never().is_none());
 }
+
+/// The wait for a silent node's queue is 750 ms, and a renewal has two thirds of the TTL.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_contended_lock_survives_each_silent_node() {
+    const SHORT: Duration = Duration::from_millis(1_100);
+    let cluster = Cluster::start(3).await;
+    let (mut clients, mut buckets) = (Vec::new(), Vec::new());
+    for _ in 0..4 {
+        let (client, bucket) = connect(&cluster, PATIENCE).await;
+        clients.push(client);
+        buckets.push(bucket);
+    }
+    let holder = buckets.pop().unwrap();
+    for node in 0..3 {
+        let lock = holder.lock_with("job", SHORT, &WAIT).await.unwrap();
+        let rivals = join_all(buckets.iter().map(async |rival| {
+            let mut pace = tokio::time::interval(Duration::from_millis(40));
+            loop {
+                pace.tick().await;
+                let taken = rival.lock_with("job", SHORT, &ONCE).await;
+                assert!(taken.is_err(), "node {node} is silent");
+            }
+        }));
+        let renewals = async {
+            for is_silent in [false, true] {
+                if is_silent {
+                    cluster.signal(node, "STOP");
+                }
+                let before = clients[3].statistics().writes;
+                until("renewals", async || {
+                    assert!(lock.is_held(), "node {node} is silent");
+                    clients[3].statistics().writes >= before + 4
+                })
+                .await;
+            }
+        };
+        tokio::select! {
+            _ = rivals => {}
+            () = renewals => {}
+        }
+        lock.release().await.unwrap();
+        cluster.signal(node, "CONT");
+    }
+}

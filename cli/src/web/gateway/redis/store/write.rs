@@ -1,6 +1,6 @@
 //! Single native writes, and their outcomes.
 
-use super::{Failure, Result, Target};
+use super::{Result, Target};
 use annulet::{Committed, Error, ErrorKind, IncrementOptions, Outcome, Resolved};
 use annulet::{Ttl, Update, WriteOptions};
 use annulet_redis::operation::{Deadline, Write};
@@ -24,24 +24,16 @@ impl Target<'_> {
     }
 
     /// Stores a value, or deletes the key.
-    ///
-    /// An `lww` write can lose to an earlier one from a gateway whose clock is ahead. The client's
-    /// clock then moves past that timestamp, so a second attempt loses only to concurrent writes.
     pub(super) async fn put(&self, key: &[u8], value: Option<Bytes>, ttl: Ttl) -> Result<()> {
         let options = options(ttl);
-        for is_repeat in [false, true] {
-            let written = match &value {
-                Some(value) => self.bucket.put_with(key, value.clone(), &options).await,
-                None => self.bucket.delete_with(key, &options).await,
-            };
-            match written {
-                Ok(written) if written.superseded => {}
-                Ok(_) => break,
-                Err(error) if is_repeat => return Err(Failure::from(error).after_write()),
-                Err(error) => return self.resolve(key, error).await,
-            }
+        let written = match value {
+            Some(value) => self.bucket.put_with(key, value, &options).await,
+            None => self.bucket.delete_with(key, &options).await,
+        };
+        match written {
+            Ok(_) => Ok(()),
+            Err(error) => self.resolve(key, error).await,
         }
-        Ok(())
     }
 
     pub(super) async fn put_if_absent(&self, key: &[u8], value: Bytes, ttl: Ttl) -> Result<bool> {

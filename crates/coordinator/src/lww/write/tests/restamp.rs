@@ -1,4 +1,6 @@
 use super::*;
+use annulet_protocol::record::Kind;
+use std::collections::BTreeSet;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -8,7 +10,81 @@ fn meet(rig: &mut Rig<WriteOperation>, ahead_ms: u64) -> Version {
     let superseded = Some(version);
     rig.answer(1, Answer::Written(Written { superseded }));
     rig.answer(2, WRITTEN);
+    if rig.machine.restamps.lookup.is_some() {
+        rig.answer(1, Answer::FoundHead(record(ahead_ms, None).head));
+    }
     version
+}
+
+/// A tombstone 5 ms above the put, and the reply of a replica that has it.
+fn delete() -> (Head, Answer) {
+    let head = Head {
+        kind: Kind::Tombstone,
+        ..record(5, None).head
+    };
+    let superseded = Some(head.version);
+    (head, Answer::Written(Written { superseded }))
+}
+
+/// Replicas 1 and 2 have the delete, and replica 1 has said that it is one.
+fn after_a_delete() -> Rig<WriteOperation> {
+    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    (1..=2).for_each(|node| rig.answer(node, superseded.clone()));
+    rig.answer(1, Answer::FoundHead(head));
+    assert_eq!((&rig.done, records(&rig).len()), (&None, 3));
+    rig
+}
+
+fn answer_write(rig: &mut Rig<WriteOperation>, node: u64, response: Response) {
+    let first = rig.sent.iter().find(|send| send.node == NodeId(node));
+    rig.respond_to(node, first.unwrap().attempt, 1, response);
+}
+
+fn has_yielded(rig: &Rig<WriteOperation>) -> bool {
+    let done = rig.done.as_ref().map(|done| done.as_ref().unwrap());
+    let stamps: BTreeSet<_> = records(rig).iter().map(|one| one.head.version).collect();
+    done.is_some_and(|done| done.superseded == Some(delete().0.version)) && stamps.len() == 1
+}
+
+#[test]
+fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
+    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    rig.answer(1, WRITTEN);
+    rig.answer(2, superseded);
+    rig.answer(1, Answer::FoundHead(records(&rig)[0].head));
+    assert_eq!(rig.done, None, "replica 1 lacks the higher version");
+    rig.answer(2, Answer::FoundHead(head));
+    assert!(has_yielded(&rig));
+    for response in [Ok(WRITTEN), Err(unanswered())] {
+        let mut rig = after_a_delete();
+        answer_write(&mut rig, 3, response);
+        assert!(has_yielded(&rig));
+    }
+    let mut rig = after_a_delete();
+    rig.pass(TIMEOUT_MS / 2);
+    assert!(has_yielded(&rig));
+}
+
+#[test]
+fn a_put_that_no_replica_has_stored_passes_a_delete() {
+    let mut rig = after_a_delete();
+    answer_write(&mut rig, 3, Ok(delete().1));
+    (1..=2).for_each(|node| rig.answer(node, WRITTEN));
+    let done = rig.done.unwrap().unwrap();
+    assert!(done.version > delete().0.version && done.superseded.is_none());
+}
+
+#[test]
+fn a_put_that_cannot_be_ordered_fails_only_at_a_level_that_promises_order() {
+    for (level, fails) in [(Level::Quorum, true), (Level::Available, false)] {
+        let mut rig = put(level);
+        rig.answer(1, delete().1);
+        answer_write(&mut rig, 2, Ok(WRITTEN));
+        (1..=3).for_each(|node| rig.respond(node, 1, Err(unanswered())));
+        let unknown = (ErrorKind::Unavailable, Outcome::Unknown);
+        assert!(rig.done.is_some());
+        assert_eq!(failure(&rig), fails.then_some(unknown));
+    }
 }
 
 #[test]
@@ -71,7 +147,7 @@ fn only_the_latest_write_of_a_client_overtakes_a_version_that_is_almost_reached(
     for ahead_ms in [1, 400, 1_000] {
         let mut rig = put(Level::Quorum);
         meet(&mut rig, ahead_ms);
-        assert_eq!((&rig.done, rig.sent.len()), (&None, 6));
+        assert_eq!((&rig.done, records(&rig).len()), (&None, 6));
         let mut rig = put(Level::Quorum);
         let later = begin(&mut rig.core, Side::Write, Level::Quorum);
         rig.core.mint_after(&later, None, NOW);

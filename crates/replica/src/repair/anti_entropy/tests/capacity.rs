@@ -3,10 +3,10 @@
 use super::*;
 use crate::capacity::eviction::{Evictions, Evictor};
 use crate::capacity::expiry::{ExpirySearch, KEPT_MS};
-use crate::capacity::recency::Recency;
+use crate::capacity::recency::{self, Recency};
 use crate::capacity::{Share, Usage};
 use crate::repair::sweep::Found;
-use annulet_protocol::message::{Hint, Touch};
+use annulet_protocol::message::{Hint, Refusal, Touch};
 use annulet_protocol::record::Expiry;
 use annulet_protocol::size_limit::SizeLimit;
 
@@ -52,11 +52,22 @@ impl Cluster {
 
     /// Has node 1 evict until the bucket fits. Returns the number of evictions.
     fn evict(&self, recency: &Recency) -> u64 {
+        self.evict_with(recency, &Recency::new(1))
+    }
+
+    /// The same, while node 3 has served these other reads.
+    fn evict_with(&self, recency: &Recency, elsewhere: &Recency) -> u64 {
         let (mut evictor, mut count) = (Evictor::new(self.share().0, NodeId(1), 0), 0);
         while self.share().1.bytes > MAX_BYTES {
             let local = self.nodes[&1].local(&self.view, self.now_ms);
-            let evictions = evictor.step(&local, recency, self.share().1);
-            assert!(!evictions.writes.is_empty() || !evictions.expired.is_empty());
+            let mut evictions = evictor.step(&local, recency, self.share().1);
+            if let Some(keys) = evictions.questions.get(&NodeId(3)) {
+                assert!(evictor.step(&local, recency, self.share().1).is_empty());
+                let answer = elsewhere.answer(&recency::question(keys), self.now_ms);
+                evictor.handle_reads(recency::reads(keys, &answer.unwrap(), self.now_ms));
+                evictions = evictor.step(&local, recency, self.share().1);
+            }
+            assert!(!evictions.is_empty());
             count += evictions.count;
             self.apply(evictions);
         }
@@ -124,20 +135,71 @@ fn key(number: u32) -> String {
 #[test]
 fn eviction_spares_what_was_read_or_written_recently() {
     let (mut cluster, recency) = (Cluster::limited(true), Recency::new(1 << 16));
+    let elsewhere = Recency::new(1 << 16);
     cluster.fill(0..700, None);
     for number in 0..50 {
-        recency.record(
-            cluster.view.hash(LWW, key(number).as_bytes()),
-            cluster.now_ms,
-        );
+        let reader = if number < 25 { &recency } else { &elsewhere };
+        let hash = cluster.view.hash(LWW, key(number).as_bytes());
+        reader.record(hash, cluster.now_ms);
     }
-    assert_eq!(cluster.evict(&recency), 200);
+    assert_eq!(cluster.evict_with(&recency, &elsewhere), 200);
     for number in (0..50).chain(500..700) {
         assert!(cluster.has_value(2, &key(number)), "{number}");
     }
     assert_eq!(cluster.share().1.headers, 200);
     cluster.run_past_grace();
     assert_eq!(cluster.stored(), [500; 3]);
+}
+
+#[test]
+fn a_victim_that_is_read_at_another_replica_after_its_sample_is_spared() {
+    let (mut cluster, recency) = (Cluster::limited(true), Recency::new(1));
+    cluster.fill(0..501, None);
+    let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
+    let mut round = |cluster: &Cluster, is_read: bool| {
+        let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+        let asked = evictor.step(&local, &recency, cluster.share().1).questions;
+        let read = asked[&NodeId(2)].iter().filter(|_| is_read);
+        evictor.handle_reads(read.map(|hash| (*hash, cluster.now_ms)));
+        evictor.step(&local, &recency, cluster.share().1).count
+    };
+    assert_eq!([false; 2].map(|is_read| round(&cluster, is_read)), [1, 1]);
+    cluster.now_ms += 1;
+    assert_eq!(round(&cluster, true), 0);
+}
+
+#[test]
+fn a_value_above_the_share_evicts_only_itself() {
+    let mut cluster = Cluster::limited(true);
+    cluster.fill(0..400, None);
+    let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
+    for _ in 0..3 {
+        cluster.now_ms += 1;
+        let large = "v".repeat(MAX_BYTES as usize);
+        cluster.put(&REPLICAS, (LWW, "large"), Some(&large), None);
+        let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+        cluster.apply(evictor.step(&local, &Recency::new(1), cluster.share().1));
+        assert!(!cluster.has_value(2, "large"));
+        assert_eq!(cluster.share().1.keys, 400);
+    }
+}
+
+#[test]
+fn a_recovering_replica_of_a_cache_serves_only_what_was_written_since_its_start() {
+    let mut cluster = Cluster::new();
+    let features = &mut cluster.view.tip.features;
+    features.set_level(features::SIZE_LIMIT);
+    features.set_size_limit(ASYNC, Some(SizeLimit::new(MAX_BYTES, true)));
+    cluster.put(&REPLICAS, (ASYNC, "before"), Some("v"), None);
+    cluster.now_ms += 1;
+    cluster.restart(1, Some(Loss::Async));
+    cluster.node(1).started_ms = cluster.now_ms;
+    cluster.put(&REPLICAS, (ASYNC, "after"), Some("v"), None);
+    assert_eq!(cluster.value(1, (ASYNC, "after")), Some(text("v")));
+    for key in ["before", "absent"] {
+        let refused = Answer::Refused(Refusal::recovering());
+        assert_eq!(cluster.read(1, (ASYNC, key)), refused);
+    }
 }
 
 #[test]

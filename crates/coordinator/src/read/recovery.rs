@@ -1,0 +1,74 @@
+//! Reads whose quorum needs a replica that is recovering from a crash.
+//!
+//! That replica may have lost the write that replaced the value on the others. An evicting bucket
+//! may lose any value, so the read is a miss. Other reads fail once the recovery cannot finish.
+
+use super::replies::Replies;
+use super::{Phase, Reading};
+use crate::Effects;
+use crate::attempts::OwnerState;
+use crate::client::{Core, Now};
+use crate::error::{Error, ErrorKind};
+use annulet_ring::placement::replicas::Nodes;
+
+/// A replica that is silent for this many times the usual patience blocks the recovery of another.
+const PATIENCES: u64 = 4;
+
+impl<S: Replies> Reading<S> {
+    /// Makes the read fail where an evicting bucket would report a miss without knowing.
+    #[must_use]
+    pub fn without_false_misses(mut self) -> Self {
+        self.may_miss = false;
+        self
+    }
+
+    pub(super) fn stop_waiting_for_recovery(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        effects: &mut Effects<S::Done>,
+    ) {
+        let recovering: Nodes = self.owners.recovering().collect();
+        if recovering.is_empty() || self.phase != Phase::Ask || self.completed {
+            return;
+        }
+        let has_replied = |node| self.seen.has(node) || recovering.contains(&node);
+        let is_awaited =
+            |node| !has_replied(node) && self.counts(node) && !core.peers.is_away(node);
+        if self.may_miss
+            && self.start.view.evicts(self.start.bucket().number)
+            && self.quorum.is_met(has_replied)
+            && !self.order.iter().copied().any(is_awaited)
+        {
+            self.cancel_questions(effects);
+            (self.seen, self.phase) = (S::default(), Phase::Over);
+            return self.complete(core, now, effects);
+        }
+        if self.next_silent_ms().is_some_and(|ms| ms <= now.mono_ms) {
+            let asked: Nodes = self.owners.outstanding().map(|(node, _)| node).collect();
+            if let Some(node) = asked.iter().find(|node| !recovering.contains(node)) {
+                let why = format!("node {node} does not respond");
+                self.owners
+                    .note_error(Error::new(ErrorKind::Unavailable, why));
+            }
+            let error = self.owners.failure(super::TOO_FEW);
+            self.fail(error, effects);
+        }
+    }
+
+    /// When to give up a read that only waits for recovering replicas and for silent ones.
+    pub(super) fn next_silent_ms(&self) -> Option<u64> {
+        self.owners.recovering().next()?;
+        let mut asked_ms = None;
+        for owner in self.owners.iter().filter(|owner| !owner.is_recovering) {
+            match owner.state {
+                OwnerState::InFlight { since_ms, .. } => asked_ms = asked_ms.max(Some(since_ms)),
+                OwnerState::Waiting { .. } => return None,
+                OwnerState::Idle | OwnerState::Done | OwnerState::Lost => {}
+            }
+        }
+        let patience_ms = PATIENCES * self.owners.patience_ms();
+        let is_asking = self.phase == Phase::Ask && !self.completed;
+        asked_ms.filter(|_| is_asking).map(|ms| ms + patience_ms)
+    }
+}
