@@ -49,7 +49,8 @@ pub struct Evictor {
     /// The victims that are left from earlier samples, least recently used first.
     victims: VecDeque<Candidate>,
     round: Round,
-    /// For each range that was searched for oversized values, its lowest size since.
+    /// For each range that was searched for oversized values, the lowest size of its other values
+    /// since.
     searched: BTreeMap<RangeId, u64>,
     /// The search in progress.
     search: Share,
@@ -129,12 +130,17 @@ impl Evictor {
             return done;
         };
         let copies = ReplicaSet::of(view, bucket, KeyHash(0)).count().max(1);
-        let excess = usage.bytes.saturating_sub(usage.limit_bytes);
-        let part = excess.div_ceil(copies as u64);
-        let wanted = part.min(usage.bytes.div_ceil(ROUND_DIVISOR));
-        if wanted > 0 && self.evict_oversized(local, (bucket, usage), &mut done) {
-            return done;
+        let mut bytes = usage.bytes;
+        if bytes > usage.limit_bytes {
+            if self.evict_oversized(local, (bucket, usage), &mut done) {
+                return done;
+            }
+            // Another replica may have evicted an oversized value since the usage was measured.
+            bytes = bytes.min(self.share.usage(local, 0).bytes);
         }
+        let excess = bytes.saturating_sub(usage.limit_bytes);
+        let part = excess.div_ceil(copies as u64);
+        let wanted = part.min(bytes.div_ceil(ROUND_DIVISOR));
         if wanted > 0 && matches!(self.round, Round::Sampling) {
             done.is_cut = !self.take_sample(local, recency, wanted);
             if !done.is_cut {
@@ -181,7 +187,7 @@ impl Evictor {
                 });
                 if bytes - lowest > usage.limit_bytes {
                     self.search.ranges.push_back(*range);
-                    self.searched.insert(*range, bytes);
+                    self.searched.insert(*range, 0);
                 }
             }
         }
@@ -198,12 +204,14 @@ impl Evictor {
             }
             let values = page.entries.into_iter();
             let values = values.filter_map(|(key, entry)| Candidate::of(local.moment, key, entry));
-            for value in values.filter(|value| value.bytes() > usage.limit_bytes) {
-                // The range shrinks by this much, and may grow again before it is next measured.
-                let lowest = self.searched.entry(range).or_default();
-                *lowest = lowest.saturating_sub(value.bytes());
-                found += 1;
-                done.add(local.moment, bucket, value);
+            for value in values {
+                if value.bytes() > usage.limit_bytes {
+                    found += 1;
+                    done.add(local.moment, bucket, value);
+                } else {
+                    // Not the range's total, which may count a value that was evicted meanwhile.
+                    *self.searched.entry(range).or_default() += value.bytes();
+                }
             }
         }
         done.is_cut || found > 0

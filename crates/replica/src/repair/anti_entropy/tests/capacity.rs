@@ -185,6 +185,26 @@ fn a_value_above_the_share_evicts_only_itself() {
 }
 
 #[test]
+fn a_value_above_the_share_is_found_after_a_peer_evicted_the_last_one_first() {
+    let mut cluster = Cluster::limited(true);
+    cluster.fill(0..400, None);
+    let large = "v".repeat(MAX_BYTES as usize);
+    cluster.put(&[1], (LWW, "large"), Some(&large), None);
+    let mut evictor = Evictor::new(cluster.share().0, NodeId(1), 0);
+    // Node 2's store stands for that of node 1 just after the peer's eviction.
+    let mut local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+    local.store = cluster.nodes[&2].local(&cluster.view, cluster.now_ms).store;
+    let recency = Recency::new(1);
+    assert!(evictor.step(&local, &recency, cluster.share().1).is_empty());
+    evictor.handle_reads([]);
+
+    let local = cluster.nodes[&1].local(&cluster.view, cluster.now_ms);
+    cluster.apply(evictor.step(&local, &recency, cluster.share().1));
+    assert!(!cluster.has_value(1, "large"));
+    assert_eq!(cluster.share().1.keys, 400);
+}
+
+#[test]
 fn a_recovering_replica_of_a_cache_serves_only_what_was_written_since_its_start() {
     let mut cluster = Cluster::new();
     let features = &mut cluster.view.tip.features;
