@@ -200,7 +200,7 @@ impl Owners {
         self.set(node, OwnerState::Lost);
     }
 
-    /// Why the operation cannot go on: `what` was not reached, and the reasons for it.
+    /// The error of a failed operation. `what` describes the unmet requirement, such as a quorum.
     pub fn failure(&mut self, what: &str) -> Error {
         match (self.quota.take(), self.error.take()) {
             // The missing quorum is only a symptom of the missing permission, or of the quota.

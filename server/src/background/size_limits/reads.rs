@@ -16,7 +16,7 @@ use tokio::time::timeout;
 const PATH: &str = "/v1/peer/reads";
 /// The longest wait for a replica. It allows for a round trip between continents.
 const WAIT: Duration = Duration::from_millis(500);
-/// A request goes on for this long, so that a distant replica's connection gets opened.
+/// The request timeout. It exceeds [`WAIT`], so that connecting to a distant replica can finish.
 const REQUEST: Duration = Duration::from_secs(2);
 
 type Reads = Vec<(KeyHash, u64)>;
