@@ -137,10 +137,10 @@ function duration(name, given) {
   throw wrong(`${name} must be a number`, given)
 }
 
-function seeds(name, given) {
+function strings(name, given) {
   if (given === undefined) return undefined
   if (!Array.isArray(given)) throw wrong(`${name} must be an array of strings`, given)
-  return Array.from(given, (seed) => words('a seed', seed))
+  return Array.from(given, (one) => words(`an element of ${name}`, one))
 }
 
 /** Pairs of addresses, from a `Map`, an array of pairs or a plain object. */
@@ -248,8 +248,9 @@ const TAKERS = {
   profile: text,
   readLevel: text,
   region: text,
+  regions: strings,
   replicas: whole,
-  seeds,
+  seeds: strings,
   signal,
   stale: flag,
   timeoutMs: number,

@@ -32,6 +32,7 @@ const creating = options(
   'maxBytes',
   'evict',
   'cache',
+  'regions',
   'signal',
 )
 const setting = options(
@@ -41,6 +42,7 @@ const setting = options(
   'graceMs',
   'maxBytes',
   'evict',
+  'regions',
   'signal',
 )
 const counting = options('ttlMs', 'expiresAtMs', 'timeoutMs', 'mustExist', 'signal')
@@ -404,15 +406,16 @@ class Client {
         options.maxBytes,
         options.evict,
         options.cache,
+        options.regions,
       )
     })
   }
 
   setBucket(name, given) {
     return run(setting, given, read.policy, (id, options) => {
-      const { readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict } = options
-      words('a name', name)
-      this.#native.setBucket(port, id, name, readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict)
+      const { readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions } = options
+      const changes = [readLevel, writeLevel, ttlMs, graceMs, maxBytes, evict, regions]
+      this.#native.setBucket(port, id, words('a name', name), ...changes)
     })
   }
 

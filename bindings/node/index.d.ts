@@ -181,6 +181,8 @@ export declare class BucketPolicy {
   readonly maxBytes: number | null
   /** Whether the bucket evicts values at `maxBytes`. Otherwise the limit is a quota. */
   readonly evict: boolean
+  /** The home regions. Empty if the bucket is stored in every region. */
+  readonly regions: string[]
 }
 
 export interface CallOptions {
@@ -260,6 +262,8 @@ export interface CreateBucketOptions extends CallOptions {
   evict?: boolean | undefined
   /** A size in bytes. It sets `maxBytes`, `evict` and the other defaults that suit a cache. */
   cache?: number | undefined
+  /** The home regions: the bucket is stored only there. The default is every region. */
+  regions?: readonly string[] | undefined
 }
 
 export interface SetBucketOptions extends CallOptions {
@@ -272,6 +276,8 @@ export interface SetBucketOptions extends CallOptions {
   maxBytes?: number | undefined
   /** Whether to evict values at the limit. `false` turns the limit into a quota. */
   evict?: boolean | undefined
+  /** The home regions, if that moves no data. `['current']` keeps it out of future regions. */
+  regions?: readonly string[] | undefined
 }
 
 export interface ConnectOptions extends CallOptions {

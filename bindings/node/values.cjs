@@ -93,6 +93,7 @@ class BucketPolicy {
     this.graceMs = parcel.number()
     this.maxBytes = parcel.maybe(number)
     this.evict = parcel.flag()
+    this.regions = parcel.list(text)
   }
 }
 

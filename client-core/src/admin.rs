@@ -66,6 +66,7 @@ mod plan;
 #[doc(hidden)]
 pub mod quarantine;
 mod recover;
+mod regions;
 mod repair;
 mod revoke;
 mod summary;

@@ -261,6 +261,8 @@ impl Prepared {
     /// As [`ConnectOptions::connect`].
     pub(crate) async fn connect(self) -> Result<Client> {
         let incarnation = system::incarnation()?;
+        let bootstrap =
+            Bootstrap::new(&self.seeds, self.cached, &self.home.region, system::seed()?);
         let mut core = Core::new(incarnation, Arc::new(empty_view()), self.home);
         core.check_one_in = self.config.check_one_in;
         core.in_a_row = IN_A_ROW;
@@ -269,7 +271,7 @@ impl Prepared {
             clock: system::Clock::start(),
             dialer: Arc::new(self.dialer),
             core,
-            bootstrap: Bootstrap::new(&self.seeds, self.cached.as_ref(), system::seed()?),
+            bootstrap,
             seeds: self.seeds,
             default_bucket: self.bucket,
             view_cache: self.view_cache,

@@ -202,6 +202,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-1"}
+        values: 0+60x20
+      - series: annulet_forwarding_lag_seconds{job="annulet",instance="kv-2"}
+        values: 0 60 120 0x20
+    alert_rule_test:
+      - { alertname: AnnuletForwardingLag, eval_time: 6m, exp_alerts: [] }
+      - alertname: AnnuletForwardingLag
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: annulet, instance: kv-1 }
+            exp_annotations:
+              summary: kv-1 is over a minute behind with writes for another region.
+              runbook: docs/operations/regions.md#forwarding
+
+  - interval: 1m
+    input_series:
       - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-1"}
         values: 0+60x25
       - series: annulet_store_write_stall_seconds_total{job="annulet",instance="kv-2"}

@@ -93,6 +93,14 @@ groups:
           summary: 'The disk of {{ $labels.instance }} often takes over a second for a sync.'
           runbook: docs/operations/troubleshooting.md#slow-disk
 
+      - alert: AnnuletForwardingLag
+        expr: annulet_forwarding_lag_seconds > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} is over a minute behind with writes for another region.'
+          runbook: docs/operations/regions.md#forwarding
+
       - alert: AnnuletWriteStalls
         expr: rate(annulet_store_write_stall_seconds_total[5m]) > 0.1
         for: 15m

@@ -58,12 +58,16 @@ const PAGES_BESIDE_MAX: u32 = 2;
 /// How long to wait after the write lane had no room.
 const FULL: Duration = Duration::from_secs(1);
 
+/// A longer forwarding lag is reported as a problem.
+const FORWARDING_LAG_MS: u64 = 10_000;
+
 /// A part of the upkeep.
 type Part = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
 /// All of them, by their names in the log.
 const PARTS: &[(&str, Part)] = &[
     ("health", |state| Box::pin(health::run(state))),
     ("deliver", |state| Box::pin(hints::replay::run(state))),
+    ("forward", |state| Box::pin(hints::forward::run(state))),
     ("aside", |state| Box::pin(hints::quarantine::run(state))),
     ("sweep", |state| Box::pin(sweep::run(state))),
     ("expire", |state| Box::pin(sweep::run_under_pressure(state))),
@@ -140,11 +144,6 @@ impl Background {
         }
     }
 
-    /// A peer was heard of: what waits for it can go at once.
-    pub(crate) fn heard_of(&self, peer: NodeId) {
-        self.courier().handle_sign_of_life(peer);
-    }
-
     /// The priority of the pages that a request asks for. A stream asks for one at a time.
     pub(crate) fn priority(&self, operations: &[Operation]) -> Priority {
         match operations {
@@ -166,6 +165,14 @@ impl Background {
     /// How fast copies are. It is for people only, so a poisoned lock is still good.
     fn pace(&self) -> MutexGuard<'_, RateMeter> {
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// A peer has been heard from, so the hints that wait for it can be sent at once.
+    pub(crate) fn heard_of(&self, peer: NodeId) {
+        self.upkeep.courier().handle_sign_of_life(peer);
+        self.pipeline.forwarder().handle_sign_of_life(peer);
     }
 }
 
@@ -245,6 +252,15 @@ fn node_health(state: &State) -> NodeHealth {
     health.reclaim_suspended = store.reclaim_suspended;
     let slow_sync = state.pipeline.slow_sync();
     health.slow_sync_ms = slow_sync.map_or(0, |latency| latency.as_millis() as u64);
+    let lag_ms = state
+        .pipeline
+        .forwarder()
+        .lag_ms(state.pipeline.clock().now_ms());
+    health.forwarding_lag_ms = if lag_ms > FORWARDING_LAG_MS {
+        lag_ms
+    } else {
+        0
+    };
     health.log_lines_dropped = log::DROPPED.get();
     // Hint delivery logs the error if the counts are unreadable.
     let tally = Tally::of(&Plain(state.pipeline.engine()));

@@ -461,7 +461,7 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
     }
     let ours = state.hello(clock::now_ms(), theirs.node);
     state.peers.compare(&theirs, &ours);
-    state.upkeep.heard_of(theirs.node);
+    state.heard_of(theirs.node);
     follow::heard(state, &theirs);
     Ok(respond::of(
         StatusCode::OK,

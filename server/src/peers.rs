@@ -248,7 +248,7 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
             };
             match greeted {
                 Ok(heard) => {
-                    state.upkeep.heard_of(peer.node);
+                    state.heard_of(peer.node);
                     state.peers.heartbeats().handle_contact(peer.node);
                     state.peers.lock().insert(peer.node, heard);
                 }

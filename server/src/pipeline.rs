@@ -48,6 +48,7 @@ use annulet_protocol::bucket::Durability;
 use annulet_protocol::clock::{HybridClock, Stamp};
 use annulet_protocol::message::{Answer, Load, Operation, Refusal, RefusalKind};
 use annulet_protocol::siblings::message::Spread;
+use annulet_replica::hints::forward::Forwarder;
 use annulet_replica::rebalance::ownership::OwnershipChange;
 use annulet_replica::repair::maintenance::{Maintenance, Progress};
 use annulet_replica::repair::marks::RangeMarks;
@@ -108,6 +109,9 @@ struct Shared {
     damaged: Mutex<Vec<Bytes>>,
     /// What clients said of what was minted here.
     confirmed: Mutex<Confirmed>,
+    forwarder: Mutex<Forwarder>,
+    /// Notified when new forwarding hints change when the next batch is due.
+    forwarding_queued: tokio::sync::Notify,
     failed: AtomicBool,
     failure: watch::Sender<Option<String>>,
 }
@@ -173,6 +177,8 @@ impl Pipeline {
             at_work: (0..limits.write_shards).map(|_| Mutex::default()).collect(),
             damaged: Mutex::default(),
             confirmed: Mutex::default(),
+            forwarder: Mutex::default(),
+            forwarding_queued: tokio::sync::Notify::new(),
             failed: AtomicBool::new(false),
             failure: watch::Sender::new(None),
         });
@@ -403,6 +409,16 @@ impl Pipeline {
     /// What clients said of what was minted here.
     pub(crate) fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
         self.shared.confirmed()
+    }
+
+    /// The state of the forwarding queues.
+    pub(crate) fn forwarder(&self) -> MutexGuard<'_, Forwarder> {
+        lock(&self.shared.forwarder)
+    }
+
+    /// Waits until new forwarding hints need attention.
+    pub(crate) async fn forwarding_queued(&self) {
+        self.shared.forwarding_queued.notified().await;
     }
 
     /// The disk under the store.

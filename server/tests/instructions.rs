@@ -111,6 +111,7 @@ fn bundle(puts: &[(Bytes, Record)]) -> WriteMany {
     WriteMany {
         bucket: BUCKET,
         records: records.unwrap(),
+        forward: false,
     }
 }
 

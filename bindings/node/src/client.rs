@@ -132,6 +132,7 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         cache: Option<f64>,
+        regions: Option<Vec<String>>,
     ) {
         let options = BucketOptions {
             mode,
@@ -145,6 +146,7 @@ impl Client {
             max_bytes,
             evict,
             cache,
+            regions,
         };
         port.begin(id, self.client.create_bucket(name, options));
     }
@@ -162,6 +164,7 @@ impl Client {
         grace_ms: Option<f64>,
         max_bytes: Option<f64>,
         evict: Option<bool>,
+        regions: Option<Vec<String>>,
     ) {
         let changes = BucketChanges {
             read_level,
@@ -170,6 +173,7 @@ impl Client {
             grace_ms,
             max_bytes,
             evict,
+            regions,
         };
         port.begin(id, self.client.set_bucket(name, changes));
     }

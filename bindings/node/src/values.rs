@@ -129,6 +129,7 @@ impl Show for facade::BucketPolicy {
         milliseconds(parcel, self.grace_ms);
         self.max_bytes.show(parcel);
         parcel.flag(self.evict);
+        parcel.list(self.regions.iter().map(String::as_str), Parcel::text);
     }
 }
 

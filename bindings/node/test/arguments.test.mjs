@@ -262,7 +262,7 @@ const SETTINGS = [
 ]
 const POLICIES = [
   'mode', 'replicas', 'durability', 'readLevel', 'writeLevel', 'ttlMs', 'merge', 'graceMs',
-  'signal', 'maxBytes', 'evict', 'cache',
+  'signal', 'maxBytes', 'evict', 'cache', 'regions',
 ]
 const REFUSED = Symbol('refused')
 

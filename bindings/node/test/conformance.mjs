@@ -30,6 +30,7 @@ function isExpected(runner, name, wanted, found) {
   if (typeof wanted === 'boolean') {
     return (typeof found === 'boolean' ? found : found !== null) === wanted
   }
+  if (name === 'regions') return JSON.stringify(wanted) === JSON.stringify(found)
   if (Array.isArray(wanted) && Array.isArray(found)) {
     const [left, right] = [sorted(wanted.map(written)), sorted(found)]
     return left.length === right.length && left.every((one, at) => one.equals(right[at]))
@@ -205,7 +206,7 @@ class Runner {
       case 'create_bucket':
       case 'set_bucket': {
         const names = ['mode', 'replicas', 'durability', 'read_level', 'write_level', 'ttl_ms']
-        names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache')
+        names.push('merge', 'grace_ms', 'max_bytes', 'evict', 'cache', 'regions')
         const options = this.options(step, ...names)
         return client[camel(step.do)](this.name(step, 'name'), options)
       }

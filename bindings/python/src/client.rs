@@ -123,6 +123,7 @@ impl Client {
         max_bytes: Option<f64>,
         evict: Option<bool>,
         cache: Option<f64>,
+        regions: Option<Vec<String>>,
     ) -> Operation {
         let options = BucketOptions {
             mode,
@@ -136,6 +137,7 @@ impl Client {
             max_bytes,
             evict,
             cache,
+            regions,
         };
         Operation::new(self.client.create_bucket(name, options))
     }
@@ -153,6 +155,7 @@ impl Client {
         grace: Option<Milliseconds>,
         max_bytes: Option<f64>,
         evict: Option<bool>,
+        regions: Option<Vec<String>>,
     ) -> Operation {
         let changes = BucketChanges {
             read_level,
@@ -161,6 +164,7 @@ impl Client {
             grace_ms: grace.map(|ms| ms.0),
             max_bytes,
             evict,
+            regions,
         };
         Operation::new(self.client.set_bucket(name, changes))
     }

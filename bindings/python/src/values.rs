@@ -72,6 +72,7 @@ pub(crate) struct BucketPolicy {
     grace: f64,
     max_bytes: Option<u64>,
     evict: bool,
+    regions: Vec<String>,
 }
 
 /// For fewer bytes there is memory, or there is none for anything.
@@ -278,7 +279,7 @@ impl BucketPolicy {
     #[new]
     #[pyo3(signature = (
         name, mode, replicas, durability, read_level, write_level, ttl, merge, grace,
-        max_bytes = None, evict = false,
+        max_bytes = None, evict = false, regions = None,
     ))]
     #[expect(clippy::too_many_arguments, reason = "one for each field")]
     fn new(
@@ -293,6 +294,7 @@ impl BucketPolicy {
         grace: f64,
         max_bytes: Option<u64>,
         evict: bool,
+        regions: Option<Vec<String>>,
     ) -> Self {
         Self {
             name,
@@ -306,6 +308,7 @@ impl BucketPolicy {
             grace,
             max_bytes,
             evict,
+            regions: regions.unwrap_or_default(),
         }
     }
 
@@ -323,6 +326,7 @@ impl BucketPolicy {
             this.grace,
             this.max_bytes,
             this.evict,
+            &this.regions,
         );
         (object.get_type(), fields).into_bound_py_any(object.py())
     }
@@ -407,6 +411,7 @@ impl Show for facade::BucketPolicy {
             grace: self.grace_ms as f64 / 1e3,
             max_bytes: self.max_bytes,
             evict: self.evict,
+            regions: self.regions,
         };
         policy.into_bound_py_any(py)
     }

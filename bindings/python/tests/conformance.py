@@ -136,6 +136,8 @@ class Runner:
             return found is None
         if isinstance(wanted, bool):
             return (found if isinstance(found, bool) else found is not None) == wanted
+        if name == "regions":
+            return bool(wanted == found)
         if isinstance(wanted, list) and isinstance(found, list):
             return sorted(map(written, wanted)) == sorted(found)
         if isinstance(wanted, list):
@@ -225,7 +227,7 @@ class Runner:
             return self.merge(step)
         if do.endswith("_bucket"):
             names = ("mode", "replicas", "durability", "read_level", "write_level", "merge")
-            limits = ("max_bytes", "evict", "cache")
+            limits = ("max_bytes", "evict", "cache", "regions")
             options = {name: step[name] for name in names + limits if name in step}
             if step.get("max_bytes") == "infinite":
                 options["max_bytes"] = math.inf

@@ -153,7 +153,7 @@ SETTINGS = (
 
 POLICIES = (
     "mode", "replicas", "durability", "read_level", "write_level", "ttl", "merge", "grace",
-    "max_bytes", "evict", "cache",
+    "max_bytes", "evict", "cache", "regions",
 )  # fmt: skip
 
 REFUSED = object()

@@ -89,6 +89,7 @@ pub(crate) struct BucketOptions {
     max_bytes: Option<f64>,
     evict: Option<bool>,
     cache: Option<f64>,
+    regions: Option<Vec<String>>,
 }
 
 /// See [`facade::BucketChanges`].
@@ -100,6 +101,7 @@ pub(crate) struct BucketChanges {
     grace_ms: Option<f64>,
     max_bytes: Option<f64>,
     evict: Option<bool>,
+    regions: Option<Vec<String>>,
 }
 
 /// A value that is to be put.
@@ -181,6 +183,7 @@ impl From<BucketOptions> for facade::BucketOptions {
             grace_ms: given.grace_ms,
             max_bytes: given.max_bytes,
             evict: given.evict,
+            regions: given.regions,
             cache: given.cache,
         }
     }
@@ -195,6 +198,7 @@ impl From<BucketChanges> for facade::BucketChanges {
             grace_ms: given.grace_ms,
             max_bytes: given.max_bytes,
             evict: given.evict,
+            regions: given.regions,
         }
     }
 }

@@ -118,6 +118,7 @@ pub(crate) struct BucketPolicy {
     grace_ms: u64,
     max_bytes: Option<u64>,
     evict: bool,
+    regions: Vec<String>,
 }
 
 /// See [`facade::Committed`].
@@ -260,6 +261,7 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             grace_ms,
             max_bytes,
             evict,
+            regions,
         } = policy;
         Self {
             name,
@@ -273,6 +275,7 @@ impl From<facade::BucketPolicy> for BucketPolicy {
             grace_ms,
             max_bytes,
             evict,
+            regions,
         }
     }
 }

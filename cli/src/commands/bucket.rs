@@ -6,7 +6,7 @@ use crate::args::Common;
 use crate::confirm::confirm_deletion;
 use crate::failure::{Exit, Failure};
 use crate::{connect, output, units};
-use annulet::admin::BucketSpec;
+use annulet::admin::{BucketSpec, View};
 use annulet::{
     BucketChanges, BucketPolicy as Bucket, Client, Durability, ErrorKind, Level, Merge, Mode, Ttl,
 };
@@ -21,8 +21,8 @@ pub(crate) use report::usage_json;
 pub(crate) enum BucketCommand {
     /// Create a bucket (requires an admin certificate)
     Create(CreateArgs),
-    /// Change a bucket's default TTL, size limit, grace period or consistency levels (requires an
-    /// admin certificate)
+    /// Change a bucket's default TTL, size limit, grace period, consistency levels or home regions
+    /// (requires an admin certificate)
     Set(SetArgs),
     /// Permanently delete a bucket and all its data; asks for confirmation on a terminal (requires
     /// an admin certificate)
@@ -64,6 +64,10 @@ pub(crate) struct CreateArgs {
     /// Replication factor in each region, 1 to 7. Cannot be changed later [default: 3]
     #[arg(long, value_name = "N")]
     replicas: Option<u8>,
+    /// Store the bucket only in these regions, or `current` for those that exist now. Clients
+    /// before version 0.4 cannot use such a bucket [default: every region]
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
+    regions: Vec<String>,
     /// Default TTL for writes that specify none [default: never]
     #[arg(long, value_name = "DURATION", value_parser = units::ttl)]
     ttl: Option<Ttl>,
@@ -109,6 +113,10 @@ pub(crate) struct SetArgs {
     /// Default consistency level for writes
     #[arg(long, value_name = "LEVEL")]
     write: Option<Level>,
+    /// Home regions, which must be those that store the bucket now: `current` keeps it out of
+    /// regions that are added later, and `all` undoes that
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
+    regions: Vec<String>,
     // Parsed only to explain why they are refused.
     #[arg(long = "mode", aliases = ["replicas", "merge", "durability"], hide = true)]
     immutable: Vec<String>,
@@ -171,6 +179,7 @@ async fn create(client: &Client, args: CreateArgs, common: &Common) -> Result<Ex
             Some(Ttl::Bucket | Ttl::Never | Ttl::Until(_)) | None => None,
         },
         grace: args.grace,
+        regions: args.regions,
     };
     args.eviction.check(spec.max_bytes.or(spec.cache))?;
     let created = client.create_bucket_with(args.name, &spec).await;
@@ -189,10 +198,10 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
         max_bytes: args.max_bytes.map(|limit| limit.0),
         evict: args.eviction.choice(),
     };
-    if changes == BucketChanges::default() {
+    if changes == BucketChanges::default() && args.regions.is_empty() {
         return Err(Failure::usage(
-            "nothing to change: specify --ttl, --max-bytes, --evict, --no-evict, --grace, --read \
-             or --write",
+            "nothing to change: specify --ttl, --max-bytes, --evict, --no-evict, --grace, --read, \
+             --write or --regions",
         ));
     }
     let Some(Bucket { number, .. }) = find(client, &args.name).await? else {
@@ -201,6 +210,10 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
     let before = client.view();
     let limit = before.size_limit(number).map(|limit| limit.max_bytes);
     args.eviction.check(changes.max_bytes.unwrap_or(limit))?;
+    if !args.regions.is_empty() {
+        let pinned = client.set_bucket_regions(&args.name, &args.regions).await;
+        pinned.map_err(refused)?;
+    }
     let changed = client.set_bucket(&args.name, &changes).await;
     let (bucket, view) = (changed.map_err(refused)?, client.view());
     let (old_ms, new_ms) = (before.grace_ms(number), view.grace_ms(number));
@@ -212,6 +225,13 @@ async fn set(client: &Client, args: SetArgs, common: &Common) -> Result<Exit, Fa
             report::duration(old_ms),
             report::duration(new_ms)
         ));
+    }
+    let is_pinned = |view: &View| !view.bucket_regions(number).is_empty();
+    if is_pinned(&view) && !is_pinned(&before) && !common.json {
+        output::warning(
+            "clients before version 0.4 no longer see this bucket, and their backups omit it: \
+             upgrade them, or undo this with --regions all",
+        );
     }
     let mut object = report::settings_json(&bucket, &view);
     object["changed"] = true.into();

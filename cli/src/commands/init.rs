@@ -9,10 +9,12 @@ use crate::files::{self, Access};
 use crate::pki::{Authority, Issued, Request, Role};
 use crate::{output, seeds};
 use annulet_protocol::ids::ClusterId;
+use annulet_protocol::regions;
 use annulet_server::Config;
 use annulet_server::config::PEERS_MAX;
 use host::Host;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -109,6 +111,7 @@ pub(crate) fn run(args: &InitArgs, common: &Common) -> Result<Exit, Failure> {
         report_json(args, authority.cluster(), &bundles)?;
     } else {
         report(args, &bundles, &peers, nodes, &updated)?;
+        region_advice(args).inspect(|advice| output::note(advice));
     }
     Ok(Exit::Done)
 }
@@ -147,6 +150,7 @@ impl InitArgs {
                 "--zone, --region or --capacity names `{host}`, which is not one of the nodes"
             )));
         }
+        check_spelling(self.region.iter().map(|(_, region)| region.as_str()))?;
         match self
             .hosts
             .iter()
@@ -159,6 +163,36 @@ impl InitArgs {
             _ => Ok(()),
         }
     }
+}
+
+/// Refuses two names of regions that differ only in case or spaces.
+pub(super) fn check_spelling<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    let mut known = BTreeSet::new();
+    for name in names {
+        if let Some(meant) = regions::misspelt(name, known.iter().copied()) {
+            let why = format!("regions `{meant}` and `{name}` differ only in case or spaces");
+            return Err(Failure::usage(why).advise("use the same name for both"));
+        }
+        known.insert(name);
+    }
+    Ok(())
+}
+
+/// What to do about the regions of these nodes, if they have any.
+fn region_advice(args: &InitArgs) -> Option<String> {
+    let names: BTreeSet<_> = args.region.iter().map(|(_, name)| name.as_str()).collect();
+    let names = Vec::from_iter(names).join(",");
+    (!names.is_empty()).then(|| match args.add {
+        true => "note: a new region gets a copy of every bucket without home regions, and slows \
+                 down those of mode strong; see which with `annulet cluster plan --join \
+                 ZONE:CAPACITY:REGION`, and pin them with `annulet bucket set NAME --regions current`"
+            .to_owned(),
+        false => format!(
+            "note: once the cluster runs, refuse nodes with a misspelt region: `annulet cluster \
+             set --regions {}`",
+            output::readable(names.as_bytes())
+        ),
+    })
 }
 
 fn assignment<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<(Host, T), String> {

@@ -5,6 +5,7 @@ use crate::confirm::confirmed;
 use crate::failure::Failure;
 use crate::output;
 use annulet::admin::{NodeId, View};
+use annulet_protocol::regions::includes;
 use clap::Args;
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -53,6 +54,7 @@ fn warnings(leaving: &[NodeId], view: &View) -> Vec<String> {
         let nodes = staying.iter().filter(|node| node.region == region).count();
         let buckets = view.buckets.iter();
         let names: Vec<_> = buckets
+            .filter(|bucket| includes(view.bucket_regions(bucket.number), region))
             .filter(|bucket| usize::from(bucket.replicas) > nodes)
             .map(|bucket| output::readable(bucket.name.as_bytes()))
             .collect();

@@ -36,6 +36,9 @@ pub(crate) struct RestoreArgs {
     /// Replication factor of the buckets that the restore creates, 1 to 7 [default: as saved]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
     replicas: Option<u8>,
+    /// Home regions of the buckets that the restore creates, or `all` [default: as saved]
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
+    regions: Vec<String>,
     /// Write into buckets that hold data: keys in the backup replace their current values, and
     /// other keys stay
     #[arg(long)]

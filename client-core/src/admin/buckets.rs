@@ -11,7 +11,7 @@ use crate::system;
 use annulet_coordinator::{Error, ErrorKind, Outcome, Result};
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::codec;
-use annulet_protocol::features::{self, PURGE, SIZE_LIMIT};
+use annulet_protocol::features::{self, PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{
     BucketCommand, BucketReply, BucketRequest, DeleteBucket, SetBucket, SetWithGrace, number_of,
@@ -223,7 +223,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The same as [`Client::create_bucket_with_grace`]. A size limit requires feature level 3.
+    /// The same as [`Client::create_bucket_with_grace`]. A size limit requires feature level 3,
+    /// and home regions require level 4.
     pub async fn create_bucket_with(
         &self,
         name: impl Into<String>,
@@ -410,7 +411,7 @@ impl Client {
 
     /// The current bucket of this name. A command states its number, so that it cannot affect a
     /// bucket that is recreated concurrently.
-    async fn existing(&self, name: &str) -> Result<BucketPolicy> {
+    pub(super) async fn existing(&self, name: &str) -> Result<BucketPolicy> {
         // The bucket of the cached view may have been replaced by another of its name.
         let shared = self.shared();
         let (called_us, limit) = (shared.clock.mono_us(), shared.config.timeout);
@@ -421,7 +422,7 @@ impl Client {
     }
 
     /// Has a change made by whichever server can, and sees to it that this client knows of it.
-    async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
+    pub(super) async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
         shared.ready().await?;
         if let Some((setting, level)) = required_level(&command) {
@@ -451,6 +452,9 @@ fn required_level(command: &BucketCommand) -> Option<(&'static str, u32)> {
     match command {
         BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
             Some(("a size limit", SIZE_LIMIT))
+        }
+        BucketCommand::CreateWithRegions(_) | BucketCommand::SetRegions(_) => {
+            Some(("a list of regions", REGIONS))
         }
         BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => {
             Some(("a grace period", PURGE))

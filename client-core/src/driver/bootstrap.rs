@@ -3,22 +3,30 @@
 
 use super::shared::Shared;
 use crate::net::host::Host;
-use crate::net::views;
+use crate::net::views::{self, Known};
 use annulet_coordinator::policy::breaker::Endpoint;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Table;
 use annulet_protocol::view::View;
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Longest time that connecting waits for files, and that one attempt waits for silent nodes.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(5);
 
+/// Shorter than a handshake with another region, so that a local seed wins.
+const RACE_NEXT_AFTER: Duration = Duration::from_millis(10);
+
 /// The addresses to ask for the first view, and how the attempts have gone.
 #[derive(Debug, Default)]
 pub(crate) struct Bootstrap {
     addresses: Vec<String>,
+    /// The view of an earlier run, until the first attempt has used it.
+    cached: Mutex<Option<View>>,
+    /// The client has a region, but does not know which addresses are there.
+    is_racing: bool,
     /// Held during an attempt of a lazy client. Calls pass it in the order in which they came.
     turn: Arc<tokio::sync::Mutex<()>>,
     failure: Mutex<Option<Failure>>,
@@ -33,15 +41,22 @@ struct Failure {
 }
 
 impl Bootstrap {
-    /// Asks the seeds, starting at a random one, and then some nodes of the cached view.
-    pub(crate) fn new(seeds: &[String], cached: Option<&View>, random: u64) -> Self {
+    /// Asks the seeds, starting at a random one, and then some nodes of the cached view. Addresses
+    /// that this view places in the client's region come first.
+    pub(crate) fn new(seeds: &[String], cached: Option<View>, region: &str, random: u64) -> Self {
         let mut addresses = seeds.to_vec();
         addresses.rotate_left((random % seeds.len().max(1) as u64) as usize);
-        if let Some(view) = cached {
+        if let Some(view) = &cached {
             addresses.extend(views::some_of(&view.members, random));
+            let local = view.members.iter().filter(|node| node.region == region);
+            let local: HashSet<_> = local.map(|node| &node.address).collect();
+            // A cached node must not precede all seeds: they may name another cluster by now.
+            addresses[..seeds.len()].sort_by_key(|address| !local.contains(address));
         }
         Self {
             addresses,
+            is_racing: cached.is_none() && !region.is_empty(),
+            cached: Mutex::new(cached),
             ..Self::default()
         }
     }
@@ -89,9 +104,14 @@ impl Shared {
     pub(crate) async fn connect_once(self: &Arc<Self>) -> Result<()> {
         let addresses = self.bootstrap.addresses.iter();
         let servers = addresses.map(|address| (address.clone(), None)).collect();
-        // The whole view, not what follows the cached one: a cluster file may have moved servers
-        // within its epoch, and only the whole one comes with the server's time.
-        let told = views::fetch(servers, &self.dialer, CONNECT_MAX, None, |_, _| true).await;
+        let cached = self.bootstrap.cached.lock().ok().and_then(|mut v| v.take());
+        let known = cached.map_or(Known::Nothing, |view| Known::Cached(Arc::new(view)));
+        let next_after = match self.bootstrap.is_racing {
+            true => RACE_NEXT_AFTER,
+            false => views::NEXT_AFTER,
+        };
+        let limits = (next_after, CONNECT_MAX);
+        let told = views::fetch(servers, &self.dialer, limits, known, |_, _| true).await;
         let error = match told {
             Ok(told) => {
                 self.install_first(told);

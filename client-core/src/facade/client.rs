@@ -123,8 +123,11 @@ impl Client {
     ) -> impl Future<Output = Result<BucketPolicy>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
-            let changes = changes.read()?;
+            let (regions, changes) = (&changes.regions, changes.read()?);
             let client = owned.get()?;
+            if let Some(regions) = regions {
+                client.set_bucket_regions(&name, regions).await?;
+            }
             let set = client.set_bucket(&name, &changes).await?;
             Ok(BucketPolicy::of(set, &client.view()))
         }

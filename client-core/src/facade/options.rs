@@ -141,6 +141,8 @@ pub struct BucketOptions {
     pub evict: Option<bool>,
     /// A size in bytes, which also selects the defaults of a cache.
     pub cache: Option<f64>,
+    /// See [`BucketSpec::regions`].
+    pub regions: Option<Vec<String>>,
 }
 
 /// Changes to a bucket's policy, see [`crate::BucketChanges`].
@@ -158,6 +160,8 @@ pub struct BucketChanges {
     pub max_bytes: Option<f64>,
     /// See [`crate::BucketChanges::evict`].
     pub evict: Option<bool>,
+    /// See [`crate::Client::set_bucket_regions`]. It is applied before the other changes.
+    pub regions: Option<Vec<String>>,
 }
 
 /// The policy of an existing bucket, see [`crate::BucketPolicy`].
@@ -185,6 +189,8 @@ pub struct BucketPolicy {
     pub max_bytes: Option<u64>,
     /// Whether the bucket evicts values at its limit. Otherwise the limit is a quota.
     pub evict: bool,
+    /// The home regions. Empty if the bucket is stored in every region.
+    pub regions: Vec<String>,
 }
 
 impl ReadOptions<'_> {
@@ -287,6 +293,7 @@ impl BucketOptions {
             max_bytes: size_limit(self.max_bytes)?,
             evict: self.evict,
             cache: size_limit(self.cache)?,
+            regions: self.regions.clone().unwrap_or_default(),
         })
     }
 }
@@ -314,6 +321,7 @@ impl BucketPolicy {
             max_bytes: limit.map(|limit| limit.max_bytes),
             evict: limit.is_some_and(|limit| limit.evict),
             grace_ms: view.grace_ms(bucket.number),
+            regions: view.bucket_regions(bucket.number).to_vec(),
             name: bucket.name,
             mode: bucket.mode.to_string(),
             replicas: bucket.replicas,

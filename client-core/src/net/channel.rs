@@ -54,10 +54,16 @@ const MESSAGE_BYTES: usize = 160;
 /// The time that a poll for changes may take beyond its wait.
 const POLL_GRACE: Duration = Duration::from_secs(2);
 
-/// Requests on the way at once.
-fn requests_max(class: Class) -> usize {
+/// A far node gets one request in flight for each such part of its round trip.
+const REQUEST_EVERY_US: u64 = 4_000;
+const FAR_REQUESTS_MAX: usize = 32;
+
+/// The limit on requests in flight. Few requests make large batches, but a message may wait for a
+/// whole round trip, so the limit grows with the node's distance.
+fn requests_max(class: Class, distance_us: u64) -> usize {
+    let by_distance = usize::try_from(distance_us / REQUEST_EVERY_US).unwrap_or(usize::MAX);
     match class {
-        Class::Read | Class::Write => 2,
+        Class::Read | Class::Write => by_distance.clamp(2, FAR_REQUESTS_MAX),
         Class::Large => 8,
         Class::Queue => 64,
     }
@@ -75,6 +81,8 @@ pub(crate) struct NodeChannel {
     reply_bytes: AtomicU64,
     /// Whether the messages of its last request were done, and [quickly](QUICK_US).
     is_quick: AtomicBool,
+    /// The shortest round trip to a node of another region, which load does not inflate. Else 0.
+    distance_us: AtomicU64,
 }
 
 impl std::fmt::Debug for NodeChannel {
@@ -97,6 +105,7 @@ impl NodeChannel {
             under_way: UnderWay::default(),
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
+            distance_us: AtomicU64::new(0),
         }
     }
 
@@ -207,9 +216,20 @@ impl NodeChannel {
         self.is_quick.store(is_quick, Ordering::Relaxed);
     }
 
+    fn note_distance(&self, host: &Arc<impl Host>, round_trip_us: u64) {
+        let is_shortest = match self.distance_us.load(Ordering::Relaxed) {
+            0 => round_trip_us > REQUEST_EVERY_US && host.core().is_far(self.node),
+            shortest_us => round_trip_us < shortest_us,
+        };
+        if is_shortest {
+            self.distance_us.store(round_trip_us, Ordering::Relaxed);
+        }
+    }
+
     /// Starts another worker if there is something for it to do.
     fn sign_on(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
-        if queue.signs_on(requests_max(self.class)) {
+        let distance_us = self.distance_us.load(Ordering::Relaxed);
+        if queue.signs_on(requests_max(self.class, distance_us)) {
             drop(queue);
             let work = Arc::clone(self).work(Arc::clone(host));
             host.runtime().spawn(work);
@@ -238,13 +258,12 @@ impl NodeChannel {
         }
         let (count, waited_us) = (count_of(&sent), host.clock().mono_us() - sent_us);
         let checked = exchanged.map(|e| e.and_then(|body| self.check(host, body, &sent)));
-        let done = match &checked {
-            Some(Ok((reply, _))) => done_of(&sent, &reply.results),
-            Some(Err(_)) | None => 0,
-        };
+        let replied = checked.iter().flatten().next();
+        let done = replied.map_or(0, |(reply, _)| done_of(&sent, &reply.results));
         self.note_pace(done, waited_us);
         match checked {
             Some(Ok((reply, bytes))) => {
+                self.note_distance(host, waited_us);
                 let worked = has_worked(told, &reply.results);
                 let mut heard = Heard {
                     round_trip_us: waited_us,

@@ -244,9 +244,21 @@ impl Connection {
         let (head, answer) = self
             .exchange(Method::GET, path, Body::default(), |_| arrives())
             .await?;
-        let time = head.headers.get(codec::TIME_HEADER);
-        let time_ms = time.and_then(|time| time.to_str().ok()?.parse().ok());
-        Ok((accepted(head.status, answer)?, time_ms))
+        Ok((accepted(head.status, answer)?, time_ms(&head)))
+    }
+
+    /// Like [`Connection::get_timed`]. The body is `None` if its entity tag is the given one.
+    pub(crate) async fn get_if_changed(
+        &mut self,
+        (path, tag): (&str, &str),
+        arrives: impl Fn(),
+    ) -> Result<(Option<Bytes>, Option<u64>), SendFailure> {
+        let request = self.request(Method::GET, path);
+        let request = request.header(http::header::IF_NONE_MATCH, tag);
+        let (head, answer) = self.send(request, Body::default(), |_| arrives()).await?;
+        let is_changed = head.status != StatusCode::NOT_MODIFIED;
+        let body = is_changed.then(|| accepted(head.status, answer));
+        Ok((body.transpose()?, time_ms(&head)))
     }
 
     /// Gets a document that says something with any status.
@@ -263,15 +275,28 @@ impl Connection {
         method: Method,
         path: &str,
         body: Body,
-        mut arrives: impl FnMut(usize),
+        arrives: impl FnMut(usize),
     ) -> Result<(Parts, Bytes), SendFailure> {
-        let unsent: usize = body.iter().map(Bytes::len).sum();
-        let request = Request::builder()
+        self.send(self.request(method, path), body, arrives).await
+    }
+
+    fn request(&self, method: Method, path: &str) -> http::request::Builder {
+        Request::builder()
             .method(method)
             .uri(format!("https://{}{path}", self.authority))
             .header(http::header::CONTENT_TYPE, codec::CONTENT_TYPE)
-            .header(http::header::CONTENT_LENGTH, unsent)
             .header(http::header::ACCEPT_ENCODING, "zstd")
+    }
+
+    async fn send(
+        &mut self,
+        request: http::request::Builder,
+        body: Body,
+        mut arrives: impl FnMut(usize),
+    ) -> Result<(Parts, Bytes), SendFailure> {
+        let unsent: usize = body.iter().map(Bytes::len).sum();
+        let request = request
+            .header(http::header::CONTENT_LENGTH, unsent)
             .body(())
             .map_err(|e| SendFailure::NotSent(format!("malformed request: {e}")))?;
         let _under_way = UnderWay::new(&self.signs);
@@ -492,6 +517,12 @@ pub(crate) fn accepted(status: StatusCode, body: Bytes) -> Result<Bytes, SendFai
         StatusCode::OK => Ok(body),
         other => Err(rejection(other, &body)),
     }
+}
+
+/// The node's cluster time, if the response has it.
+fn time_ms(head: &Parts) -> Option<u64> {
+    let time = head.headers.get(codec::TIME_HEADER)?;
+    time.to_str().ok()?.parse().ok()
 }
 
 /// What a status other than 200 means.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// One server is given so long before the next is asked as well.
-const NEXT_AFTER: Duration = Duration::from_millis(300);
+pub(crate) const NEXT_AFTER: Duration = Duration::from_millis(300);
 /// One that sends its view may pause for so long: in a large cluster that has megabytes, and would
 /// come later still if others sent theirs at the same time.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -37,6 +37,17 @@ pub(crate) const ASKED_MAX: usize = 16;
 /// A server that may be asked, by the connection that is open to it or by one for this alone.
 pub(crate) type Source = (String, Option<Transport>);
 
+/// The view that a client has already.
+#[derive(Clone, Debug)]
+pub(crate) enum Known {
+    Nothing,
+    /// From an earlier run. A node must confirm it, because a cluster file can change addresses
+    /// within an epoch. That reply also has the node's time.
+    Cached(Arc<View>),
+    /// In use.
+    Current(Arc<View>),
+}
+
 /// A view that a server told.
 #[derive(Debug)]
 pub(crate) struct Told {
@@ -48,7 +59,7 @@ pub(crate) struct Told {
 }
 
 /// The view of the first server that has one which `wanted` accepts, by the address and the view.
-/// Servers are asked in order, the next as soon as one fails or is slow.
+/// Servers are asked in order, the next as soon as one fails or is silent for `next_after`.
 ///
 /// # Errors
 /// `Unauthorized` if a server says so and none has a view; `Unavailable` if nothing comes for
@@ -56,8 +67,8 @@ pub(crate) struct Told {
 pub(crate) async fn fetch(
     servers: Vec<Source>,
     dialer: &Arc<Dialer>,
-    limit: Duration,
-    known: Option<Arc<View>>,
+    (next_after, limit): (Duration, Duration),
+    known: Known,
     wanted: impl Fn(&str, &View) -> bool,
 ) -> Result<Told> {
     let nobody = match servers.is_empty() {
@@ -93,7 +104,7 @@ pub(crate) async fn fetch(
                 Some(Err(panic)) => last = Error::new(ErrorKind::Internal, panic.to_string()),
                 None => {}
             },
-            () = quiet(arrives.subscribe(), NEXT_AFTER, STALLED_AFTER), if waits => {}
+            () = quiet(arrives.subscribe(), next_after, STALLED_AFTER), if waits => {}
             ended = &mut over => {
                 if last.kind() == ErrorKind::Unauthorized {
                     return Err(last);
@@ -121,7 +132,7 @@ async fn ask(
     (address, open): Source,
     dialer: Arc<Dialer>,
     limit: Duration,
-    known: Option<Arc<View>>,
+    known: Known,
     arrives: watch::Sender<()>,
 ) -> Result<Told> {
     let fail = |failure: SendFailure| match failure {
@@ -139,31 +150,44 @@ async fn ask(
             .map(Transport::Http)
             .map_err(fail)?,
     };
-    let known = known.filter(|view| !view.tip.keepers.is_empty());
-    if let Some(known) = known
-        && let Some(view) = follow(&mut connection, &known, &arrives).await
-    {
-        return Ok(Told {
-            from: address,
-            view,
-            time: None,
-        });
-    }
-    let clock = Clock::start();
-    let got = connection.get_timed("/v1/view", || arrives.send_replace(()));
-    let (body, time_ms) = got.await.map_err(fail)?;
-    let time = time_ms.map(|time_ms| (time_ms, clock));
+    let followed = match &known {
+        Known::Cached(view) | Known::Current(view) if !view.tip.keepers.is_empty() => {
+            follow(&mut connection, view, &arrives).await
+        }
+        _ => None,
+    };
+    let told = |view, time| Told {
+        from: address.clone(),
+        view,
+        time,
+    };
+    let note_arrival = || arrives.send_replace(());
+    let (body, time) = match (followed, known, &mut connection) {
+        (Some(view), Known::Current(_), _) => return Ok(told(view, None)),
+        (Some(view), _, Transport::Http(connection)) => {
+            let (tag, clock) = (codec::view_tag(&codec::encode(&view)), Clock::start());
+            let got = connection.get_if_changed(("/v1/view", &tag), note_arrival);
+            let (body, time_ms) = got.await.map_err(fail)?;
+            let time = time_ms.map(|time_ms| (time_ms, clock));
+            match body {
+                Some(body) => (body, time),
+                None => return Ok(told(view, time)),
+            }
+        }
+        (_, _, connection) => {
+            let clock = Clock::start();
+            let got = connection.get_timed("/v1/view", note_arrival);
+            let (body, time_ms) = got.await.map_err(fail)?;
+            (body, time_ms.map(|time_ms| (time_ms, clock)))
+        }
+    };
     let view = codec::decode_view(&body).map_err(|e| {
         Error::new(
             ErrorKind::Internal,
             format!("invalid view from {address}: {e}"),
         )
     })?;
-    Ok(Told {
-        from: address,
-        view,
-        time,
-    })
+    Ok(told(view, time))
 }
 
 /// Goes on from a view by what follows it. `None`: that cannot be had from this server, or is too
@@ -334,7 +358,13 @@ mod tests {
         let ((stranger, first), (other, second)) = (listen().await, listen().await);
         let (dialer, limit) = (dialer(), Duration::from_millis(200));
         let servers = vec![(first, None), (second, None)];
-        let fetched = fetch(servers, &dialer, limit, None, |_, _| true);
+        let fetched = fetch(
+            servers,
+            &dialer,
+            (NEXT_AFTER, limit),
+            Known::Nothing,
+            |_, _| true,
+        );
         let asked = async {
             let (mut socket, _) = stranger.accept().await.expect("it is asked");
             // The alert `unknown_ca`.
@@ -380,9 +410,13 @@ mod tests {
             "slow:1".into(),
             Some(Transport::Http(connection.expect("a connection"))),
         );
-        let fetched = fetch(vec![slow, (address, None)], &dialer, limit, None, |_, _| {
-            true
-        });
+        let fetched = fetch(
+            vec![slow, (address, None)],
+            &dialer,
+            (NEXT_AFTER, limit),
+            Known::Nothing,
+            |_, _| true,
+        );
         let (fetched, ()) = tokio::join!(fetched, served);
         assert_eq!(fetched.expect("it keeps coming").view.epoch, 1);
         let asked = tokio::time::timeout(Duration::from_millis(20), other.accept()).await;
@@ -393,7 +427,14 @@ mod tests {
     async fn servers_that_are_silent_are_not_said_to_be_unknown() {
         let (_silent, address) = listen().await;
         let limit = Duration::from_millis(20);
-        let fetched = fetch(vec![(address, None)], &dialer(), limit, None, |_, _| true).await;
+        let fetched = fetch(
+            vec![(address, None)],
+            &dialer(),
+            (NEXT_AFTER, limit),
+            Known::Nothing,
+            |_, _| true,
+        )
+        .await;
         let error = fetched.expect_err("nobody answers");
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(!error.message().contains("is known"), "{error}");

@@ -103,6 +103,11 @@ impl Owners {
         self.list.extend(Self::new(nodes).list);
     }
 
+    /// Drops replicas that have not been asked.
+    pub fn retain(&mut self, keeps: impl Fn(NodeId) -> bool) {
+        self.list.retain(|owner| keeps(owner.node));
+    }
+
     /// Starts over with these owners; answers to earlier messages are no longer expected.
     pub fn restart(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.list = Self::new(nodes).list;

@@ -13,12 +13,14 @@ use super::{Attempt, ByNode, Outgoing};
 use crate::error::{Error, ErrorKind, Result};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::clock::Stamp;
+use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::{Incarnation, NodeId, OpId};
 use annulet_protocol::level::Level;
 use annulet_protocol::limits::{BUDGET_MS_MAX, KEY_BYTES_MAX, SKEW_MS_MAX};
 use annulet_protocol::message::{Load, Operation};
 use annulet_protocol::metadata::ordinal;
+use annulet_protocol::regions::includes;
 use annulet_protocol::session::Known;
 use annulet_protocol::time::Sample;
 use annulet_protocol::view::View;
@@ -65,8 +67,11 @@ pub struct OpContext {
     pub hash: KeyHash,
     /// The operation, for life.
     pub op: OpId,
-    /// Index of the client's region in the view's table.
+    /// The index in the view's table of the region that local levels use: the client's, or the
+    /// bucket's first home region if the client is in none of them.
     pub home: Option<usize>,
+    /// The client is in that region, and nodes forward its writes to the others.
+    can_stay_local: bool,
     /// The client's region if the view lacks it, for the error message.
     unknown_region: Option<Box<str>>,
     /// The level.
@@ -97,6 +102,14 @@ impl OpContext {
     /// The owners under its view.
     pub fn owners(&self) -> ReplicaSet {
         ReplicaSet::of(&self.view, self.bucket(), self.hash)
+    }
+
+    /// The replicas in the client's region, if there are others to which they can forward writes.
+    pub(crate) fn local_owners(&self) -> Option<ReplicaSet> {
+        let (region, owners) = (self.home.filter(|_| self.can_stay_local)?, self.owners());
+        owners
+            .only(region)
+            .filter(|local| local.count() < owners.count())
     }
 
     /// What the level asks of these owners.
@@ -265,7 +278,7 @@ impl OpContext {
             return false;
         };
         self.place = place;
-        self.home = home.region_of(view);
+        (self.home, self.can_stay_local) = home.region_for(view, number);
         self.unknown_region = home.unknown_region(view);
         self.view = Arc::clone(view);
         true
@@ -281,6 +294,19 @@ impl Home {
         match self.region.is_empty() {
             true => names.position(String::is_empty),
             false => names.position(|name| *name == self.region),
+        }
+    }
+
+    /// The region that local levels use in a bucket, and whether writes can stay within it.
+    fn region_for(&self, view: &View, bucket: u32) -> (Option<usize>, bool) {
+        let (own, tables) = (self.region_of(view), &view.table.regions);
+        if tables.len() == 1 {
+            return (own, false);
+        }
+        let homes = view.bucket_regions(bucket);
+        match own.is_some() && !includes(homes, &self.region) {
+            true => (tables.iter().position(|t| homes.contains(&t.region)), false),
+            false => (own, view.feature_level() >= REGIONS),
         }
     }
 
@@ -570,6 +596,7 @@ impl Core {
             Side::Read => bucket.read_level,
             Side::Write => bucket.write_level,
         };
+        let (home, can_stay_local) = self.home.region_for(&self.view, bucket.number);
         self.count_operation(side);
         let op = OpId {
             client: self.incarnation,
@@ -582,7 +609,8 @@ impl Core {
             level: level.unwrap_or(own),
             is_level_named: level.is_some(),
             is_admitted: false,
-            home: self.home.region_of(&self.view),
+            home,
+            can_stay_local,
             unknown_region: self.home.unknown_region(&self.view),
             timeout_ms,
             deadline_ms: now.mono_ms + timeout_ms,
@@ -689,6 +717,30 @@ impl Core {
         self.distances.get(&node).copied().unwrap_or(2)
     }
 
+    /// Whether a node is in another region than the client.
+    pub fn is_far(&self, node: NodeId) -> bool {
+        self.distance(node) > 1
+    }
+
+    /// The measured time in which a quorum answers, if it needs another region. Otherwise 0.
+    pub(crate) fn far_round_trip_ms(&self, quorum: &Quorum, now: Now) -> u64 {
+        if self.view.table.regions.len() == 1 || quorum.is_met(|node| !self.is_far(node)) {
+            return 0;
+        }
+        let time_ms = |node| self.peers.round_trip_ms(node, now.mono_ms);
+        let replicas = quorum.shares().iter().flat_map(|share| &share.owners);
+        let times = replicas
+            .filter(|node| self.is_far(**node))
+            .filter_map(|node| time_ms(*node));
+        let is_enough = |limit_ms: &u64| {
+            quorum.is_met(|node| {
+                !self.is_far(node) || time_ms(node).is_some_and(|ms| ms <= *limit_ms)
+            })
+        };
+        let enough = times.clone().filter(is_enough).min();
+        enough.or(times.max()).unwrap_or(0)
+    }
+
     /// Sorts the owners of an operation that needs this quorum, the one to ask first at the front.
     ///
     /// While a partition has two lists, owners in both come before others of their region, or of
@@ -715,7 +767,7 @@ impl Core {
         let shares = quorum.shares();
         if shares.len() > 1 {
             let all = owners.clone();
-            let is_far = |node| distance(node) > 1;
+            let is_far = |node| self.is_far(node);
             let is_slow = |node| {
                 let mut others = all.iter().filter(|&&other| is_far(other) == is_far(node));
                 others.any(|&other| self.peers.is_much_slower(side, (node, other), now.mono_ms))

@@ -339,9 +339,11 @@ impl<S: Replies> Reading<S> {
         effects.extend(questions.map(|(node, attempt)| Effect::Cancel(node, attempt)));
     }
 
-    /// A read at level `one` has returned; now look whether the other owners agree.
+    /// A read at level `one` has returned; now check that the other replicas agree. Regions that
+    /// writes are forwarded to are left out, because they always lag.
     fn begin_check(&mut self) {
-        let owners = self.start.owners();
+        let local = self.start.local_owners();
+        let owners = local.unwrap_or_else(|| self.start.owners());
         let all = Quorum::of(Level::All, Side::Read, &owners, None);
         let (Ok(all), true) = (all, owners.count() > 1) else {
             self.phase = Phase::Over;

@@ -165,6 +165,8 @@ pub struct StrongOperation {
     lost_rounds: u32,
     /// When the round began, by the monotonic clock.
     began_ms: u64,
+    /// The measured round trip of its quorum if that spans regions, which lengthens its timers.
+    far_ms: u64,
     /// How long the last one took that was outbid.
     round_ms: u64,
     /// Whether a look has shown, since that one, that its fate is open.
@@ -241,6 +243,7 @@ impl StrongOperation {
             outbid: false,
             lost_rounds: 0,
             began_ms: 0,
+            far_ms: 0,
             round_ms: 0,
             is_open: false,
             open_looks: 0,

@@ -256,6 +256,11 @@ pub fn decode_member_reply(bytes: &[u8]) -> Result<MemberReply, DecodeError> {
     decode(bytes)
 }
 
+/// The entity tag of an encoded view, with its quotes.
+pub fn view_tag(encoded: &[u8]) -> String {
+    format!("\"{:016x}\"", xxhash_rust::xxh3::xxh3_64(encoded))
+}
+
 /// Reads a view, and checks that it is a sound one.
 ///
 /// # Errors

@@ -10,7 +10,8 @@
 use crate::auto_remove::{AutoRemove, AutoRemoveChange};
 use crate::bounded;
 use crate::ids::NodeId;
-use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REVOKED_MAX};
+use crate::limits::{BUCKETS_MAX, GRACE_MS, GRACE_MS_MAX, GRACE_MS_MIN, REGIONS_MAX, REVOKED_MAX};
+use crate::regions::{BucketRegions, check_names};
 use crate::revocation::{self, Revoke, RevokedCertificate};
 use crate::size_limit::{BucketLimit, SizeLimit};
 use crate::view::{Member, View};
@@ -29,8 +30,10 @@ pub const SURVEY: u32 = PURGE;
 pub const AUTO_REMOVE: u32 = PURGE;
 /// Adds size limits of buckets.
 pub const SIZE_LIMIT: u32 = 3;
+/// Adds home regions of buckets, allowed regions, local moves and forwarding between regions.
+pub const REGIONS: u32 = 4;
 /// The highest level that this version supports.
-pub const SUPPORTED: u32 = SIZE_LIMIT;
+pub const SUPPORTED: u32 = REGIONS;
 
 /// The part of a view that the levels above [`BASE`] add. At that level it is not encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +62,15 @@ pub struct Features {
         deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
     )]
     limits: Vec<BucketLimit>,
+    /// Sorted by bucket number. The view encodes them with their buckets.
+    #[serde(skip)]
+    homes: Vec<BucketRegions>,
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<REGIONS_MAX, _, _>"
+    )]
+    allowed_regions: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +87,8 @@ impl Default for Features {
             revoked: Vec::new(),
             auto_remove: Box::default(),
             limits: Vec::new(),
+            homes: Vec::new(),
+            allowed_regions: Vec::new(),
         }
     }
 }
@@ -101,6 +115,20 @@ impl Features {
             let at = self.limits.partition_point(|one| one.number < number);
             self.limits.insert(at, BucketLimit { number, limit });
         }
+    }
+
+    /// Sets or removes a bucket's home regions. Only epochs and tests call it.
+    pub fn set_bucket_regions(&mut self, number: u32, regions: Vec<String>) {
+        self.homes.retain(|one| one.number != number);
+        if !regions.is_empty() {
+            let at = self.homes.partition_point(|one| one.number < number);
+            self.homes.insert(at, BucketRegions { number, regions });
+        }
+    }
+
+    /// Sets the regions in which nodes may join. Only epochs and tests call it.
+    pub fn set_allowed_regions(&mut self, regions: Vec<String>) {
+        self.allowed_regions = regions;
     }
 
     /// Revokes a certificate. Only epochs and tests call it.
@@ -132,6 +160,8 @@ impl Features {
             revoked,
             auto_remove,
             limits,
+            homes,
+            allowed_regions,
         } = self;
         if *level < BASE {
             return Err(format!("the feature level must be at least {BASE}"));
@@ -150,6 +180,13 @@ impl Features {
         if *level < SIZE_LIMIT && !limits.is_empty() {
             return Err(format!("a size limit requires feature level {SIZE_LIMIT}"));
         }
+        if *level < REGIONS && !(homes.is_empty() && allowed_regions.is_empty()) {
+            return Err(format!(
+                "a list of regions requires feature level {REGIONS}"
+            ));
+        }
+        check_names(allowed_regions)?;
+        homes.iter().try_for_each(|one| check_names(&one.regions))?;
         if !limits.is_sorted_by(|a, b| a.number < b.number) {
             return Err("size limits are not sorted by bucket number".into());
         }
@@ -191,6 +228,30 @@ impl View {
         let limits = &self.tip.features.limits;
         let at = limits.binary_search_by_key(&bucket, |one| one.number);
         limits[at.ok()?].limit
+    }
+
+    /// The home regions of the bucket with this number, sorted: it is stored only there. Empty if
+    /// it is stored in every region. The region of nodes without one has the empty name.
+    pub fn bucket_regions(&self, bucket: u32) -> &[String] {
+        let homes = &self.tip.features.homes;
+        let at = homes.binary_search_by_key(&bucket, |one| one.number);
+        at.map_or(&[], |at| &homes[at].regions)
+    }
+
+    /// Whether the bucket with this number may be stored on a node, which must be a member unless
+    /// the bucket has no home regions.
+    #[doc(hidden)]
+    pub fn may_store(&self, bucket: u32, node: NodeId) -> bool {
+        let regions = self.bucket_regions(bucket);
+        regions.is_empty()
+            || self
+                .member(node)
+                .is_some_and(|m| regions.contains(&m.region))
+    }
+
+    /// The regions in which nodes may join, sorted. Empty if they may join in any.
+    pub fn allowed_regions(&self) -> &[String] {
+        &self.tip.features.allowed_regions
     }
 
     /// Whether the bucket with this number evicts values at its size limit.

@@ -14,7 +14,7 @@
 //! - [`register`]: `strong` records, whose writes have a total order; [`ballot`]: Paxos ballots
 //! - [`session`]: session tokens, which record what a client has seen
 //! - [`bucket`]: namespaces and their policy; [`level`]: consistency levels
-//! - [`size_limit`]: quotas and the limits of evicting buckets
+//! - [`size_limit`]: quotas and the limits of evicting buckets; [`regions`]: home regions
 //! - [`view`]: the nodes, partition table and buckets of one epoch
 //! - [`features`]: the cluster's feature level, and the settings that depend on it
 //! - [`placement`]: the partition table
@@ -56,6 +56,7 @@ mod op_list;
 pub mod placement;
 pub mod rebalance;
 pub mod record;
+pub mod regions;
 pub mod register;
 pub mod repair;
 pub mod revocation;

@@ -3,6 +3,7 @@
 use crate::auto_remove::{SetAutoRemove, SetMaintenance};
 use crate::ids::{ChangeId, ClusterId, NodeId};
 use crate::names::tagged;
+use crate::regions::AllowedRegions;
 use crate::revocation::Revoke;
 use crate::view::Member;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ tagged! {
         AutoRemove(SetAutoRemove) = "auto_remove",
         /// Exempts a node from automatic removal, or ends that. Requires the same level.
         Maintenance(SetMaintenance) = "maintenance",
+        /// Sets the regions in which nodes may join. Requires feature level
+        /// [`REGIONS`](crate::features::REGIONS).
+        AllowRegions(AllowedRegions) = "allow_regions",
     }
 }
 

@@ -118,6 +118,17 @@ impl Operation {
         }
     }
 
+    /// Sets the [`Write::forward`] flag, if this kind of operation has one.
+    pub fn set_forward(&mut self, on: bool) {
+        if let Self::Write(Write { forward, .. })
+        | Self::WriteMany(WriteMany { forward, .. })
+        | Self::Touch(Touch { forward, .. })
+        | Self::Merge(Merge { forward, .. }) = self
+        {
+            *forward = on;
+        }
+    }
+
     /// The number of the bucket that it is about, if it is about one.
     pub fn bucket(&self) -> Option<u32> {
         match self {
@@ -192,6 +203,11 @@ pub struct Write {
     /// it, and is brought again only.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
+    /// Store a forwarding hint with it. The node then sends the key's record to the other replicas
+    /// of its region if the source is a handoff, and otherwise to one replica of each other region.
+    /// Only sent from feature level [`features::REGIONS`] on.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub forward: bool,
 }
 
 /// Keeps a record until owners that could not be reached are back; the server that keeps it owns no
@@ -222,6 +238,9 @@ pub struct Touch {
     pub version: Version,
     /// The expiry.
     pub expiry: Expiry,
+    /// Store a forwarding hint with it, as for [`Write::forward`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forward: bool,
 }
 
 named! {

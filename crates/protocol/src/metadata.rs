@@ -22,6 +22,7 @@ use crate::limits::{
 };
 use crate::metadata::recovery::{Seal, Stands};
 use crate::names::tagged;
+use crate::regions::{AllowedRegions, BucketRegions, CreateWithRegions, SetRegions};
 use crate::revocation::Revoke;
 use crate::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit};
 use crate::view::{Member, MemberState, View};
@@ -124,6 +125,9 @@ pub struct EpochRecord {
     /// A change to the settings of automatic removal, or a decision of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_remove: Option<Box<AutoRemoveChange>>,
+    /// The regions in which nodes may join from this epoch on, if they change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_regions: Option<Box<AllowedRegions>>,
 }
 
 tagged! {
@@ -184,6 +188,8 @@ tagged! {
         Grace(BucketGrace) = "grace",
         /// Its size limit changes.
         Limit(BucketLimit) = "limit",
+        /// Its home regions change.
+        Regions(BucketRegions) = "regions",
     }
 }
 
@@ -489,6 +495,10 @@ tagged! {
         CreateWithLimit(CreateWithLimit) = "create_with_limit",
         /// Like `Set`, with a size limit.
         SetWithLimit(SetWithLimit) = "set_with_limit",
+        /// Like `Create`, with home regions.
+        CreateWithRegions(CreateWithRegions) = "create_with_regions",
+        /// Changes its home regions.
+        SetRegions(SetRegions) = "set_regions",
     }
 }
 

@@ -98,6 +98,10 @@ pub struct NodeHealth {
     /// second. Otherwise 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub slow_sync_ms: u64,
+    /// The age in milliseconds of the oldest write that the node has yet to forward to another
+    /// region, if that is over ten seconds. Otherwise 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub forwarding_lag_ms: u64,
 }
 
 /// A node's progress in streaming one moving partition.

@@ -217,6 +217,8 @@ named! {
         SlowDisk = "slow_disk",
         /// Expired values count towards a full quota, because its safe time is behind.
         ExpiryDelayed = "expiry_delayed",
+        /// It is behind with forwarding writes to another region.
+        ForwardingLag = "forwarding_lag",
     }
     else Other
 }

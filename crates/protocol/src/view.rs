@@ -1,6 +1,7 @@
 //! The ring view: the members, the partition table and the buckets of one epoch. A view is an
 //! immutable snapshot; what changes is which snapshot is current.
 
+mod encoding;
 mod members;
 
 use crate::bounded;
@@ -57,7 +58,8 @@ pub struct Member {
     /// The node's failure domain, such as a rack or an availability zone.
     #[serde(default)]
     pub zone: String,
-    /// The node's region, such as a data centre. Every region holds a full set of replicas.
+    /// The node's region, such as a data centre. A region holds a full set of replicas of each
+    /// bucket that is stored there.
     #[serde(default)]
     pub region: String,
     /// The stage of the node's life cycle.
@@ -89,7 +91,7 @@ impl Tip {
 }
 
 /// The cluster's nodes, buckets and partition table as of one epoch.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct View {
     /// The cluster's id.
     pub cluster: ClusterId,
@@ -108,7 +110,6 @@ pub struct View {
     /// The buckets, sorted by number.
     pub buckets: Vec<Bucket>,
     /// The view's position in the metadata log. A view without voters belongs to no log.
-    #[serde(default, skip_serializing_if = "Tip::is_none")]
     pub tip: Tip,
 }
 

@@ -7,6 +7,7 @@
 //! | the fresher record stays, whatever the order of arrival | `merge` |
 //! | what is damaged is refused, never taken for absent | `decode_stored` |
 //! | records for owners that could not be reached are kept within bounds | `hints` |
+//! | a write is stored together with its forwarding hints | `forward` |
 //! | concurrent values are minted, merged and compared | `siblings` |
 //! | an arc is read in pages | `page` |
 //! | an arc is copied to those who are to own it | `rebalance` |
@@ -23,6 +24,7 @@ mod anti_entropy;
 mod draft;
 mod drop_range;
 mod faults;
+mod forward;
 mod hints;
 mod late;
 mod merge;
@@ -37,6 +39,7 @@ mod strong;
 #[cfg(test)]
 mod tests;
 
+use crate::hints::forward::queue::Queued;
 use crate::hints::store::{self, HintRecord};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair;
@@ -173,6 +176,8 @@ pub struct Decided {
     pub ready: Vec<OwnershipChange>,
     /// The records that the batch changes one by one.
     pub replaced: Vec<Replaced>,
+    /// The forwarding hints that it stores.
+    pub forwarded: Vec<Queued>,
 }
 
 impl Decided {
@@ -365,7 +370,9 @@ impl Replica {
                     let (before, changes) = (found.clone(), draft.changes());
                     let answer = self.decide_own(store, moment, &admitted, found, &mut draft)?;
                     draft.note_replaced(&admitted.storage_key, before, changes);
-                    if is_damage(&answer) {
+                    if matches!(answer, Answer::Written(_)) {
+                        self.forward(moment, &admitted, &mut draft);
+                    } else if is_damage(&answer) {
                         draft.damaged.push(admitted.storage_key);
                     }
                     answer
@@ -391,6 +398,12 @@ impl Replica {
             }
             (Mutation::Task(Task::Repaired { entry, .. }), Some(place)) => {
                 self.decide_repaired(store, (admitted, place), entry, found, draft)
+            }
+            (Mutation::Task(Task::Forwarded { hints }), _) => {
+                hints
+                    .iter()
+                    .for_each(|key| draft.put_note(key, None, false));
+                Ok(Answer::Written(Written::default()))
             }
             (Mutation::Task(Task::Quarantine { key, digest }), _) => {
                 self.quarantine(store, moment, (key, *digest), found, draft)

@@ -18,7 +18,6 @@
 #[path = "../tests/properties/support/large.rs"]
 mod large;
 
-use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -31,6 +30,7 @@ use annulet_protocol::view::{Member, View};
 use annulet_ring::metadata::apply;
 use annulet_ring::placement::planner::{NodeStatus, build, moves, rebalance};
 use annulet_ring::placement::replicas::ReplicaSet;
+use annulet_ring::rebalance::sources::CopyRules;
 use large::{Join, LIMITS, fullest, mixed, moved, present, server, view, wish};
 
 /// How many servers there are; the targets are those of the last size.
@@ -95,7 +95,7 @@ fn plan_tables() -> Vec<Target> {
         let wish = wish(count);
         let (plans, first) = timed(|| build(&servers, &wish).unwrap());
         let lists = [present(&plans[0])];
-        let replicas = BTreeSet::from([wish.list_length as u8]);
+        let replicas = CopyRules::everywhere([wish.list_length as u8]);
         let standing = |_| NodeStatus::Stays;
         worst = (0.0, 0.0);
         for joins in [1, 100] {

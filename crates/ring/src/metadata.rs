@@ -14,6 +14,7 @@
 //! | which node proposes those steps, which nodes it asks first and waits for | [`controller`] |
 //! | a joint partition's current and next lists differ by one node | `preference_lists` |
 //! | the feature level rises once all members support it, and never falls | [`features`] |
+//! | a bucket keeps a home region, and a misspelt region is refused | [`regions`] |
 //! | a command becomes a record on top of a view, if it still applies | [`propose`] |
 //! | one record follows each epoch, and is stored before it takes effect | [`proposer`] |
 //! | two nodes whose logs have diverged do not both keep running | [`relation`] |
@@ -32,6 +33,7 @@ mod members;
 mod preference_lists;
 pub mod proposer;
 pub mod recovery;
+pub mod regions;
 mod size_limit;
 #[cfg(test)]
 mod tests;
@@ -39,12 +41,13 @@ pub(crate) mod voters;
 
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec;
-use annulet_protocol::features::{AUTO_REMOVE, PURGE, REVOCATION, SIZE_LIMIT};
+use annulet_protocol::features::{AUTO_REMOVE, PURGE, REGIONS, REVOCATION, SIZE_LIMIT};
 use annulet_protocol::ids::EpochHash;
 use annulet_protocol::limits::GRACE_MS;
 use annulet_protocol::metadata::{
     self, BucketChange, BucketGone, BucketGrace, EpochId, EpochRecord, ListChange,
 };
+use annulet_protocol::regions::BucketRegions;
 use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{MemberState, Tip, View};
 pub use command::{
@@ -158,6 +161,12 @@ fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), St
         features::require(view, "automatic removal", AUTO_REMOVE)?;
         view.tip.features.change_auto_remove(change)?;
     }
+    if let Some(allowed) = &record.allowed_regions {
+        features::require(view, "a list of regions", REGIONS)?;
+        view.tip
+            .features
+            .set_allowed_regions(allowed.regions.clone());
+    }
     if record.doubles {
         preference_lists::double(view)?;
     }
@@ -228,6 +237,14 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
             view.buckets.retain(|bucket| bucket.number != *number);
             view.tip.features.set_grace_ms(*number, GRACE_MS);
             view.tip.features.set_size_limit(*number, None);
+            view.tip.features.set_bucket_regions(*number, Vec::new());
+        }
+        BucketChange::Regions(BucketRegions { number, regions }) => {
+            features::require(view, "a list of regions", REGIONS)?;
+            bucket_mut(view, *number)?;
+            view.tip
+                .features
+                .set_bucket_regions(*number, regions.clone());
         }
         BucketChange::Limit(BucketLimit { number, limit }) => {
             features::require(view, "a size limit", SIZE_LIMIT)?;

@@ -3,6 +3,7 @@
 //! # Layout
 //! - [`reconcile`]: computes the next automatic change to a view
 //! - [`controller`]: decides which node proposes that change, and which nodes it asks first
+//! - [`sources`]: which nodes take part in a move, and which replicas they read
 //! - [`plan`]: a dry run of a rebalance
 //! - [`safe_to_stop`]: whether a node can be stopped without affecting availability
 //! - [`auto_remove`]: which dead nodes to decommission without an operator
@@ -12,3 +13,4 @@ pub mod controller;
 pub mod plan;
 pub mod reconcile;
 pub mod safe_to_stop;
+pub mod sources;

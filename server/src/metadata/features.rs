@@ -4,7 +4,7 @@
 use super::propose::{self, NotMade};
 use crate::state::State;
 use crate::{peers, random};
-use annulet_protocol::features::{PURGE, SIZE_LIMIT};
+use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::message::Hello;
 use annulet_protocol::metadata::BucketCommand;
@@ -75,6 +75,9 @@ pub(super) async fn prepare(state: &Arc<State>, command: &BucketCommand) -> Resu
     let is_required = match command {
         BucketCommand::CreateWithLimit(_) | BucketCommand::SetWithLimit(_) => {
             return reach(state, SIZE_LIMIT, Some("a size limit")).await;
+        }
+        BucketCommand::CreateWithRegions(_) | BucketCommand::SetRegions(_) => {
+            return reach(state, REGIONS, Some("a list of regions")).await;
         }
         BucketCommand::CreateWithGrace(_) | BucketCommand::SetWithGrace(_) => true,
         BucketCommand::Create(bucket) if default_grace_ms(bucket).is_some() => false,

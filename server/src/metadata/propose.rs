@@ -11,7 +11,7 @@ use crate::storage::wrap::Plain;
 use annulet_protocol::ballot::Ballot;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::codec::{self, CHAIN_BYTES_MAX};
-use annulet_protocol::features::{AUTO_REMOVE, REVOCATION};
+use annulet_protocol::features::{AUTO_REMOVE, REGIONS, REVOCATION};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::members::{LeaveMember, MemberCommand, MemberReply, MemberRequest};
 use annulet_protocol::metadata::{
@@ -121,6 +121,9 @@ pub(crate) async fn change_member(
     if let MemberCommand::AutoRemove(_) | MemberCommand::Maintenance(_) = command {
         features::reach(state, AUTO_REMOVE, Some("automatic removal")).await?;
     }
+    if let MemberCommand::AllowRegions(_) = command {
+        features::reach(state, REGIONS, Some("a list of regions")).await?;
+    }
     let absent = absent(state, &state.view());
     let own = |view: &View| {
         let record = metadata::propose_member(view, *change, command, &absent);
@@ -134,9 +137,10 @@ pub(crate) async fn change_member(
         MemberCommand::Set(set) => Some(set.id),
         MemberCommand::Leave(leave) | MemberCommand::AcceptLoss(leave) => Some(leave.id),
         MemberCommand::Maintenance(set) => Some(set.id),
-        MemberCommand::ListLength(_) | MemberCommand::Revoke(_) | MemberCommand::AutoRemove(_) => {
-            None
-        }
+        MemberCommand::ListLength(_)
+        | MemberCommand::Revoke(_)
+        | MemberCommand::AutoRemove(_)
+        | MemberCommand::AllowRegions(_) => None,
         MemberCommand::Unknown => return Err(NotMade::Failed),
     };
     Ok(MemberReply {
@@ -275,6 +279,7 @@ fn reply(
     let (number, made) = match record.buckets.first() {
         Some(BucketChange::Created(bucket)) => (bucket.number, Some(bucket.clone())),
         Some(BucketChange::Set(settings)) => (settings.number, None),
+        Some(BucketChange::Regions(homes)) => (homes.number, None),
         Some(BucketChange::Deleted(gone)) => (gone.number, None),
         Some(BucketChange::Grace(_) | BucketChange::Limit(_) | BucketChange::Unknown) | None => {
             return Err(NotMade::Failed);
@@ -288,6 +293,8 @@ fn reply(
         BucketCommand::SetWithGrace(change) => &change.set.name,
         BucketCommand::CreateWithLimit(create) => &create.bucket.name,
         BucketCommand::SetWithLimit(change) => &change.set.name,
+        BucketCommand::CreateWithRegions(create) => &create.bucket.name,
+        BucketCommand::SetRegions(change) => &change.name,
         BucketCommand::Unknown => "",
     };
     let bucket = view.bucket(number).cloned().or(made);

@@ -35,7 +35,7 @@ impl ServedView {
     pub(crate) fn new(view: Arc<View>) -> Self {
         let encoded = codec::encode(&*view);
         let digest = xxh3_64(&encoded);
-        let tag = HeaderValue::try_from(format!("\"{digest:016x}\""));
+        let tag = HeaderValue::try_from(codec::view_tag(&encoded));
         Self {
             encoded: encoded.into(),
             compressed: Arc::default(),

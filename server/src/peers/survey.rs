@@ -170,6 +170,7 @@ async fn own_summary(state: &Arc<State>) -> Option<ClusterSummary> {
         (Problem::MoveBlocked, !report.damaged.is_empty()),
         (Problem::QuarantinedHints, health.quarantined_hints > 0),
         (Problem::SlowDisk, health.slow_sync_ms > 0),
+        (Problem::ForwardingLag, health.forwarding_lag_ms > 0),
         (Problem::ExpiryDelayed, !delays.is_empty()),
     ];
     let found = checks.into_iter().filter(|(_, is_found)| *is_found);

@@ -270,6 +270,7 @@ fn put(bucket: u32, key: &'static str, stamp: u64, value: Bytes) -> Operation {
         source: Source::FirstHand,
         record: Record::seal(bucket, key.as_bytes(), origin, Some(value), None),
         gone: false,
+        forward: false,
     })
 }
 
@@ -717,6 +718,7 @@ async fn a_disk_without_room_is_not_filled_by_what_others_keep_for_it() {
             source: Source::Repair,
             record: Record::seal(GROUP, key.as_bytes(), origin, value, None),
             gone: false,
+            forward: false,
         })
     };
     let operations = vec![

@@ -253,6 +253,14 @@ impl Writer {
         let has_clients = writes().any(|writes| !writes.is_exclusive);
         parts.engine.before_write(&decided.batch, has_clients);
         let decided = shared.commits.commit(shared, decided)?;
+        if !decided.forwarded.is_empty() {
+            let mut forwarder = super::lock(&shared.forwarder);
+            let wake_ms = forwarder.next_wake_ms();
+            forwarder.handle_queued(&decided.forwarded);
+            if forwarder.next_wake_ms() != wake_ms {
+                shared.forwarding_queued.notify_one();
+            }
+        }
         if !decided.ready.is_empty() {
             let mut unready = served.unready.to_vec();
             unready.retain(|holding| !decided.ready.contains(holding));

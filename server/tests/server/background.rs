@@ -38,6 +38,7 @@ fn write(record: &Record) -> Operation {
         source: Source::FirstHand,
         record: record.clone(),
         gone: false,
+        forward: false,
     })
 }
 

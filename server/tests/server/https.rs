@@ -292,6 +292,7 @@ async fn of_many_records_in_one_operation_each_is_stored_or_refused_by_itself() 
     let many = Operation::WriteMany(WriteMany {
         bucket: writes[0].bucket,
         records: records.expect("there are records"),
+        forward: false,
     });
     let answers = caller.operations(vec![get("d"), many]).await;
     let [Answer::Absent(_), Answer::WrittenMany(written)] = &answers[..] else {

@@ -28,8 +28,11 @@
 //!
 //! A bucket of fewer replicas has the first owners of each list, so it is the same model with
 //! shorter lists, and a list in another order is another list. That a deleted key can be forgotten
-//! is seen by everybody at once here; how it is proven is not tried. Not here: regions, siblings,
+//! is seen by everybody at once here; how it is proven is not tried. Not here: siblings,
 //! and the keepers who decide the epochs, which are in [`metadata_model`](crate::metadata_model).
+//!
+//! Nodes with lower-case names are in a second region. Moves are then local: only the first region
+//! copies, from the [sources](annulet_ring::rebalance::sources) that the product requires.
 
 mod state;
 mod steps;
@@ -37,8 +40,10 @@ mod steps;
 use crate::search::{Explored, Space, Successors, explore};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
-use annulet_ring::placement::replicas::{Lists, RegionReplicas, ReplicaSet};
+use annulet_ring::placement::layout::Layout;
+use annulet_ring::placement::replicas::{Lists, Nodes, RegionReplicas, ReplicaSet};
 use annulet_ring::quorum::{Quorum, Side};
+use annulet_ring::rebalance::sources::Sources;
 use state::{ACTS_MAX, NODES_MAX, State};
 use steps::Step;
 
@@ -225,6 +230,8 @@ pub enum Broken {
     ReservationStretched,
     /// A reserved ballot is used before its quorum has reserved it.
     ReservedEarly,
+    /// In a local move, a new replica reads only a majority of its own region.
+    LocalMajority,
 }
 
 /// An epoch: the lists as sets of nodes, and which sets are quorums of them.
@@ -234,6 +241,9 @@ struct Epoch {
     next: Option<u8>,
     /// Those that are copied from.
     sources: u8,
+    /// By the set of sources that a current replica has read, and that a new one has.
+    enough_to_stay: Vec<bool>,
+    enough_to_join: Vec<bool>,
     /// By the set of nodes that answered.
     reads: Vec<bool>,
     /// Of a read that one owner alone answers.
@@ -251,6 +261,9 @@ pub struct Scenario {
     whole: Vec<u8>,
     acts: Vec<Act>,
     pushes: bool,
+    /// The nodes of the second region.
+    remote: u8,
+    level: Level,
 }
 
 impl Scenario {
@@ -264,12 +277,13 @@ impl Scenario {
     pub fn of_first(replicas: usize, epochs: &[&str], acts: &[Act]) -> Self {
         let set = |names: &str, most: usize| {
             let names = names.bytes().take(most);
-            names.fold(0, |set, name| set | 1 << (name - b'A'))
+            names.fold(0, |set, name| set | 1 << (name.to_ascii_uppercase() - b'A'))
         };
         let split = |lists: &'_ &str| match lists.split_once('/') {
             Some((current, next)) => (current.to_owned(), Some(next.to_owned())),
             None => ((*lists).to_owned(), None),
         };
+        let remote: String = epochs.concat().matches(char::is_lowercase).collect();
         let epochs: Vec<_> = epochs.iter().map(split).collect();
         let lists = epochs.iter().map(|(current, next)| {
             let next = next.as_ref().map(|next| set(next, replicas));
@@ -281,6 +295,17 @@ impl Scenario {
             whole: whole.collect(),
             acts: acts.to_vec(),
             pushes: false,
+            remote: set(&remote, usize::MAX),
+            level: Level::Quorum,
+        }
+    }
+
+    /// The same, where all operations use `local_quorum` in the first region.
+    #[must_use]
+    pub fn at_local_quorum(self) -> Self {
+        Self {
+            level: Level::LocalQuorum,
+            ..self
         }
     }
 
@@ -302,8 +327,8 @@ impl Scenario {
         let listed = broken == Some(Broken::CopiedFromList);
         let epochs = self.lists.iter().zip(&self.whole);
         let epochs = epochs.map(|(lists, whole)| match listed {
-            true => Epoch::new(*lists, *whole, broken),
-            false => Epoch::new(*lists, lists.0, broken),
+            true => Epoch::new(self, *lists, *whole, broken),
+            false => Epoch::new(self, *lists, lists.0, broken),
         });
         let epochs: Vec<_> = epochs.collect();
         let mut search = Search {
@@ -311,7 +336,8 @@ impl Scenario {
             pushes: self.pushes,
             broken,
             nodes: nodes(&epochs),
-            alike: alike(&epochs),
+            alike: alike(&epochs, self.remote),
+            remote: self.remote,
             epochs,
         };
         let first = State::default().named(&search.alike);
@@ -320,11 +346,37 @@ impl Scenario {
 }
 
 impl Epoch {
-    fn new((current, next): (u8, Option<u8>), sources: u8, broken: Option<Broken>) -> Self {
-        let lists = |set: u8| -> Lists {
+    fn new(
+        scenario: &Scenario,
+        (current, next): (u8, Option<u8>),
+        sources: u8,
+        broken: Option<Broken>,
+    ) -> Self {
+        let nodes = |set: u8| -> Nodes {
             let nodes = (0..NODES_MAX as u64).filter(|node| set >> node & 1 == 1);
-            let nodes = nodes.map(NodeId).collect();
-            std::iter::once(RegionReplicas { region: 0, nodes }).collect()
+            nodes.map(NodeId).collect()
+        };
+        let regions = |set: u8| [nodes(set & !scenario.remote), nodes(set & scenario.remote)];
+        let lists = |set: u8| -> Lists {
+            let lists = regions(set).into_iter().enumerate();
+            let lists = lists.filter(|(_, nodes)| !nodes.is_empty());
+            lists
+                .map(|(region, nodes)| RegionReplicas { region, nodes })
+                .collect()
+        };
+        let suffice = |rule: Sources<'_>| -> Vec<bool> {
+            let [local, remote] = regions(sources);
+            let lists = [("local", local), ("remote", remote)];
+            let layout = Layout::everywhere(u8::MAX);
+            let is_enough = |set: u64| {
+                rule.are_enough(
+                    layout,
+                    &lists,
+                    |node: NodeId| set >> node.0 & 1 == 1,
+                    |_| false,
+                )
+            };
+            (0..1 << NODES_MAX).map(is_enough).collect()
         };
         let stable = |set| ReplicaSet::stable(lists(set), 1);
         let joint = ReplicaSet {
@@ -332,7 +384,7 @@ impl Epoch {
             ..stable(current)
         };
         let met = |level, side, owners: &ReplicaSet| -> Vec<bool> {
-            let quorum = Quorum::of(level, side, owners, None).expect("owners");
+            let quorum = Quorum::of(level, side, owners, Some(0)).expect("owners");
             let sets = 0..1u64 << NODES_MAX;
             sets.map(|set| quorum.is_met(|node| set >> node.0 & 1 == 1))
                 .collect()
@@ -354,10 +406,23 @@ impl Epoch {
             current,
             next,
             sources,
-            reads: met(Level::Quorum, Side::Read, &read),
+            enough_to_stay: suffice(Sources::Region("local")),
+            enough_to_join: suffice(match broken {
+                Some(Broken::LocalMajority) => Sources::Region("local"),
+                _ => Sources::RegionAndAll("local"),
+            }),
+            reads: met(scenario.level, Side::Read, &read),
             shows: met(Level::One, Side::Read, &shown),
-            writes: met(Level::Quorum, Side::Write, &written),
+            writes: met(scenario.level, Side::Write, &written),
             takes: met(Level::One, Side::Write, &written),
+        }
+    }
+
+    /// Whether a next replica is done once it has read these sources.
+    fn is_copied(&self, node: usize, read: u8) -> bool {
+        match self.current >> node & 1 {
+            1 => self.enough_to_stay[usize::from(read)],
+            _ => self.enough_to_join[usize::from(read)],
         }
     }
 
@@ -373,12 +438,12 @@ fn nodes(epochs: &[Epoch]) -> usize {
 }
 
 /// For each node those that stand in the same lists of all epochs.
-fn alike(epochs: &[Epoch]) -> Vec<Vec<usize>> {
-    let stands = |node: usize| -> Vec<[bool; 3]> {
+fn alike(epochs: &[Epoch], remote: u8) -> Vec<Vec<usize>> {
+    let stands = |node: usize| -> Vec<[bool; 4]> {
         let stands = |set: u8| set >> node & 1 == 1;
         let of = |epoch: &Epoch| {
             let Epoch { current, next, .. } = *epoch;
-            [current, next.unwrap_or(0), epoch.sources].map(stands)
+            [current, next.unwrap_or(0), epoch.sources, remote].map(stands)
         };
         epochs.iter().map(of).collect()
     };
@@ -400,6 +465,8 @@ struct Search<'a> {
     broken: Option<Broken>,
     /// Servers that stand in lists.
     nodes: usize,
+    /// The nodes of the second region.
+    remote: u8,
     /// Nodes that cannot be told apart.
     alike: Vec<Vec<usize>>,
     epochs: Vec<Epoch>,

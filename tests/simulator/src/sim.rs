@@ -26,7 +26,8 @@
 //!   `purges`: their checks; `losses`: crashes that need a recovery; `wal`: torn logs; `resync`:
 //!   recovery of the metadata log; `repair_faults`: deliberate faults; [`directed`]: scripts
 //! - `scans`, `sessions`, `siblings`, `strong`: the workloads and checks of these features;
-//!   `renewals`: touches of siblings; `size_limits`: eviction and quotas
+//!   `renewals`: touches of siblings; `size_limits`: eviction and quotas; `regions`: homed
+//!   buckets, forwarding and cuts between regions
 //! - `noticed`: whether a deliberate fault is detected
 //! - `oracle`: the checks of last-write-wins keys; `causal`: of siblings; `histories`: of strong
 //!   keys; `touches`: of TTL renewals; `levels`: which quorums overlap
@@ -73,6 +74,8 @@
 //! | `recovered` | who is left begins the chain anew, and nobody answers by an epoch given up |
 //! | `anti-entropy` | after quiet the replicas converge, without any client |
 //! | `purged` | after quiet no dead record is left, unless a replica is gone or damaged |
+//! | `residency` | no key of a bucket is stored outside its home regions, not even in a hint |
+//! | `forwarded` | after quiet no forwarding hint is left, unless a replica is gone or damaged |
 //! | `recovery` | after quiet every node has recovered from its crashes |
 
 mod background;
@@ -108,6 +111,7 @@ mod purges;
 mod queue;
 mod rebalance;
 mod recovery;
+mod regions;
 mod renewals;
 mod repair;
 mod repair_faults;
@@ -152,6 +156,8 @@ pub struct Options {
     pub repair: bool,
     /// Buckets evict or have quotas. It requires `repair`.
     pub size_limits: bool,
+    /// Several regions, with homed buckets, forwarding and local moves. It requires `repair`.
+    pub regions: bool,
 }
 
 /// A rule broken on purpose.

@@ -100,6 +100,7 @@ class Client:
         max_bytes: int | None = None,
         evict: bool | None = None,
         cache: int | None = None,
+        regions: Iterable[str] | None = None,
     ) -> _Call[BucketPolicy]: ...
     def set_bucket(
         self,
@@ -111,6 +112,7 @@ class Client:
         grace: _Duration | None = None,
         max_bytes: float | None = None,
         evict: bool | None = None,
+        regions: Iterable[str] | None = None,
     ) -> _Call[BucketPolicy]: ...
     def delete_bucket(self, name: str) -> _Call[None]: ...
     def buckets(self) -> _Call[list[BucketPolicy]]: ...

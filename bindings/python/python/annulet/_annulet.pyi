@@ -131,6 +131,7 @@ class BucketPolicy:
         grace: float,
         max_bytes: int | None = None,
         evict: bool = False,
+        regions: list[str] | None = None,
     ) -> BucketPolicy: ...
     @property
     def name(self) -> str: ...
@@ -166,6 +167,9 @@ class BucketPolicy:
     @property
     def evict(self) -> bool:
         """Whether the bucket evicts values at `max_bytes`. Otherwise the limit is a quota."""
+    @property
+    def regions(self) -> list[str]:
+        """The home regions. Empty if the bucket is stored in every region."""
 
 def counter_total(value: Buffer | None) -> int: ...
 def counter_add(value: Buffer | None, amount: int) -> bytes: ...

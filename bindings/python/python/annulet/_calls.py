@@ -315,12 +315,14 @@ class ClientCalls:
         max_bytes=None,
         evict=None,
         cache=None,
+        regions=None,
     ):
         """Creates a bucket. Needs the role `admin`. `max_bytes` is a quota, unless `evict` makes
         the bucket evict values at that size. `cache` is a size in bytes: it sets both, and the
-        other defaults that suit a cache."""
+        other defaults that suit a cache. With `regions`, the bucket is stored only there."""
         policy = (mode, replicas, durability, read_level, write_level, ttl, merge, grace)
-        return self._run(self._native.create_bucket(name, *policy, max_bytes, evict, cache))
+        homes = None if regions is None else _many(regions, "region")
+        return self._run(self._native.create_bucket(name, *policy, max_bytes, evict, cache, homes))
 
     def set_bucket(
         self,
@@ -332,12 +334,14 @@ class ClientCalls:
         grace=None,
         max_bytes=None,
         evict=None,
+        regions=None,
     ):
         """Changes a bucket's policy. Needs the role `admin`. `max_bytes=math.inf` removes the size
-        limit, and `evict=False` turns it into a quota."""
-        return self._run(
-            self._native.set_bucket(name, read_level, write_level, ttl, grace, max_bytes, evict)
-        )
+        limit, and `evict=False` turns it into a quota. `regions=["current"]` keeps the bucket out
+        of regions that are added later."""
+        changes = (read_level, write_level, ttl, grace, max_bytes, evict)
+        homes = None if regions is None else _many(regions, "region")
+        return self._run(self._native.set_bucket(name, *changes, homes))
 
     def delete_bucket(self, name):
         """Deletes a bucket with all that is in it, for good. Needs the role `admin`."""

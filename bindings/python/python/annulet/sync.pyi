@@ -86,6 +86,7 @@ class Client:
         max_bytes: int | None = None,
         evict: bool | None = None,
         cache: int | None = None,
+        regions: Iterable[str] | None = None,
     ) -> BucketPolicy: ...
     def set_bucket(
         self,
@@ -97,6 +98,7 @@ class Client:
         grace: _Duration | None = None,
         max_bytes: float | None = None,
         evict: bool | None = None,
+        regions: Iterable[str] | None = None,
     ) -> BucketPolicy: ...
     def delete_bucket(self, name: str) -> None: ...
     def buckets(self) -> list[BucketPolicy]: ...

@@ -96,20 +96,21 @@ public final class Client: Sendable {
     ///   - maxBytes: The limit on the keys and values in one copy of the bucket, at least 1,024.
     ///   - evict: Evict values at `maxBytes` instead of refusing writes. Only for ``Mode/lww``.
     ///   - cache: A size in bytes. It sets `maxBytes`, `evict` and the other defaults of a cache.
+    ///   - regions: The home regions: the bucket is stored only there. The default is all regions.
     /// - Returns: The bucket as it is.
     @discardableResult
     public func createBucket(
         _ name: String, mode: Mode? = nil, replicas: Int? = nil, durability: Durability? = nil,
         readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
         merge: Merge? = nil, grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil,
-        cache: Int? = nil
+        cache: Int? = nil, regions: [String]? = nil
     ) async throws -> BucketPolicy {
         let options = BucketOptions(
             mode: mode?.rawValue, replicas: replicas.map(Int64.init),
             durability: durability?.rawValue, readLevel: readLevel?.rawValue,
             writeLevel: writeLevel?.rawValue, ttlMs: ttl?.milliseconds, merge: merge?.rawValue,
             graceMs: grace?.milliseconds, maxBytes: maxBytes.map { Double($0) }, evict: evict,
-            cache: cache.map { Double($0) })
+            cache: cache.map { Double($0) }, regions: regions)
         let made = try await run {
             try await self.native.createBucket(token: $0, name: name, options: options)
         }
@@ -118,18 +119,20 @@ public final class Client: Sendable {
 
     /// Changes a bucket's policy; what is not given stays, and a `ttl` of `.forever` takes it away.
     /// A `maxBytes` of `.max` removes the size limit, and `evict: false` turns it into a quota.
+    /// `regions: ["current"]` keeps the bucket out of regions that are added later.
     /// Needs the role `admin`.
     ///
     /// - Returns: The bucket as it is now.
     @discardableResult
     public func setBucket(
         _ name: String, readLevel: Level? = nil, writeLevel: Level? = nil, ttl: Duration? = nil,
-        grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil
+        grace: Duration? = nil, maxBytes: Int? = nil, evict: Bool? = nil, regions: [String]? = nil
     ) async throws -> BucketPolicy {
         let changes = BucketChanges(
             readLevel: readLevel?.rawValue, writeLevel: writeLevel?.rawValue,
             ttlMs: ttl?.milliseconds, graceMs: grace?.milliseconds,
-            maxBytes: maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }, evict: evict)
+            maxBytes: maxBytes.map { $0 == Int.max ? Double.infinity : Double($0) }, evict: evict,
+            regions: regions)
         let set = try await run {
             try await self.native.setBucket(token: $0, name: name, changes: changes)
         }
@@ -160,7 +163,7 @@ public final class Client: Sendable {
     }
 }
 
-// The signatures of version 0.2.0, for protocol conformances and references that name them in full.
+// The signatures of earlier versions, for protocol conformances and references that name them in full.
 extension Client {
     /// Creates a bucket without a size limit.
     @discardableResult
@@ -181,6 +184,30 @@ extension Client {
         try await setBucket(
             name, readLevel: readLevel, writeLevel: writeLevel, ttl: ttl, grace: grace,
             maxBytes: nil)
+    }
+
+    /// Creates a bucket that is stored in every region.
+    @discardableResult
+    public func createBucket(
+        _ name: String, mode: Mode?, replicas: Int?, durability: Durability?, readLevel: Level?,
+        writeLevel: Level?, ttl: Duration?, merge: Merge?, grace: Duration?, maxBytes: Int?,
+        evict: Bool?, cache: Int?
+    ) async throws -> BucketPolicy {
+        try await createBucket(
+            name, mode: mode, replicas: replicas, durability: durability, readLevel: readLevel,
+            writeLevel: writeLevel, ttl: ttl, merge: merge, grace: grace, maxBytes: maxBytes,
+            evict: evict, cache: cache, regions: nil)
+    }
+
+    /// Changes a bucket's policy, and keeps its home regions.
+    @discardableResult
+    public func setBucket(
+        _ name: String, readLevel: Level?, writeLevel: Level?, ttl: Duration?, grace: Duration?,
+        maxBytes: Int?, evict: Bool?
+    ) async throws -> BucketPolicy {
+        try await setBucket(
+            name, readLevel: readLevel, writeLevel: writeLevel, ttl: ttl, grace: grace,
+            maxBytes: maxBytes, evict: evict, regions: nil)
     }
 }
 

@@ -119,6 +119,8 @@ public struct BucketPolicy: Hashable, Sendable {
     public let maxBytes: Int?
     /// Whether the bucket evicts values at ``maxBytes``. Otherwise the limit is a quota.
     public let evict: Bool
+    /// The home regions. Empty if the bucket is stored in every region.
+    public let regions: [String]
 }
 
 extension BucketPolicy {
@@ -134,5 +136,6 @@ extension BucketPolicy {
         grace = .milliseconds(native.graceMs)
         maxBytes = native.maxBytes.map { Int(clamping: $0) }
         evict = native.evict
+        regions = native.regions
     }
 }

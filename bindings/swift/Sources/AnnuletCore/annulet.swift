@@ -2415,16 +2415,18 @@ public struct BucketChanges: Equatable, Hashable {
     public var graceMs: Double?
     public var maxBytes: Double?
     public var evict: Bool?
+    public var regions: [String]?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?) {
+    public init(readLevel: String?, writeLevel: String?, ttlMs: Double?, graceMs: Double?, maxBytes: Double?, evict: Bool?, regions: [String]?) {
         self.readLevel = readLevel
         self.writeLevel = writeLevel
         self.ttlMs = ttlMs
         self.graceMs = graceMs
         self.maxBytes = maxBytes
         self.evict = evict
+        self.regions = regions
     }
 
     
@@ -2448,7 +2450,8 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
                 ttlMs: FfiConverterOptionDouble.read(from: &buf), 
                 graceMs: FfiConverterOptionDouble.read(from: &buf), 
                 maxBytes: FfiConverterOptionDouble.read(from: &buf), 
-                evict: FfiConverterOptionBool.read(from: &buf)
+                evict: FfiConverterOptionBool.read(from: &buf), 
+                regions: FfiConverterOptionSequenceString.read(from: &buf)
         )
     }
 
@@ -2459,6 +2462,7 @@ public struct FfiConverterTypeBucketChanges: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.graceMs, into: &buf)
         FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
         FfiConverterOptionBool.write(value.evict, into: &buf)
+        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
     }
 }
 
@@ -2493,10 +2497,11 @@ public struct BucketOptions: Equatable, Hashable {
     public var maxBytes: Double?
     public var evict: Bool?
     public var cache: Double?
+    public var regions: [String]?
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?) {
+    public init(mode: String?, replicas: Int64?, durability: String?, readLevel: String?, writeLevel: String?, ttlMs: Double?, merge: String?, graceMs: Double?, maxBytes: Double?, evict: Bool?, cache: Double?, regions: [String]?) {
         self.mode = mode
         self.replicas = replicas
         self.durability = durability
@@ -2508,6 +2513,7 @@ public struct BucketOptions: Equatable, Hashable {
         self.maxBytes = maxBytes
         self.evict = evict
         self.cache = cache
+        self.regions = regions
     }
 
     
@@ -2536,7 +2542,8 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
                 graceMs: FfiConverterOptionDouble.read(from: &buf), 
                 maxBytes: FfiConverterOptionDouble.read(from: &buf), 
                 evict: FfiConverterOptionBool.read(from: &buf), 
-                cache: FfiConverterOptionDouble.read(from: &buf)
+                cache: FfiConverterOptionDouble.read(from: &buf), 
+                regions: FfiConverterOptionSequenceString.read(from: &buf)
         )
     }
 
@@ -2552,6 +2559,7 @@ public struct FfiConverterTypeBucketOptions: FfiConverterRustBuffer {
         FfiConverterOptionDouble.write(value.maxBytes, into: &buf)
         FfiConverterOptionBool.write(value.evict, into: &buf)
         FfiConverterOptionDouble.write(value.cache, into: &buf)
+        FfiConverterOptionSequenceString.write(value.regions, into: &buf)
     }
 }
 
@@ -2586,10 +2594,11 @@ public struct BucketPolicy: Equatable, Hashable {
     public var graceMs: UInt64
     public var maxBytes: UInt64?
     public var evict: Bool
+    public var regions: [String]
 
     // Default memberwise initializers are never public by default, so we
     // declare one manually.
-    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64, maxBytes: UInt64?, evict: Bool) {
+    public init(name: String, mode: String, replicas: UInt8, durability: String, readLevel: String, writeLevel: String, ttlMs: UInt64?, merge: String?, graceMs: UInt64, maxBytes: UInt64?, evict: Bool, regions: [String]) {
         self.name = name
         self.mode = mode
         self.replicas = replicas
@@ -2601,6 +2610,7 @@ public struct BucketPolicy: Equatable, Hashable {
         self.graceMs = graceMs
         self.maxBytes = maxBytes
         self.evict = evict
+        self.regions = regions
     }
 
     
@@ -2629,7 +2639,8 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
                 merge: FfiConverterOptionString.read(from: &buf), 
                 graceMs: FfiConverterUInt64.read(from: &buf), 
                 maxBytes: FfiConverterOptionUInt64.read(from: &buf), 
-                evict: FfiConverterBool.read(from: &buf)
+                evict: FfiConverterBool.read(from: &buf), 
+                regions: FfiConverterSequenceString.read(from: &buf)
         )
     }
 
@@ -2645,6 +2656,7 @@ public struct FfiConverterTypeBucketPolicy: FfiConverterRustBuffer {
         FfiConverterUInt64.write(value.graceMs, into: &buf)
         FfiConverterOptionUInt64.write(value.maxBytes, into: &buf)
         FfiConverterBool.write(value.evict, into: &buf)
+        FfiConverterSequenceString.write(value.regions, into: &buf)
     }
 }
 

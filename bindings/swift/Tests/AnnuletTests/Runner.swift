@@ -285,6 +285,7 @@ actor Runner {
         let (ttl, grace) = (duration(step, "ttl_ms"), duration(step, "grace_ms"))
         let maxBytes = step["max_bytes"] == .text("infinite") ? Int.max : whole(step, "max_bytes")
         let evict = step["evict"]?.flag
+        let regions = step["regions"]?.list?.compactMap(\.text)
         switch action {
         case "create_bucket":
             return .policy(
@@ -294,13 +295,13 @@ actor Runner {
                     durability: step["durability"]?.text.map(Durability.init(rawValue:)),
                     readLevel: read, writeLevel: write, ttl: ttl,
                     merge: step["merge"]?.text.map(Merge.init(rawValue:)), grace: grace,
-                    maxBytes: maxBytes, evict: evict, cache: whole(step, "cache")))
+                    maxBytes: maxBytes, evict: evict, cache: whole(step, "cache"), regions: regions))
         case "set_bucket":
             let name = try name(step, "name")
             return .policy(
                 try await client.setBucket(
                     name, readLevel: read, writeLevel: write, ttl: ttl, grace: grace,
-                    maxBytes: maxBytes, evict: evict))
+                    maxBytes: maxBytes, evict: evict, regions: regions))
         case "delete_bucket":
             try await client.deleteBucket(name(step, "name"))
             return .nothing

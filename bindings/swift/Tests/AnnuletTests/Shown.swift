@@ -83,6 +83,7 @@ extension BucketPolicy {
             "ttl_ms": ttlMs.map(Part.number) ?? .null, "merge": Part(merge?.rawValue),
             "grace_ms": .number(grace / .milliseconds(1)),
             "max_bytes": limit ?? .null, "evict": .flag(evict),
+            "regions": .values(regions.map { Data($0.utf8) }),
         ]
     }
 }

@@ -17,6 +17,7 @@ pub(super) fn settings_json(bucket: &BucketPolicy, view: &View) -> Value {
         "number": bucket.number,
         "mode": bucket.mode.to_string(),
         "replicas": bucket.replicas,
+        "regions": view.bucket_regions(bucket.number),
         "read_level": bucket.read_level.to_string(),
         "write_level": bucket.write_level.to_string(),
         "durability": bucket.durability.to_string(),
@@ -41,7 +42,7 @@ pub(crate) fn usage_json(bucket: &BucketPolicy, view: &View, size: Option<&Bucke
     object
 }
 
-/// The table of all buckets. It has the columns of limits only if a bucket has a limit.
+/// The table of all buckets. Limits and home regions have columns only if a bucket has some.
 pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows {
     let limit_of = |bucket: &BucketPolicy| view.size_limit(bucket.number);
     let has_limits = view.buckets.iter().any(|bucket| limit_of(bucket).is_some());
@@ -60,6 +61,9 @@ pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows 
     if has_limits {
         heading.extend(["LIMIT", "USED", "EVICTIONS", "HIT RATIO"]);
     }
+    let is_homed = |bucket: &BucketPolicy| !view.bucket_regions(bucket.number).is_empty();
+    let has_homes = view.buckets.iter().any(is_homed);
+    heading.extend(has_homes.then_some("REGIONS"));
     let mut rows = vec![heading.into_iter().map(str::to_owned).collect()];
     for bucket in &view.buckets {
         let (limit, size) = (limit_of(bucket), sizes.get(&bucket.number));
@@ -79,6 +83,7 @@ pub(super) fn list_rows(view: &View, sizes: &BTreeMap<u32, BucketSize>) -> Rows 
             row.push(size_limit(limit));
             row.extend(limit_usage(limit, size));
         }
+        row.extend(has_homes.then(|| regions(bucket, view)));
         rows.push(row);
     }
     rows
@@ -90,6 +95,7 @@ pub(super) fn settings_rows(bucket: &BucketPolicy, view: &View) -> Rows {
         ("number", bucket.number.to_string()),
         ("mode", bucket.mode.to_string()),
         ("replicas", bucket.replicas.to_string()),
+        ("regions", regions(bucket, view)),
         ("read level", bucket.read_level.to_string()),
         ("write level", bucket.write_level.to_string()),
         ("durability", bucket.durability.to_string()),
@@ -135,6 +141,17 @@ fn size_limit(limit: Option<SizeLimit>) -> String {
     };
     let kind = if limit.evict { "evict" } else { "quota" };
     format!("{} ({kind})", BinaryBytes(limit.max_bytes))
+}
+
+fn regions(bucket: &BucketPolicy, view: &View) -> String {
+    let name = |name: &String| match name.as_str() {
+        "" => "(unnamed)".to_owned(),
+        name => output::readable(name.as_bytes()),
+    };
+    match view.bucket_regions(bucket.number) {
+        [] => "all".to_owned(),
+        names => names.iter().map(name).collect::<Vec<_>>().join(","),
+    }
 }
 
 fn ttl(bucket: &BucketPolicy) -> String {

@@ -226,6 +226,7 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
         "members": members.collect::<Vec<_>>(),
         "unused": idle.collect::<Vec<_>>(),
         "zones": zones.collect::<Vec<_>>(),
+        "slowed_strong_buckets": slowed_buckets(view, forecast),
     })
 }
 
@@ -400,7 +401,28 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             ),
         }
     });
-    unused(view, forecast).into_iter().chain(zones).collect()
+    let slowed = slowed_buckets(view, forecast);
+    let slowed = (!slowed.is_empty()).then(|| {
+        let readable = |name: &&str| output::readable(name.as_bytes());
+        format!(
+            "warning: with a new region, every call in these strong buckets will cross regions: \
+             {}; prevent that first with `annulet bucket set NAME --regions current`",
+            super::status::listed(&slowed.iter().map(readable).collect::<Vec<_>>())
+        )
+    });
+    let remarks = unused(view, forecast).into_iter();
+    remarks.chain(zones).chain(slowed).collect()
+}
+
+/// The strong buckets that the plan would extend to a new region.
+fn slowed_buckets<'a>(view: &'a View, forecast: &RebalancePlan) -> Vec<&'a str> {
+    let is_known = |region: &str| view.table.regions.iter().any(|t| t.region == region);
+    let adds_region = forecast.members.iter().any(|node| !is_known(&node.region));
+    let buckets = view.buckets.iter().filter(|bucket| {
+        let is_everywhere = view.bucket_regions(bucket.number).is_empty();
+        adds_region && is_everywhere && bucket.mode == annulet::Mode::Strong
+    });
+    buckets.map(|bucket| bucket.name.as_str()).collect()
 }
 
 /// The first few nodes whose capacity the current membership cannot use, for the status.

@@ -33,6 +33,12 @@ pub(crate) struct SetArgs {
     /// from 1 to 49. It is 25 in a new cluster
     #[arg(long, value_name = "PERCENT", value_parser = percent, group = "setting")]
     auto_remove_max_unreachable: Option<u8>,
+    /// Let nodes join only in these regions, so that a misspelt name cannot start a region.
+    /// `current` means those that have nodes now, and `all` allows any, as in a new cluster
+    #[arg(long, value_name = "REGION", value_delimiter = ',', group = "setting")]
+    #[arg(conflicts_with_all = ["list_length", "wait", "auto_remove_after"])]
+    #[arg(conflicts_with = "auto_remove_max_unreachable")]
+    regions: Vec<String>,
 }
 
 /// `None`: off.
@@ -42,6 +48,9 @@ struct Delay(Option<Duration>);
 pub(super) async fn run(client: &Client, args: &SetArgs, json: bool) -> Result<Exit, Failure> {
     if let Some(length) = args.list_length {
         return apply::run(client, &ApplyArgs::list_length(length, args.wait), json).await;
+    }
+    if !args.regions.is_empty() {
+        return allow_regions(client, &args.regions, json).await;
     }
     let mut changes = AutoRemoveChanges::default();
     changes.after = args.auto_remove_after.map(|delay| delay.0);
@@ -54,6 +63,20 @@ pub(super) async fn run(client: &Client, args: &SetArgs, json: bool) -> Result<E
     } else {
         let lines = auto_remove::settings(&view);
         lines.iter().try_for_each(|line| output::line(line))?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn allow_regions(client: &Client, regions: &[String], json: bool) -> Result<Exit, Failure> {
+    client.set_allowed_regions(regions).await.map_err(refused)?;
+    let view = client.view();
+    match view.allowed_regions() {
+        allowed if json => output::json(&json!({ "done": true, "allowed_regions": allowed }))?,
+        [] => output::line("nodes may join in any region")?,
+        allowed => {
+            let names = output::readable(allowed.join(", ").as_bytes());
+            output::line(&format!("nodes may join only in these regions: {names}"))?;
+        }
     }
     Ok(Exit::Done)
 }

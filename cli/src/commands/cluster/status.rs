@@ -16,6 +16,7 @@ use annulet::admin::{FeatureStatus, RepairStatus};
 use annulet::admin::{Member, MemberState, MemberStatus, MoveProgress, NodeId, Progress, View};
 use annulet::{BucketPolicy, Client};
 use annulet_protocol::features::SURVEY;
+use annulet_protocol::regions::includes;
 use clap::Args;
 use held_up::HeldUp;
 use indicatif::BinaryBytes;
@@ -176,18 +177,18 @@ fn under_replicated(view: &View) -> Vec<Lacking<'_>> {
     let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
     let servers = |region: &str| members().filter(|m| m.region == region).count();
     let regions = view.table.regions.iter().map(|table| table.region.as_str());
-    let Some(region) = regions.min_by_key(|region| servers(region)) else {
-        return Vec::new();
-    };
-    let servers = servers(region);
-    let buckets = view.buckets.iter();
-    let lacking = buckets.filter(|bucket| usize::from(bucket.replicas) > servers);
-    let each = lacking.map(|bucket| Lacking {
-        bucket,
-        region,
-        servers,
+    let sizes: Vec<_> = regions.map(|region| (servers(region), region)).collect();
+    let lacking = view.buckets.iter().filter_map(|bucket| {
+        let homes = view.bucket_regions(bucket.number);
+        let sizes = sizes.iter().filter(|(_, region)| includes(homes, region));
+        let &(servers, region) = sizes.min()?;
+        (usize::from(bucket.replicas) > servers).then_some(Lacking {
+            bucket,
+            region,
+            servers,
+        })
     });
-    each.collect()
+    lacking.collect()
 }
 
 impl Lacking<'_> {

@@ -9,8 +9,10 @@ use crate::pki::{Authority, Request, Role};
 use crate::seeds;
 use annulet::Profile;
 use annulet_protocol::ids::{ClusterId, NodeId};
+use annulet_protocol::limits::REGIONS_MAX;
 use annulet_server::cluster_file::{ClusterFile, MemberEntry};
 use annulet_server::memory;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +38,7 @@ impl Layout {
     /// The cluster of a folder: the one that is there, or a new one.
     pub(super) fn prepare(
         folder: &Path,
-        nodes: Option<usize>,
+        (nodes, regions): (Option<usize>, &[String]),
         port: Option<u16>,
     ) -> Result<Self, Failure> {
         files::ensure_folder(folder)?;
@@ -46,9 +48,11 @@ impl Layout {
         let lock = lock(&folder)?;
         let profile = folder.join(PROFILE);
         let cluster = if profile.exists() {
-            existing(&folder, nodes)?
+            existing(&folder, nodes, regions)?
         } else {
-            create(&folder, nodes.unwrap_or(DEFAULT_NODES))?
+            let nodes = nodes.unwrap_or(DEFAULT_NODES * regions.len().max(1));
+            check_regions(regions, nodes)?;
+            create(&folder, nodes, regions)?
         };
         let mut layout = Self {
             folder,
@@ -137,13 +141,14 @@ impl Layout {
             let text = server_config(&node, cache);
             files::write_new(&node.config, &text, Access::Public, true)?;
         }
+        let first_region = self.cluster.members.first().map(|m| m.region.clone());
         let profile = Profile {
             seeds: self.addresses(),
             ca: "certs/ca.pem".into(),
             cert: format!("certs/{ADMIN}.pem").into(),
             key: format!("certs/{ADMIN}.key").into(),
             zone: None,
-            region: None,
+            region: first_region.filter(|region| !region.is_empty()),
             bucket: None,
             level: None,
             timeout_ms: None,
@@ -186,7 +191,11 @@ fn lock(folder: &Path) -> Result<File, Failure> {
 }
 
 /// The cluster file of a folder that is whole.
-fn existing(folder: &Path, nodes: Option<usize>) -> Result<ClusterFile, Failure> {
+fn existing(
+    folder: &Path,
+    nodes: Option<usize>,
+    regions: &[String],
+) -> Result<ClusterFile, Failure> {
     let path = folder.join(CLUSTER);
     if !path.exists() {
         return Err(Failure::usage(format!(
@@ -196,6 +205,11 @@ fn existing(folder: &Path, nodes: Option<usize>) -> Result<ClusterFile, Failure>
         .advise("choose another --dir"));
     }
     let cluster = ClusterFile::read(&path).map_err(Failure::usage)?;
+    let used: BTreeSet<_> = cluster.members.iter().map(|node| &node.region).collect();
+    if !regions.is_empty() && used != regions.iter().collect() {
+        let why = format!("{} contains a cluster with other regions", folder.display());
+        return Err(Failure::usage(why).advise("omit --regions, or choose another --dir"));
+    }
     match nodes {
         Some(nodes) if nodes != cluster.members.len() => Err(Failure::usage(format!(
             "{} contains a cluster of {} nodes, not {nodes}",
@@ -207,8 +221,16 @@ fn existing(folder: &Path, nodes: Option<usize>) -> Result<ClusterFile, Failure>
     }
 }
 
+fn check_regions(regions: &[String], nodes: usize) -> Result<(), Failure> {
+    if regions.len() > REGIONS_MAX.min(nodes) {
+        let why = format!("a cluster has at most {REGIONS_MAX} regions, and each needs a node");
+        return Err(Failure::usage(why));
+    }
+    crate::commands::init::check_spelling(regions.iter().map(String::as_str))
+}
+
 /// A new cluster whose servers have no addresses yet.
-fn create(folder: &Path, nodes: usize) -> Result<ClusterFile, Failure> {
+fn create(folder: &Path, nodes: usize, regions: &[String]) -> Result<ClusterFile, Failure> {
     let id = ClusterId(seeds::draw()?);
     let certs = folder.join("certs");
     let (authority, issued) = Authority::create(id, DAYS)?;
@@ -227,13 +249,14 @@ fn create(folder: &Path, nodes: usize) -> Result<ClusterFile, Failure> {
     }
     // Keys are in here: no repository should take them in by mistake.
     files::write_new(&folder.join(".gitignore"), "*\n", Access::Public, true)?;
+    let mut regions = regions.iter().cycle();
     let members = (0..nodes).map(|_| {
         Ok(MemberEntry {
             id: NodeId(u64::from_le_bytes(seeds::draw()?)),
             address: format!("{HOST}:0"),
             capacity: 1,
             zone: String::new(),
-            region: String::new(),
+            region: regions.next().cloned().unwrap_or_default(),
         })
     });
     let members = members.collect::<Result<_, Failure>>()?;
@@ -287,7 +310,7 @@ mod tests {
     #[test]
     fn addresses_reach_every_file_though_their_writer_died() {
         let folder = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(folder.path(), Some(1), Some(0)).unwrap();
+        let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
         let mut first = prepare();
         // A change of the port comes as far as the cluster file.
         let chosen = ports::choose(Some(0), &[0]).unwrap();
@@ -311,7 +334,7 @@ mod tests {
         let key = certs.join("ca.key");
         std::fs::write(&profile, "").unwrap();
         std::fs::write(&key, "of an authority").unwrap();
-        let is_refused = || Layout::prepare(folder.path(), Some(1), Some(0)).is_err();
+        let is_refused = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).is_err();
         assert!(is_refused());
         // Out of the way, it is still not a cluster that was begun here.
         std::fs::remove_file(profile).unwrap();
@@ -322,7 +345,7 @@ mod tests {
     #[test]
     fn a_cluster_starts_again_though_nothing_can_be_written() {
         let folder = tempfile::tempdir().unwrap();
-        let prepare = || Layout::prepare(folder.path(), Some(1), Some(0)).unwrap();
+        let prepare = || Layout::prepare(folder.path(), (Some(1), &[]), Some(0)).unwrap();
         let data = prepare().nodes()[0].config.with_file_name("data");
         std::fs::create_dir(&data).unwrap();
         // The new file would be beside this one, and its name too long.

@@ -24,9 +24,13 @@ use tokio::time::{sleep, timeout};
 
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// Number of nodes in a new cluster [default: 3]
+    /// Number of nodes in a new cluster [default: 3, or 3 for each region]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: Option<u16>,
+    /// Regions of a new cluster, which take the nodes in turn. The profile uses the first
+    #[arg(long, value_name = "REGION", value_delimiter = ',')]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    regions: Vec<String>,
     /// Directory of the cluster; an existing cluster in it is restarted
     #[arg(
         long,
@@ -70,7 +74,11 @@ pub(crate) async fn run(args: DevArgs, common: &Common) -> Result<Exit, Failure>
         .as_ref()
         .map_or(args.dir.as_path(), |folder| folder.path());
     let mut cluster = Cluster {
-        layout: Layout::prepare(folder, args.nodes.map(usize::from), args.port)?,
+        layout: Layout::prepare(
+            folder,
+            (args.nodes.map(usize::from), &args.regions),
+            args.port,
+        )?,
         servers: Vec::new(),
     };
     let ended = cluster.serve(args.port, redis, common, &mut signals).await;

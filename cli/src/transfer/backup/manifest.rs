@@ -58,6 +58,9 @@ pub(crate) struct Policy {
     pub(crate) max_bytes: Option<u64>,
     #[serde(default)]
     pub(crate) evict: bool,
+    /// The home regions. Releases before 0.4.0 omit and ignore them.
+    #[serde(default)]
+    pub(crate) regions: Vec<String>,
 }
 
 /// A checksum as 64 lowercase hexadecimal digits, and therefore safe in a file name.
@@ -175,6 +178,7 @@ impl Policy {
             grace_ms: view.grace_ms(number),
             max_bytes: limit.map(|limit| limit.max_bytes),
             evict: limit.is_some_and(|limit| limit.evict),
+            regions: view.bucket_regions(number).to_vec(),
         }
     }
 

@@ -3,6 +3,7 @@
 use super::RestoreArgs;
 use super::journal::Journal;
 use crate::failure::Failure;
+use crate::output;
 use crate::pages::Pages;
 use crate::transfer::backup::RESUME;
 use crate::transfer::backup::manifest::{Policy, SavedBucket};
@@ -10,12 +11,14 @@ use annulet::admin::{BucketSpec, View};
 use annulet::{BucketChanges, BucketPolicy, Client, ErrorKind, Level, Mode, ScanOptions, Ttl};
 use annulet_protocol::features::{PURGE, SIZE_LIMIT, SUPPORTED};
 use annulet_protocol::limits::BUCKETS_MAX;
+use annulet_protocol::regions::{ALL, CURRENT, includes};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(super) struct Target<'a> {
     pub(super) saved: &'a SavedBucket,
-    /// The saved policy, with `--as` and `--replicas` applied.
+    /// The saved policy, with `--as`, `--replicas` and `--regions` applied.
     pub(super) policy: Policy,
     pub(super) existing: Option<BucketPolicy>,
     pub(super) holds_data: bool,
@@ -38,6 +41,7 @@ pub(super) async fn plan<'a>(
         let policy = Policy {
             name: args.rename.as_ref().unwrap_or(&saved.policy.name).clone(),
             replicas: args.replicas.unwrap_or(saved.policy.replicas),
+            regions: regions(&view, &saved.policy, &args.regions)?,
             ..saved.policy.clone()
         };
         policy.validate().map_err(Failure::usage)?;
@@ -59,7 +63,7 @@ pub(super) async fn plan<'a>(
                 target.suspended_quota = journal.earlier_quota(existing.number);
             }
         }
-        target.check(view.table.list_length, args.overwrite)?;
+        target.check(&view, args.overwrite)?;
         targets.push(target);
     }
     let new = targets.iter().filter(|target| target.existing.is_none());
@@ -70,8 +74,26 @@ pub(super) async fn plan<'a>(
     Ok(targets)
 }
 
+/// The home regions of a restored bucket. Data is never restored elsewhere unless the user says so.
+fn regions(view: &View, saved: &Policy, given: &[String]) -> Result<Vec<String>, Failure> {
+    let known: BTreeSet<_> = view.members.iter().map(|m| m.region.clone()).collect();
+    let regions: BTreeSet<_> = match given {
+        [] => saved.regions.iter().cloned().collect(),
+        [only] if only == ALL => BTreeSet::new(),
+        [only] if only == CURRENT => known.clone(),
+        _ => given.iter().cloned().collect(),
+    };
+    if let Some(unknown) = regions.difference(&known).next() {
+        let (name, unknown) = (saved.shown_name(), output::readable(unknown.as_bytes()));
+        let why = format!("bucket {name} belongs in region `{unknown}`, which the cluster lacks");
+        return Err(Failure::usage(why).advise("choose others with --regions, or --regions all"));
+    }
+    Ok(regions.into_iter().collect())
+}
+
 impl Target<'_> {
-    fn check(&self, replicas_max: u8, overwrite: bool) -> Result<(), Failure> {
+    fn check(&self, view: &View, overwrite: bool) -> Result<(), Failure> {
+        let replicas_max = view.table.list_length;
         let (policy, name) = (&self.policy, self.policy.shown_name());
         let Some(existing) = &self.existing else {
             let replicas = policy.replicas;
@@ -100,6 +122,13 @@ impl Target<'_> {
                 kind(policy.mode, policy.merge)
             ))
             .advise(alternatives));
+        }
+        let homes = view.bucket_regions(existing.number);
+        let mut used = view.members.iter().map(|node| &node.region);
+        if let Some(region) = used.find(|r| includes(homes, r) && !includes(&policy.regions, r)) {
+            let region = output::readable(region.as_bytes());
+            let why = format!("bucket {name} is stored in `{region}`, outside its saved regions");
+            return Err(Failure::usage(why).advise(format!("pass --regions all, {alternatives}")));
         }
         let has_keys = !self.saved.chunks.is_empty();
         if self.holds_data && has_keys && self.claim.is_none() && !overwrite {
@@ -161,6 +190,7 @@ impl Target<'_> {
             ttl,
             merge: policy.merge,
             grace,
+            regions: policy.regions.clone(),
         };
         client.create_bucket_with(&policy.name, &spec).await
     }
@@ -179,7 +209,11 @@ impl Target<'_> {
         };
         let mut warnings: Vec<_> = differing.map(warning).collect();
         let mut regions = std::collections::HashMap::<_, usize>::new();
-        for member in &view.members {
+        for member in view
+            .members
+            .iter()
+            .filter(|m| view.may_store(bucket.number, m.id))
+        {
             *regions.entry(&member.region).or_default() += 1;
         }
         let copies = regions.values();

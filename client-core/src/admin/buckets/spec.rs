@@ -1,10 +1,12 @@
 //! The settings of a new bucket, and their defaults.
 
 use super::{BucketOptions, grace_ms, invalid, milliseconds};
+use crate::admin::regions::region_names;
 use annulet_coordinator::Result;
 use annulet_protocol::bucket::{Bucket as BucketPolicy, Durability, Mode};
 use annulet_protocol::level::Level;
 use annulet_protocol::metadata::{BucketCommand, CreateWithGrace};
+use annulet_protocol::regions::{ALL, CreateWithRegions};
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::size_limit::{CreateWithLimit, EVICTING_GRACE_MS, SizeLimit};
 use std::time::Duration;
@@ -48,6 +50,10 @@ pub struct BucketSpec {
     /// The [grace period](crate::Client::create_bucket_with_grace). For an evicting bucket, the
     /// default is five minutes.
     pub grace: Option<Duration>,
+    /// The home regions: the bucket is stored only there, and clients of any region can use it.
+    /// `["current"]` selects the regions that the cluster has now. The default is every region,
+    /// including future ones. Clients before version 0.4 cannot use a bucket with home regions.
+    pub regions: Vec<String>,
 }
 
 impl BucketSpec {
@@ -104,6 +110,14 @@ impl BucketSpec {
         let limit = self.limit(&bucket).map_err(invalid)?;
         bucket.validate().map_err(invalid)?;
         let grace_ms = self.grace.map(grace_ms).transpose()?;
+        if !self.regions.is_empty() && self.regions != [ALL] {
+            return Ok(BucketCommand::CreateWithRegions(CreateWithRegions {
+                bucket,
+                grace_ms: grace_ms.or(is_cache.then_some(EVICTING_GRACE_MS)),
+                limit,
+                regions: region_names(&self.regions)?,
+            }));
+        }
         Ok(match (limit, grace_ms) {
             (Some(limit), _) => BucketCommand::CreateWithLimit(CreateWithLimit {
                 bucket,

@@ -228,7 +228,11 @@ impl Shared {
             .sort_by_key(|(address, connection)| (!first.contains(address), connection.is_none()));
         let (cluster, ordinal) = (view.cluster, view.ordinal());
         let wanted = |from: &str, found: &View| found.cluster == cluster && wanted(from, found);
-        let told = views::fetch(servers, &self.dialer, REFRESH_MAX, Some(view), wanted).await?;
+        let (limits, known) = (
+            (views::NEXT_AFTER, REFRESH_MAX),
+            views::Known::Current(view),
+        );
+        let told = views::fetch(servers, &self.dialer, limits, known, wanted).await?;
         add(
             &self.counters.views,
             usize::from(told.view.ordinal() > ordinal),

@@ -313,6 +313,7 @@ fn no_more_writes_pile_up_for_a_server_if_they_share_their_messages() {
     many.send.operation = Operation::WriteMany(WriteMany {
         bucket: 1,
         records: records.expect("there are records"),
+        forward: false,
     });
     let another = many.send.clone();
     queue.push(0, many);

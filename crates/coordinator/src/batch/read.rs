@@ -373,7 +373,7 @@ impl Coordinator for BatchRead {
             return effects;
         }
         let is_sampled = self.start.level == Level::One && core.samples(&self.start.op);
-        self.is_checked = is_sampled && core.repairs();
+        self.is_checked = is_sampled && core.repairs() && self.start.local_owners().is_none();
         self.ask_first(core, now, &mut effects);
         effects
     }

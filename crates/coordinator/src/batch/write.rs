@@ -68,7 +68,7 @@ impl BatchWrite {
 
     /// Makes a bundle of these messages, and gives its own; `None`: there is only one.
     fn bundle(&mut self, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
-        let [(_, first, _), _, ..] = members[..] else {
+        let [(_, first, &Write { forward, .. }), _, ..] = members[..] else {
             return None;
         };
         let writes = members.iter().map(|(.., write)| *write);
@@ -78,7 +78,11 @@ impl BatchWrite {
             attempt: own(self.bundles.len()),
             epoch: sends.clone().map(|send| send.epoch).max()?,
             budget_ms: sends.clone().map(|send| send.budget_ms).max()?,
-            operation: Operation::WriteMany(WriteMany { bucket, records }),
+            operation: Operation::WriteMany(WriteMany {
+                bucket,
+                records,
+                forward,
+            }),
             ..*first
         };
         self.bundles.push(Some(Bundle {
@@ -127,7 +131,7 @@ fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
             continue;
         };
         let is_ahead = core.peers.is_behind(send.node, send.epoch);
-        let kind = (send.node, send.view, send.bucket, is_ahead);
+        let kind = (send.node, send.view, send.bucket, is_ahead, write.forward);
         let number = newest.entry(kind).or_insert(all.len());
         let bytes = write.key.len() + write.record.value.len();
         let has_room = |company: &Company<'_>| {

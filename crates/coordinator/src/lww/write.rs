@@ -10,11 +10,14 @@
 //! without that replica. At level `available` a hint counts as an acknowledgement (sloppy quorum),
 //! so hints are stored before the write succeeds.
 //!
+//! At a local level, the replicas of other regions are left to `forward`.
+//!
 //! A touch takes the same path to set the expiry of the version that a read found. A replica that
 //! lacks that version is sent the whole record as well. A `siblings` write also takes this path,
 //! once a replica has assigned its dot.
 
 mod change;
+mod forward;
 mod hints;
 mod restamp;
 
@@ -33,6 +36,7 @@ use annulet_protocol::view::View;
 use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use change::Change;
+use forward::Forwarding;
 use hints::{Fallbacks, Missing, Offered};
 use restamp::Restamps;
 use smallvec::SmallVec;
@@ -41,6 +45,8 @@ use std::sync::Arc;
 /// How long an owner has before a record is kept for it elsewhere, once the write is done. A long
 /// value may travel for longer.
 const KEEP_AFTER_MS: u64 = 500;
+/// The same if some are in other regions, where connecting takes three long round trips.
+const FAR_KEEP_AFTER_MS: u64 = 1_000;
 /// How long the owners have at level `available` before fallbacks are asked.
 const FALL_BACK_AFTER_MS: u64 = 50;
 
@@ -79,6 +85,10 @@ pub struct WriteOperation {
     /// Nobody will be there to try again later.
     hurried: bool,
     restamps: Restamps,
+    /// `None` if the write is sent to every region.
+    forwarding: Option<Forwarding>,
+    /// Some replicas that it is sent to are in other regions.
+    has_far_owners: bool,
 }
 
 impl WriteOperation {
@@ -148,7 +158,7 @@ impl WriteOperation {
             }
             false => (self.kept, self.completed) = (true, true),
         }
-        self.send_all(now, &mut effects);
+        self.send_all(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
         effects
     }
@@ -182,10 +192,13 @@ impl WriteOperation {
             telling: None,
             hurried: false,
             restamps: Restamps::default(),
+            forwarding: None,
+            has_far_owners: false,
         })
     }
 
-    fn send_all(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
+    fn send_all(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
+        self.choose_route(core, now);
         let idle = |owner: &&Owner| owner.state == OwnerState::Idle;
         let all = self.owners.iter().filter(idle).map(|owner| owner.node);
         for node in all.collect::<SmallVec<[NodeId; 5]>>() {
@@ -195,7 +208,8 @@ impl WriteOperation {
 
     fn send(&mut self, node: NodeId, now: Now, effects: &mut Effects<WriteDone>) {
         let attempt = self.owners.sent(node, now.mono_ms);
-        let operation = self.change.operation(&self.start, node);
+        let mut operation = self.change.operation(&self.start, node);
+        operation.set_forward(self.is_forwarder(node));
         self.push(node, attempt, operation, now, effects);
     }
 
@@ -309,8 +323,9 @@ impl WriteOperation {
     /// After how long an owner that has not answered is held to be away.
     fn patience_ms(&self) -> u64 {
         let most = match self.is_available() {
-            true => FALL_BACK_AFTER_MS,
-            false => KEEP_AFTER_MS,
+            _ if self.has_far_owners && self.is_taken() && !self.hurried => FAR_KEEP_AFTER_MS,
+            true if !(self.has_far_owners && self.is_taken()) => FALL_BACK_AFTER_MS,
+            true | false => KEEP_AFTER_MS,
         };
         // Who closes the client does not wait for long.
         let travel_ms = match self.hurried {
@@ -323,6 +338,9 @@ impl WriteOperation {
 
     fn take(&mut self, core: &mut Core, now: Now, node: NodeId, written: Written) {
         self.owners.set(node, OwnerState::Done);
+        if self.note_forwarded(node) {
+            return;
+        }
         self.taken.push(node);
         self.restamps.may_be_readable |= written.superseded.is_none();
         if let Some(version) = written.superseded {
@@ -336,7 +354,8 @@ impl WriteOperation {
     fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         let done = |owner: &Owner| owner.state == OwnerState::Done;
         let early = core.confirms_early() && self.completed;
-        if !early && !self.owners.iter().all(done) {
+        let is_everywhere = self.owners.iter().all(done) && self.is_forwarded();
+        if !early && !is_everywhere {
             return;
         }
         let Some(dot) = self.minted.take() else {
@@ -359,6 +378,7 @@ impl WriteOperation {
         if self.completed {
             return;
         }
+        self.ensure_forwarder(now, effects);
         let taken = &self.taken;
         let met = match core.counts_duplicates() {
             true => taken.len() >= self.quorum.missing(|_| false),
@@ -367,7 +387,7 @@ impl WriteOperation {
             }),
         };
         if met || self.is_available() && self.holders.any_holds() {
-            if self.overtake_earlier_version(core, now, effects) {
+            if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {
                 return;
             }
             (self.completed, self.restamps.lookup) = (true, None);
@@ -446,6 +466,7 @@ impl Coordinator for WriteOperation {
             slow,
             self.owners.next_wake_ms(),
             self.restamps.next_wake_ms(),
+            self.forwarder_wake_ms(),
         ]
         .into_iter()
         .flatten()
@@ -471,7 +492,7 @@ impl Coordinator for WriteOperation {
             effects.push(Effect::Complete(Err(error)));
             return effects;
         }
-        self.send_all(now, &mut effects);
+        self.send_all(core, now, &mut effects);
         effects
     }
 
@@ -569,7 +590,7 @@ impl Coordinator for WriteOperation {
                 return effects;
             }
         }
-        self.send_all(now, &mut effects);
+        self.send_all(core, now, &mut effects);
         effects
     }
 

@@ -211,6 +211,15 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.failed)
     }
 
+    /// A peer's recent latency in milliseconds, for reads or writes, whichever is shorter.
+    pub fn round_trip_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+        let peer = self.peers.get(&node)?;
+        let known = [peer.reads, peer.writes]
+            .into_iter()
+            .filter(|t| t.are_known(now_ms));
+        known.map(|times| times.us / 1_000).min()
+    }
+
     /// Whether a peer is known to take several times as long as another one.
     pub fn is_much_slower(&self, side: Side, (node, other): (NodeId, NodeId), now_ms: u64) -> bool {
         let score = |node: NodeId| match self.peers.get(&node)?.score(side, now_ms) {

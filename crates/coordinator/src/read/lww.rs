@@ -217,6 +217,7 @@ impl Replies for LwwReplies {
                 head,
                 value: Bytes::new(),
             }),
+            forward: false,
         })
     }
 

@@ -47,6 +47,7 @@ pub fn repair(pull: &Pull, answer: Answer) -> Result<Operation, String> {
                 source,
                 record: found.record,
                 owners: Vec::new(),
+                forward: false,
             }));
         }
         Answer::Refused(refusal) => return Err(refusal.message),
@@ -58,6 +59,7 @@ pub fn repair(pull: &Pull, answer: Answer) -> Result<Operation, String> {
         source,
         record,
         gone,
+        forward: false,
     }))
 }
 

@@ -211,6 +211,7 @@ impl Replies for Records {
             source: Source::Repair,
             record: self.together().seal(bucket, &start.key),
             owners: Vec::new(),
+            forward: false,
         })
     }
 

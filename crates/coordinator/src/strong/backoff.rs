@@ -39,6 +39,7 @@ impl StrongOperation {
             self.note_contention(now.mono_ms);
         }
         self.leave();
+        self.far_ms = core.far_round_trip_ms(&self.quorum, now);
         self.lost_rounds = self.lost_rounds.saturating_add(1);
         self.round_ms = now.mono_ms.saturating_sub(self.began_ms).min(STOPPED_MS);
         if self.is_read() {

@@ -216,11 +216,11 @@ impl StrongOperation {
         match self.phase {
             Phase::Look | Phase::Fetch => self.owners.patience_ms(),
             Phase::Accept if self.outbid && is_patient && self.carries() && !self.exposed => {
-                DECIDING_MS
+                DECIDING_MS + self.far_ms
             }
             // It is waited for to see whether it refuses as well.
-            Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS,
-            _ => STOPPED_MS,
+            Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS + self.far_ms,
+            _ => STOPPED_MS + self.far_ms,
         }
     }
 }

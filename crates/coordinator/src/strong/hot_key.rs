@@ -68,7 +68,8 @@ impl StrongOperation {
             same.unwrap_or((ballot, now.mono_ms))
         });
         let preparing = self.waiting.preparing;
-        let is_busy = preparing.is_some_and(|(_, at_ms)| now.mono_ms < at_ms + ABANDONED_MS);
+        let abandoned_ms = ABANDONED_MS + self.far_ms;
+        let is_busy = preparing.is_some_and(|(_, at_ms)| now.mono_ms < at_ms + abandoned_ms);
         let is_open = self.exposed && !self.votes.are_clean(core, &self.quorum);
         self.waiting.open_reads += u32::from(is_open && !is_busy);
         let reads_again = is_open && self.waiting.open_reads < OPEN_READS_MAX;

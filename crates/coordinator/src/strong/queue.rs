@@ -23,11 +23,15 @@ use std::collections::BTreeMap;
 const KEYS_MAX: usize = 1_024;
 /// How long a key stays hot after the last sign of another client, in milliseconds.
 const HOT_MS: u64 = 2_000;
+/// Across regions it stays hot for this many round trips more, because a conflict costs several.
+const HOT_ROUND_TRIPS: u64 = 50;
 /// How long a node's queue is not used after a failure, and if its version has none.
 const FAILED_MS: u64 = 1_000;
 const UNSUPPORTED_MS: u64 = 60_000;
 /// A turn expires after this many milliseconds, plus twice the duration of the client's last one.
 const TURN_MS: u64 = 150;
+/// Across regions it lasts at least this many round trips: the grant and release, and two phases.
+const TURN_ROUND_TRIPS: u64 = 3;
 /// The time slices of all waiting clients add up to this, or to 3/8 of the timeout.
 const CYCLE_MS: u64 = 750;
 const SLICE_MS_MAX: u64 = 20;
@@ -123,12 +127,12 @@ impl HotKeys {
         self.keys.entry(hash).or_default()
     }
 
-    fn mark_hot(&mut self, hash: KeyHash, now_ms: u64) {
+    fn mark_hot(&mut self, hash: KeyHash, now_ms: u64, far_ms: u64) {
         let key = self.entry(hash, now_ms);
         if key.hot_until_ms <= now_ms {
             key.hot_since_ms = now_ms;
         }
-        key.hot_until_ms = now_ms + HOT_MS;
+        key.hot_until_ms = now_ms + HOT_MS + HOT_ROUND_TRIPS * far_ms;
     }
 
     fn avoid(&mut self, node: NodeId, now_ms: u64, for_ms: u64) {
@@ -137,9 +141,9 @@ impl HotKeys {
         self.avoided_until_ms.insert(node, now_ms + for_ms);
     }
 
-    fn turn_ms(&self, hash: KeyHash) -> u64 {
+    fn turn_ms(&self, hash: KeyHash, far_ms: u64) -> u64 {
         let took_ms = self.keys.get(&hash).map_or(0, |key| key.took_ms);
-        (TURN_MS + 2 * took_ms).min(TURN_MS_MAX.into())
+        (TURN_MS + (2 * took_ms).max(TURN_ROUND_TRIPS * far_ms)).min(TURN_MS_MAX.into())
     }
 }
 
@@ -166,6 +170,7 @@ impl StrongOperation {
     /// Takes over the turn that the client's previous operation on the key has parked.
     pub(super) fn resume_turn(&mut self, core: &mut Core, now: Now) {
         self.may_queue = !core.hot_keys.is_disabled;
+        self.far_ms = core.far_round_trip_ms(&self.quorum, now);
         let key = core.hot_keys.keys.get_mut(&self.start.hash);
         let Some(key) = key.filter(|_| self.is_update || !self.is_read()) else {
             return;
@@ -220,7 +225,7 @@ impl StrongOperation {
         let queue = Queue {
             age_ms: (self.start.timeout_ms as u32)
                 .saturating_sub(self.start.budget_ms(now.mono_ms)),
-            turn_ms: core.hot_keys.turn_ms(self.start.hash) as u32,
+            turn_ms: core.hot_keys.turn_ms(self.start.hash, self.far_ms) as u32,
             ..self.queue_message(self.start.op)
         };
         // A silent node must leave time for a round without a turn.
@@ -253,7 +258,8 @@ impl StrongOperation {
         match response {
             Ok(Answer::Queued(queued)) if queued.granted => self.hold(core, now, node, *queued),
             Ok(Answer::Queued(_)) => {
-                core.hot_keys.mark_hot(self.start.hash, now.mono_ms);
+                core.hot_keys
+                    .mark_hot(self.start.hash, now.mono_ms, self.far_ms);
                 self.note_contention(now.mono_ms);
                 return self.ask_for_turn(core, now, (node, true), effects);
             }
@@ -314,7 +320,7 @@ impl StrongOperation {
         let (hash, now_ms) = (self.start.hash, now.mono_ms);
         let retries = self.is_update && result == Some(Err(ErrorKind::Conflict));
         if retries {
-            core.hot_keys.mark_hot(hash, now_ms);
+            core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }
         let (Some(result), Place::Holding(mut turn)) = (result, self.place) else {
             return;
@@ -359,7 +365,7 @@ impl StrongOperation {
     fn hold(&mut self, core: &mut Core, now: Now, node: NodeId, queued: Queued) {
         let (hash, now_ms, timeout_ms) = (self.start.hash, now.mono_ms, self.start.timeout_ms);
         if queued.rivals > 0 {
-            core.hot_keys.mark_hot(hash, now_ms);
+            core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }
         core.proposer.begin_turn(&self.slot(), queued.ballot);
         self.waiting = hot_key::Waiting::default();
@@ -374,8 +380,8 @@ impl StrongOperation {
             node,
             ticket: self.start.op,
             granted_ms: now_ms,
-            slice_ms: slice_ms.min(SLICE_MS_MAX),
-            expires_ms: now_ms + core.hot_keys.turn_ms(hash),
+            slice_ms: slice_ms.min(SLICE_MS_MAX + TURN_ROUND_TRIPS * self.far_ms),
+            expires_ms: now_ms + core.hot_keys.turn_ms(hash, self.far_ms),
             ballot: queued.ballot,
         });
     }

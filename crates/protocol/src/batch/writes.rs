@@ -32,6 +32,9 @@ pub struct WriteMany {
     pub bucket: u32,
     /// The records, from the client that made them.
     pub records: Records,
+    /// Store a forwarding hint with it, as for [`Write::forward`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forward: bool,
 }
 
 impl WriteMany {
@@ -48,6 +51,7 @@ impl WriteMany {
                 source: Source::FirstHand,
                 record: Record { head, value },
                 gone: false,
+                forward: self.forward,
             })
         })
     }
@@ -178,7 +182,11 @@ mod tests {
     fn many(each: &[(Vec<u8>, Record)]) -> WriteMany {
         let records = Records::new(each.iter().map(|(key, record)| (&key[..], record)));
         let records = records.unwrap();
-        WriteMany { bucket: 3, records }
+        WriteMany {
+            bucket: 3,
+            records,
+            forward: false,
+        }
     }
 
     fn entries() -> impl Strategy<Value = Vec<(Vec<u8>, Record)>> {
@@ -203,8 +211,8 @@ mod tests {
             let mut operations = vec![Operation::WriteMany(many(&entries))];
             let folds = unfold(&mut operations);
             let write = |(key, record): (Vec<u8>, Record)| {
-                let (key, source) = (key.into(), Source::FirstHand);
-                Operation::Write(Write { bucket: 3, key, source, record, gone: false })
+                let (key, source, forward) = (key.into(), Source::FirstHand, false);
+                Operation::Write(Write { bucket: 3, key, source, record, gone: false, forward })
             };
             let count = entries.len();
             prop_assert_eq!(operations, entries.into_iter().map(write).collect::<Vec<_>>());

@@ -52,6 +52,9 @@ pub struct Merge {
         deserialize_with = "bounded::list::<OWNERS_MAX, _, _>"
     )]
     pub owners: Vec<NodeId>,
+    /// Store a forwarding hint with it, as for [`Write::forward`](crate::message::Write::forward).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forward: bool,
 }
 
 /// Asks whether the server's record agrees with the sender's.

@@ -63,6 +63,7 @@ fn touch(version: Version) -> Operation {
         key: "key".into(),
         version,
         expiry: Expiry::seal(1, b"key", &version, 1_700_000_090_000, stamp),
+        forward: false,
     })
 }
 
@@ -103,6 +104,7 @@ fn gone(head: Head) -> Operation {
             value: Bytes::new(),
         },
         gone: true,
+        forward: false,
     })
 }
 
@@ -701,8 +703,7 @@ proptest! {
             key: key.into(),
             source: Source::Repair,
             record: Record { value: value.into(), ..sealed },
-            gone: false,
-        });
+            gone: false, forward: false });
         let request = Request { epoch, budget_ms, ..request(vec![write, read(true)]) };
         let bytes = encode(&request);
         let operations: Vec<_> = request.operations.iter().collect();

@@ -52,6 +52,7 @@ pub(super) fn write(source: Source, record: Record) -> Operation {
         source,
         record,
         gone: false,
+        forward: false,
     })
 }
 

@@ -126,7 +126,11 @@ fn answers_about_many_keys_never_change() {
 fn writes(records: &[Record]) -> Request {
     let records = Records::new(records.iter().map(|record| (&b"k"[..], record))).unwrap();
     Request {
-        operations: vec![Operation::WriteMany(WriteMany { bucket: 3, records })],
+        operations: vec![Operation::WriteMany(WriteMany {
+            bucket: 3,
+            records,
+            forward: false,
+        })],
         ..request(&["k"], 0)
     }
 }

@@ -134,6 +134,7 @@ fn requests_about_concurrent_values_never_change() {
         source: Source::Repair,
         record: "record".into(),
         owners: Vec::new(),
+        forward: false,
     };
     let compare = Compare {
         bucket,

@@ -407,6 +407,7 @@ impl Evictions {
             source: Source::Repair,
             record: Record { head, value },
             gone: true,
+            forward: false,
         });
         for replica in ReplicaSet::of(moment.view, bucket, victim.hash).all() {
             self.writes.entry(replica).or_default().push(write.clone());

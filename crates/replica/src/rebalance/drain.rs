@@ -29,6 +29,7 @@ use crate::repair::unreadable::{self, Gap, Part};
 use crate::rules::Task;
 use crate::storage::{Store, StoreError};
 use annulet_protocol::bucket::Mode;
+use annulet_protocol::features::REGIONS;
 use annulet_protocol::hash::{KeyHash, parse_storage_key};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -282,6 +283,7 @@ impl Drain {
             round.tasks.push(done);
             return;
         }
+        let owners = local_owners(view, own, &owners).unwrap_or(owners);
         let quorum = Quorum::of(Level::EachQuorum, Side::Write, &owners, None);
         let quorum = quorum.unwrap_or_else(|_| Quorum::none());
         let is_silent = |owner: &NodeId| self.silent.contains_key(owner);
@@ -589,4 +591,14 @@ impl Entry {
         let answered = self.has.len() + self.lacks.len();
         self.review.is_none() || self.known && answered == self.owners.len()
     }
+}
+
+/// The replicas in a node's own region, which suffice for a drain: anti-entropy carries to the other
+/// regions whatever only this node had.
+fn local_owners(view: &View, own: NodeId, owners: &ReplicaSet) -> Option<ReplicaSet> {
+    let member = view
+        .member(own)
+        .filter(|_| view.feature_level() >= REGIONS)?;
+    let mut tables = view.table.regions.iter();
+    owners.only(tables.position(|table| table.region == member.region)?)
 }

@@ -57,6 +57,7 @@ impl StreamedEntry {
                     value: value.clone().unwrap_or_default(),
                 },
                 gone: value.is_none(),
+                forward: false,
             }),
             Self::Siblings(record) => Operation::Merge(Merge {
                 bucket,
@@ -64,6 +65,7 @@ impl StreamedEntry {
                 key,
                 source,
                 owners: Vec::new(),
+                forward: false,
             }),
             Self::Register(_, Some((ballot, register, value))) => {
                 let StoredRegister { register, .. } = register;

@@ -10,6 +10,9 @@
 //! whole stream runs under the epoch that set the lists, and progress made under any other epoch
 //! does not count.
 //!
+//! In a [local move](sources), only the replicas in its region stream. They read other regions
+//! last, and only as far as a majority of all replicas needs them.
+//!
 //! The position reached with each source is recorded in the same batch as the data received, so a
 //! stream resumes after a restart.
 //!
@@ -39,8 +42,10 @@ use annulet_protocol::placement::Joint;
 use annulet_protocol::rebalance::{Copied, CopyArc};
 use annulet_protocol::status::CopyState;
 use annulet_protocol::view::{MemberState, View};
+use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::{Nodes, current_lists, next_lists};
-use annulet_ring::quorum::is_enough_to_copy;
+use annulet_ring::quorum::majority;
+use annulet_ring::rebalance::sources::{self, Sources, named_lists};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
@@ -74,6 +79,10 @@ pub struct Streamer {
     jobs: BTreeMap<Job, Progress>,
     /// Owners that are asked and lie in other regions.
     far: BTreeSet<NodeId>,
+    /// For each local move by its first position, the sets of replicas of which a majority is read.
+    majorities: BTreeMap<KeyHash, Vec<Nodes>>,
+    /// The sources whose last request has failed.
+    failing: BTreeSet<NodeId>,
     /// A rule that is broken on purpose, so that tests can show that they would notice.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
@@ -122,6 +131,8 @@ impl Default for Streamer {
             rebuilds: Rebuilds::default(),
             jobs: BTreeMap::new(),
             far: BTreeSet::new(),
+            majorities: BTreeMap::new(),
+            failing: BTreeSet::new(),
             #[cfg(feature = "faults")]
             fault: None,
         }
@@ -156,7 +167,13 @@ impl Streamer {
     pub fn follow(&mut self, view: &View, own: NodeId) -> Vec<Task> {
         self.rebuilds.follow(view, own);
         let before = std::mem::take(&mut self.jobs);
+        self.majorities.clear();
+        self.failing.retain(|node| view.member(*node).is_some());
         for joint in &view.table.joint {
+            if sources::is_local(view, joint) && is_streaming(view, own, joint) {
+                let (from, _) = KeyHash::arc(joint.partition, view.table.partitions);
+                self.majorities.insert(from, majorities(view, own, joint));
+            }
             for job in self.wanted(view, own, joint) {
                 let known = before.get(&job).cloned();
                 // The halves of a partition go on where the whole was.
@@ -191,7 +208,7 @@ impl Streamer {
     /// Whom to ask for a partition that this server is to own.
     fn wanted(&self, view: &View, own: NodeId, joint: &Joint) -> Vec<Job> {
         let partition = joint.partition;
-        if !is_next_owner(view, own, joint) {
+        if !is_streaming(view, own, joint) {
             return Vec::new();
         }
         let (from, until) = KeyHash::arc(partition, view.table.partitions);
@@ -200,14 +217,19 @@ impl Streamer {
         if owners.contains(&own) && self.skips_comparing() {
             return Vec::new();
         }
-        let others = owners.into_iter().filter(|owner| *owner != own);
+        let mut others = owners;
+        others.retain(|owner| *owner != own);
+        if sources::is_local(view, joint) {
+            let needed = Nodes::from_iter(majorities(view, own, joint).into_iter().flatten());
+            others.retain(|owner| is_in(view, *owner, &joint.region) || needed.contains(owner));
+        }
         let job = |source| Job {
             from,
             until,
             since,
             source,
         };
-        others.map(job).collect()
+        others.into_iter().map(job).collect()
     }
 
     /// Whom to ask next. One owner of an arc is asked at a time, to the end: what the next one has
@@ -231,7 +253,8 @@ impl Streamer {
         let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
         let due = self.jobs.iter().filter(|(job, progress)| {
             let idle = !progress.over && !busy.contains(&(job.from, job.until));
-            let idle = idle && is_free(job.source) && !self.comes_from_near(job);
+            let idle =
+                idle && is_free(job.source) && !self.comes_from_near(job) && self.is_needed(job);
             idle && progress.is_due(now_ms, self.pause_ms) && is_ready(job)
         });
         let turn = |(job, progress): &(&Job, &Progress)| {
@@ -239,6 +262,7 @@ impl Streamer {
             (
                 !progress.may_be_well(now_ms),
                 progress.failures,
+                self.majorities.contains_key(&job.from) && self.failing.contains(&job.source),
                 self.rebuilds.priority(job.from),
                 self.far.contains(&job.source),
                 progress.after.is_empty(),
@@ -246,6 +270,26 @@ impl Streamer {
             )
         };
         due.min_by_key(turn).map(|(job, _)| *job)
+    }
+
+    /// Whether a source is in this region, or a majority that it belongs to is still incomplete.
+    fn is_needed(&self, job: &Job) -> bool {
+        let sets = self.majorities.get(&job.from);
+        let Some(sets) = sets.filter(|_| self.far.contains(&job.source)) else {
+            return true;
+        };
+        if self.takes_local_majority() {
+            return false;
+        }
+        let is_read = |source: &&NodeId| {
+            let source = **source;
+            self.jobs
+                .get(&Job { source, ..*job })
+                .is_some_and(|p| p.over)
+        };
+        let is_open = |set: &Nodes| set.iter().filter(is_read).count() < majority(set.len());
+        sets.iter()
+            .any(|set| set.contains(&job.source) && is_open(set))
     }
 
     /// Whether an owner in another region is not to be asked yet: one in this region tells of the
@@ -257,7 +301,10 @@ impl Streamer {
             ..*job
         };
         let mut same_arc = self.jobs.range(of(0)..=of(u64::MAX));
-        !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && progress.goes_on())
+        // In a local move, a source that is merely busy does not send values across regions.
+        let is_local = self.majorities.contains_key(&job.from);
+        let goes_on = |p: &Progress| p.goes_on() || is_local && !p.over && p.failures == 0;
+        !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && goes_on(progress))
     }
 
     /// The next page to ask for; `None`: none just now. `unready`: what has to be emptied before it
@@ -319,6 +366,7 @@ impl Streamer {
         let Some(Task::Note { value, .. }) = tasks.last() else {
             return;
         };
+        self.failing.remove(&errand.owner);
         let noted = value.clone().map(progress::decode);
         if let (Some(progress), Some(Ok((after, over)))) = (self.jobs.get_mut(&errand.job()), noted)
         {
@@ -355,6 +403,7 @@ impl Streamer {
         };
         progress.busy = false;
         progress.failures += 1;
+        self.failing.insert(errand.owner);
         let before = std::mem::replace(&mut progress.damaged, damaged);
         damaged.is_some() && damaged != before
     }
@@ -405,7 +454,7 @@ impl Streamer {
         };
         let has = |owner: &NodeId| *owner == own || progress(*owner).is_some_and(|p| p.over);
         let owners = current_owners(view, joint.partition);
-        if self.skips_comparing() && owners.contains(&own) {
+        if self.skips_comparing() && owners.contains(&own) || !is_streaming(view, own, joint) {
             return true;
         }
         if self.takes_one_copy() {
@@ -416,7 +465,9 @@ impl Streamer {
             false => self.failures_max,
         };
         let away = |owner: &NodeId| progress(*owner).is_some_and(|p| p.failures >= most(*owner));
-        if !owners.iter().all(|owner| has(owner) || away(owner)) {
+        let is_local = sources::is_local(view, joint);
+        let is_optional = |owner: &NodeId| is_local && !is_in(view, *owner, &joint.region);
+        if !owners.iter().all(|o| has(o) || away(o) || is_optional(o)) {
             return false;
         }
         self.are_enough(view, own, joint, |node| has(&node))
@@ -430,18 +481,26 @@ impl Streamer {
         joint: &Joint,
         has: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let mut lists = current_lists(view, joint.partition);
-        lists.retain(|list| !list.is_empty());
-        prefixes(view, own, joint).into_iter().all(|replicas| {
-            lists.iter().all(|list| {
-                let replicas = match self.takes_list_majority() {
-                    true => list.len(),
-                    false => replicas,
+        let (lists, is_local) = (
+            named_lists(view, joint.partition),
+            sources::is_local(view, joint),
+        );
+        layouts(view, own, joint)
+            .into_iter()
+            .all(|(layout, is_new)| {
+                let sources = match (is_local, is_new && !self.takes_local_majority()) {
+                    (false, _) => Sources::EachRegion,
+                    (true, false) => Sources::Region(&joint.region),
+                    (true, true) => Sources::RegionAndAll(&joint.region),
                 };
-                // One of the lost that is back does not stand for one that is left.
-                is_enough_to_copy(list, replicas, &has, |node| is_lost(view, node))
+                let replicas = match self.takes_list_majority() {
+                    true => u8::MAX,
+                    false => layout.replicas,
+                };
+                // A lost replica that has returned does not stand in for one that is left.
+                let is_lost = |node| is_lost(view, node);
+                sources.are_enough(Layout { replicas, ..layout }, &lists, &has, is_lost)
             })
-        })
     }
 
     /// How far each partition is that this server is to own, be it new there or not. A new owner
@@ -590,13 +649,43 @@ pub(crate) fn is_next_owner(view: &View, own: NodeId, joint: &Joint) -> bool {
         .any(|list| list.contains(&own))
 }
 
-/// The numbers of replicas of buckets in which a server is to own a partition.
-fn prefixes(view: &View, own: NodeId, joint: &Joint) -> BTreeSet<usize> {
-    let next = next_lists(view, joint);
-    let replicas = view.buckets.iter().map(|b| usize::from(b.replicas));
-    let owns = |replicas: &usize| {
-        let mut lists = next.iter();
-        lists.any(|list| list.iter().take(*replicas).any(|owner| *owner == own))
+/// Whether a node takes part in the move of a joint partition.
+fn is_streaming(view: &View, own: NodeId, joint: &Joint) -> bool {
+    is_next_owner(view, own, joint)
+        && (is_in(view, own, &joint.region) || !sources::is_local(view, joint))
+}
+
+fn is_in(view: &View, node: NodeId, region: &str) -> bool {
+    view.member(node)
+        .is_some_and(|member| member.region == region)
+}
+
+/// The layouts in which a node is a next replica of a partition, each with whether it is new there.
+fn layouts<'a>(view: &'a View, own: NodeId, joint: &Joint) -> Vec<(Layout<'a>, bool)> {
+    let (current, next) = (
+        current_lists(view, joint.partition),
+        next_lists(view, joint),
+    );
+    let holds = |layout: &Layout<'_>, lists: &[Nodes]| {
+        let mut regions = view.table.regions.iter().zip(lists);
+        regions.any(|(table, list)| layout.prefix(&table.region, list).contains(&own))
     };
-    replicas.filter(owns).collect()
+    let layouts = Layout::all(view).into_iter();
+    let layouts = layouts.filter(|layout| holds(layout, &next));
+    layouts
+        .map(|layout| (layout, !holds(&layout, &current)))
+        .collect()
+}
+
+/// The current replicas in all regions, for each layout to which a node is new.
+fn majorities(view: &View, own: NodeId, joint: &Joint) -> Vec<Nodes> {
+    let lists = named_lists(view, joint.partition);
+    let replicas = |(layout, _): (Layout<'_>, bool)| {
+        let prefixes = lists
+            .iter()
+            .map(|(region, list)| layout.prefix(region, list));
+        prefixes.flatten().copied().collect()
+    };
+    let new = layouts(view, own, joint).into_iter();
+    new.filter(|(_, is_new)| *is_new).map(replicas).collect()
 }

@@ -26,6 +26,7 @@ use annulet_protocol::repair::{RANGES_MAX, RangeId, RangeState, Ranges};
 use annulet_protocol::view::View;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::is_enough_to_copy;
+use annulet_ring::rebalance::sources;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One attempt to inherit the marks of all ranges that lack them.
@@ -42,6 +43,8 @@ struct Heir {
     owners: ReplicaSet,
     /// The floor from an earlier assignment.
     floor: Stamp,
+    /// This node's region, if the move is local to it.
+    local: Option<usize>,
     states: BTreeMap<NodeId, RangeState>,
 }
 
@@ -53,8 +56,11 @@ impl Heir {
 
     fn is_answered(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
         let has = |node| self.states.contains_key(&node);
-        let mut lists = self.owners.regions.iter();
-        lists.all(|list| is_enough_to_copy(&list.nodes, usize::MAX, has, &is_lost))
+        let is_enough = |nodes: &[NodeId]| is_enough_to_copy(nodes, usize::MAX, has, &is_lost);
+        let lists = || self.owners.regions.iter();
+        let all: Vec<_> = lists().flat_map(|list| &list.nodes).copied().collect();
+        let mut needed = lists().filter(|list| self.local.is_none_or(|own| own == list.region));
+        needed.all(|list| is_enough(&list.nodes)) && (self.local.is_none() || is_enough(&all))
     }
 }
 
@@ -67,10 +73,13 @@ impl Inheritance {
             let buckets = view.buckets.iter();
             buckets.map(|bucket| RangeId::from((bucket.number, joint.partition)))
         });
-        let heir = |range| {
+        let heir = |range: RangeId| {
             let (standing, owners) = standing_in((view, marks), replica.node, range)?;
+            let joint = view.table.joint(range.partition);
+            let is_local = joint.is_some_and(|joint| sources::is_local(view, joint));
             (standing.awaits_marks && !replica.skips_inheritance()).then(|| Heir {
                 range,
+                local: owners.region_of(replica.node).filter(|_| is_local),
                 owners,
                 floor: standing.marks.floor,
                 states: BTreeMap::new(),

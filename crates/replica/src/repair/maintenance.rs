@@ -170,7 +170,8 @@ pub(crate) fn ranges_of(view: &View, node: NodeId) -> Vec<RangeId> {
     };
     let places: Vec<_> = (0..table.partitions).filter_map(first_place).collect();
     let mut ranges = Vec::new();
-    for bucket in &view.buckets {
+    let buckets = view.buckets.iter();
+    for bucket in buckets.filter(|bucket| view.may_store(bucket.number, node)) {
         let owned = places.iter();
         let owned = owned.filter(|(_, place)| *place < usize::from(bucket.replicas));
         ranges.extend(owned.map(|(partition, _)| RangeId::from((bucket.number, *partition))));

@@ -1,6 +1,7 @@
 //! What a batch has decided so far. Later mutations of the batch see what earlier ones changed.
 
 use super::Decided;
+use crate::hints::forward::queue::Queued;
 use crate::hints::store::{StoredHint, Tally};
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::fingerprints::Replaced;
@@ -29,6 +30,7 @@ pub(super) struct Draft {
     pub(super) touched: Vec<KeyHash>,
     pub(super) needs_sync: bool,
     pub(super) damaged: Vec<Bytes>,
+    pub(super) forwarded: Vec<Queued>,
     crowded: Vec<u32>,
     ready: Vec<OwnershipChange>,
     batch: Batch,
@@ -64,6 +66,7 @@ impl Draft {
             touched: Vec::new(),
             needs_sync: false,
             damaged: Vec::new(),
+            forwarded: Vec::new(),
             crowded: Vec::new(),
             ready: Vec::new(),
             batch: Batch::new(),
@@ -390,6 +393,7 @@ impl Draft {
             crowded: self.crowded,
             ready: self.ready,
             replaced: self.replaced,
+            forwarded: self.forwarded,
         }
     }
 }

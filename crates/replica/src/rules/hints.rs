@@ -26,6 +26,13 @@ impl Replica {
             let why = "this node is being decommissioned and accepts no more hints";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
+        if !moment.view.may_store(place.bucket.number, self.node) {
+            let why = format!(
+                "bucket `{}` is not stored in this region",
+                place.bucket.name
+            );
+            return Err(Refusal::new(RefusalKind::NotOwner, why));
+        }
         let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
         let mut seen = Vec::with_capacity(wanted.len());
         for owner in wanted {
@@ -207,6 +214,7 @@ fn note(
         // They are about records of this server's own.
         Task::Remove { .. }
         | Task::RemoveBucket { .. }
+        | Task::Forwarded { .. }
         | Task::Expire { .. }
         | Task::Restore { .. }
         | Task::RestoreSiblings { .. }

@@ -72,6 +72,11 @@ pub enum Task {
         /// Storage key.
         key: Bytes,
     },
+    /// These forwarding hints are delivered or dropped.
+    Forwarded {
+        /// The keys of their entries.
+        hints: Vec<Bytes>,
+    },
     /// The record under this key belongs to a deleted bucket, and may have a separate value.
     Remove {
         /// Storage key.
@@ -262,7 +267,7 @@ impl Task {
     pub fn key(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         match self {
-            Self::RemoveBucket { .. } => &NONE,
+            Self::RemoveBucket { .. } | Self::Forwarded { .. } => &NONE,
             Self::Delivered { key, .. }
             | Self::SetAside { key }
             | Self::Reroute { key, .. }

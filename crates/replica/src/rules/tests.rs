@@ -205,6 +205,7 @@ fn put(bucket: u32, key: &str, stamp_ms: u64, value: Option<Bytes>) -> Write {
         source: Source::FirstHand,
         record: Record::seal(bucket, key.as_bytes(), origin, value, None),
         gone: false,
+        forward: false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Turns a bucket or membership command into an epoch record on top of a view, if it still applies.
 
-use super::{ApplyError, apply, features, size_limit, voters};
+use super::{ApplyError, apply, features, regions, size_limit, voters};
 use annulet_protocol::auto_remove::{AutoRemoveChange, Removal, Removals};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::features::PURGE;
@@ -12,6 +12,7 @@ use annulet_protocol::metadata::{
     BucketChange, BucketCommand, BucketGone, BucketGrace, BucketSettings, CreateWithGrace,
     DeleteBucket, EpochRecord, MemberChange, MemberSettings, SetBucket, SetWithGrace,
 };
+use annulet_protocol::regions::{AllowedRegions, BucketRegions};
 use annulet_protocol::size_limit::BucketLimit;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::BTreeSet;
@@ -285,6 +286,11 @@ fn member_record(
                 AutoRemoveChange::Maintenance(*set),
             ));
         }
+        MemberCommand::AllowRegions(allowed) => {
+            let regions = regions::allowed(view, &allowed.regions)?;
+            record.allowed_regions = Some(Box::new(AllowedRegions { regions }));
+            return Ok(record);
+        }
         MemberCommand::Unknown => return Err(unknown()),
     };
     record.members.push(change);
@@ -298,16 +304,16 @@ fn with_auto_remove(record: EpochRecord, change: AutoRemoveChange) -> EpochRecor
     }
 }
 
-/// Somebody is left to own something without this member.
+/// Checks that every bucket has a node left without this one.
 fn check_left(view: &View, id: NodeId) -> Result<(), Rejection> {
-    let stays = |other: &Member| other.id != id && other.state == MemberState::Active;
-    match view.members.iter().any(stays) {
-        true => Ok(()),
-        false => {
-            let why = format!("cannot remove node {id}: no node would be left to hold data");
-            Err(Rejection::Invalid(why))
-        }
-    }
+    let stays = |other: &&Member| other.id != id && other.state == MemberState::Active;
+    let staying = view.members.iter().filter(stays);
+    let staying: BTreeSet<_> = staying.map(|other| other.region.as_str()).collect();
+    let checked = match staying.is_empty() {
+        true => Err("no node would be left to hold data".into()),
+        false => regions::check_homes(view, &staying),
+    };
+    checked.map_err(|why| Rejection::Invalid(format!("cannot remove node {id}: {why}")))
 }
 
 fn joined(
@@ -325,16 +331,7 @@ fn joined(
     if let Some(Member { id, address, .. }) = taken_by(view, member, replaces) {
         return conflict(format!("node {id} already has the address {address}"));
     }
-    let regions = view.members.iter().map(|other| other.region.as_str());
-    let regions: BTreeSet<_> = regions.collect();
-    // It would begin a region of its own, and own everything there.
-    if member.region.is_empty() && !regions.contains("") {
-        let regions = Vec::from_iter(regions).join(", ");
-        return Err(Rejection::Invalid(format!(
-            "the node has no region, but all other nodes have one: set `region` (existing regions: \
-             {regions})"
-        )));
-    }
+    regions::check_join(view, &member.region).map_err(Rejection::Invalid)?;
     Ok(MemberChange::Joined(Member {
         state: MemberState::Joining,
         ..member.clone()
@@ -346,7 +343,7 @@ fn unknown() -> Rejection {
 }
 
 fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChange>, Rejection> {
-    let mut new_limit = None;
+    let (mut new_limit, mut new_regions) = (None, None);
     let ((number, change), grace_ms) = match command {
         BucketCommand::Create(bucket) => {
             let grace_ms = default_grace_ms(bucket).filter(|_| view.feature_level() >= PURGE);
@@ -361,7 +358,8 @@ fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChan
         }
         BucketCommand::CreateWithLimit(create) => {
             new_limit = Some(Some(create.limit));
-            let grace_ms = size_limit::initial_grace_ms(create);
+            let of_limit = size_limit::initial_grace_ms(&create.bucket, Some(create.limit));
+            let grace_ms = create.grace_ms.or(of_limit);
             (created(view, &create.bucket)?, grace_ms)
         }
         BucketCommand::SetWithLimit(set) => {
@@ -369,6 +367,22 @@ fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChan
             let (limit, grace_ms) = size_limit::after_change(view, number, set)?;
             new_limit = Some(limit);
             ((number, change), grace_ms)
+        }
+        BucketCommand::CreateWithRegions(create) => {
+            let change = created(view, &create.bucket)?;
+            new_limit = create.limit.map(Some);
+            new_regions = Some(regions::of_new_bucket(view, &create.regions)?);
+            let of_limit = size_limit::initial_grace_ms(&create.bucket, create.limit);
+            (change, create.grace_ms.or(of_limit))
+        }
+        BucketCommand::SetRegions(set) => {
+            let bucket = named(view, &set.name, Some(set.number))?;
+            let regions = regions::after_change(view, bucket, &set.regions)?;
+            let number = bucket.number;
+            return Ok(vec![BucketChange::Regions(BucketRegions {
+                number,
+                regions,
+            })]);
         }
         BucketCommand::Delete(DeleteBucket { name, number }) => {
             let number = named(view, name, *number)?.number;
@@ -378,7 +392,9 @@ fn bucket_changes(view: &View, command: &BucketCommand) -> Result<Vec<BucketChan
     };
     let grace = grace_ms.map(|grace_ms| BucketChange::Grace(BucketGrace { number, grace_ms }));
     let limit = new_limit.map(|limit| BucketChange::Limit(BucketLimit { number, limit }));
-    Ok([change].into_iter().chain(limit).chain(grace).collect())
+    let homes = new_regions.map(|regions| BucketChange::Regions(BucketRegions { number, regions }));
+    let settings = [limit, grace, homes].into_iter().flatten();
+    Ok([change].into_iter().chain(settings).collect())
 }
 
 /// The number of a new bucket, and the change that creates it.

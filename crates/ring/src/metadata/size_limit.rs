@@ -1,14 +1,16 @@
 //! The size limit and grace period that a bucket command results in.
 
 use super::{Rejection, default_grace_ms};
-use annulet_protocol::size_limit::{CreateWithLimit, EVICTING_GRACE_MS, SetWithLimit, SizeLimit};
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::size_limit::{EVICTING_GRACE_MS, SetWithLimit, SizeLimit};
 use annulet_protocol::view::View;
 
-/// The grace period of a new bucket, unless it is the usual one.
-pub(super) fn initial_grace_ms(create: &CreateWithLimit) -> Option<u64> {
-    let of_evicting = create.limit.evict.then_some(EVICTING_GRACE_MS);
-    let chosen = create.grace_ms.or(of_evicting);
-    chosen.or_else(|| default_grace_ms(&create.bucket))
+/// The default grace period of a new bucket, unless it is the usual one.
+pub(super) fn initial_grace_ms(bucket: &Bucket, limit: Option<SizeLimit>) -> Option<u64> {
+    let evicts = limit.is_some_and(|limit| limit.evict);
+    evicts
+        .then_some(EVICTING_GRACE_MS)
+        .or_else(|| default_grace_ms(bucket))
 }
 
 /// The limit after a change, and the grace period if that changes too.

@@ -2,6 +2,7 @@
 //! surviving replicas are not a majority. Such a partition is not rebalanced until the nodes return
 //! or an operator accepts the loss.
 
+use super::layout::Layout;
 use crate::quorum::majority;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
@@ -25,11 +26,11 @@ pub struct BucketLoss {
 /// What is lost of each bucket if these members are gone, those of which nothing is left out.
 pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> {
     let gone: Vec<_> = view.members.iter().map(|m| is_gone(m.id)).collect();
-    let mut by_replicas = BTreeMap::new();
+    let mut by_layout = BTreeMap::new();
     let losses = view.buckets.iter().map(|bucket| {
-        let replicas = bucket.replicas;
-        let lost = || in_partitions(view, &gone, usize::from(replicas));
-        let (partitions, without_owner) = by_replicas.entry(replicas).or_insert_with(lost);
+        let (replicas, layout) = (bucket.replicas, Layout::of(view, bucket));
+        let lost = || in_partitions(view, &gone, layout);
+        let (partitions, without_owner) = by_layout.entry(layout).or_insert_with(lost);
         BucketLoss {
             bucket: bucket.name.clone(),
             replicas,
@@ -40,13 +41,18 @@ pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> 
     losses.filter(|loss| !loss.partitions.is_empty()).collect()
 }
 
-/// Partitions in which buckets of so many replicas lose something, and those in which all.
-fn in_partitions(view: &View, gone: &[bool], replicas: usize) -> (Vec<u32>, Vec<u32>) {
+/// The partitions in which buckets of a layout can lose writes, and those in which they lose all.
+fn in_partitions(view: &View, gone: &[bool], layout: Layout<'_>) -> (Vec<u32>, Vec<u32>) {
     let (mut lost, mut all_lost) = (Vec::new(), Vec::new());
     for partition in 0..view.table.partitions {
         let (mut lacks, mut left_in_all) = (false, 0);
-        for table in &view.table.regions {
-            let owners = table.list(partition).take(replicas);
+        for table in view
+            .table
+            .regions
+            .iter()
+            .filter(|t| layout.covers(&t.region))
+        {
+            let owners = table.list(partition).take(layout.replicas.into());
             let gone: Vec<_> = owners.map(|at| gone.get(at) == Some(&true)).collect();
             let left = gone.iter().filter(|gone| !**gone).count();
             left_in_all += left;

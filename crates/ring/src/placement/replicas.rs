@@ -1,12 +1,13 @@
 //! Looks up the replicas of a key.
 
+use super::layout::Layout;
 use annulet_protocol::bucket::Bucket;
 use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::placement::Joint;
 use annulet_protocol::view::View;
 use smallvec::SmallVec;
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 /// A short list of nodes, stored inline up to five.
 pub type Nodes = SmallVec<[NodeId; 5]>;
@@ -32,6 +33,8 @@ pub struct ReplicaSet {
     pub next: Option<Box<Lists>>,
     /// The epoch that set these lists.
     pub epoch: u64,
+    /// The bucket has home regions, so its hints must stay in the regions of these lists.
+    pub is_homed: bool,
 }
 
 impl ReplicaSet {
@@ -50,20 +53,22 @@ impl ReplicaSet {
                 let regions = Lists::from_buf([RegionReplicas { region: 0, nodes }]);
                 Self::stable(regions, view.table.lists_epoch(partition))
             }
-            None => Self::of_any(view, most, partition),
+            None => Self::of_any(view, Layout::of(view, bucket), partition),
         }
     }
 
     /// The first owners of a partition, whatever its lists are like.
-    fn of_any(view: &View, most: usize, partition: u32) -> Self {
-        let table = &view.table;
+    fn of_any(view: &View, layout: Layout<'_>, partition: u32) -> Self {
+        let (table, most) = (&view.table, usize::from(layout.replicas));
         // Written where it stays: nothing is copied from one place to another.
         let mut owners = Self {
             regions: Lists::new(),
             next: None,
             epoch: table.lists_epoch(partition),
+            is_homed: !layout.regions.is_empty(),
         };
-        for (region, lists) in table.regions.iter().enumerate() {
+        let regions = table.regions.iter().enumerate();
+        for (region, lists) in regions.filter(|(_, lists)| layout.covers(&lists.region)) {
             let nodes = Nodes::new();
             owners.regions.push(RegionReplicas { region, nodes });
             if let Some(list) = owners.regions.last_mut() {
@@ -74,7 +79,7 @@ impl ReplicaSet {
             }
         }
         if let Some(joint) = table.joint(partition) {
-            owners.next = next(view, most, joint, &owners.regions);
+            owners.next = next(view, layout, joint, &owners.regions);
         }
         owners
     }
@@ -85,6 +90,7 @@ impl ReplicaSet {
             regions,
             next: None,
             epoch,
+            is_homed: false,
         }
     }
 
@@ -116,6 +122,29 @@ impl ReplicaSet {
         list.map(|list| list.region)
     }
 
+    /// The same set without the other regions. `None` if its current or next list is empty.
+    pub fn only(&self, region: usize) -> Option<Self> {
+        let only = |lists: &Lists| {
+            let list = lists.iter().find(|list| list.region == region)?;
+            Some(Lists::from_buf([list.clone()]))
+        };
+        let next = match self.next.as_deref() {
+            Some(next) => Some(Box::new(only(next)?)),
+            None => None,
+        };
+        Some(Self {
+            regions: only(&self.regions)?,
+            next,
+            ..*self
+        })
+    }
+
+    /// The replicas in a region: the current ones, then the next ones.
+    pub fn in_region(&self, region: usize) -> impl Iterator<Item = NodeId> + '_ {
+        self.all()
+            .filter(move |node| self.region_of(*node) == Some(region))
+    }
+
     /// Who stands in for owners that cannot be reached: the distinct owners of the partitions that
     /// follow in the table, those of region `home` first, and the key's own owners last, since one
     /// of them may be all there is. At most `most`, in the order to ask them.
@@ -125,8 +154,11 @@ impl ReplicaSet {
         let mut known: HashSet<_> = self.all().collect();
         let mut found = Vec::new();
         let others = (0..view.table.regions.len()).filter(|region| *region != home);
+        let is_allowed =
+            |region: &usize| !self.is_homed || self.regions.iter().any(|l| l.region == *region);
         for table in std::iter::once(home)
             .chain(others)
+            .filter(is_allowed)
             .filter_map(|region| view.table.regions.get(region))
         {
             // Beyond so many partitions without a new node there is hardly another one.
@@ -151,11 +183,6 @@ impl ReplicaSet {
         found.extend(self.all().take(most.saturating_sub(found.len())));
         found
     }
-}
-
-/// How many replicas buckets have, each number once: so many of the first owners of a list count.
-pub fn replica_counts(view: &View) -> BTreeSet<u8> {
-    view.buckets.iter().map(|bucket| bucket.replicas).collect()
 }
 
 /// The lists of a partition as they are, whole, one for each region of the table.
@@ -194,8 +221,12 @@ fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
 /// The first owners of a joint partition as they are to be. `None`: in a bucket of few replicas
 /// they may be the same.
 #[cold]
-fn next(view: &View, most: usize, joint: &Joint, current: &Lists) -> Option<Box<Lists>> {
-    let tables = view.table.regions.iter().enumerate();
+fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Option<Box<Lists>> {
+    let (tables, most) = (
+        view.table.regions.iter().enumerate(),
+        layout.replicas.into(),
+    );
+    let tables = tables.filter(|(_, table)| layout.covers(&table.region));
     let lists = tables.filter_map(|(region, table)| {
         let nodes = match table.region == joint.region {
             true => nodes(view, most, joint.next.iter().map(|index| *index as usize)),
@@ -286,7 +317,10 @@ mod tests {
                 ..Bucket::new(1, "default")
             };
             let short = ReplicaSet::of(&view, &bucket, KeyHash::arc(partition, 16).0);
-            assert_eq!(short, ReplicaSet::of_any(&view, replicas.into(), partition));
+            assert_eq!(
+                short,
+                ReplicaSet::of_any(&view, Layout::everywhere(replicas), partition)
+            );
         }
     }
 }

@@ -189,6 +189,9 @@ pub enum RebalancePlanError {
     /// The maximum replication factor is too high or too low.
     #[error("{0}")]
     ListLength(String),
+    /// A node cannot join in its region, or a bucket would lose its last region.
+    #[error("{0}")]
+    Regions(String),
     /// The planner cannot build a table for these nodes.
     #[error(transparent)]
     Plan(PlanError),
@@ -216,6 +219,8 @@ impl RebalancePlan {
         stored: &BTreeMap<NodeId, u64>,
     ) -> Result<Self, RebalancePlanError> {
         let candidates = Candidates::after(view, changes)?;
+        let checked = candidates.check_regions(view);
+        checked.map_err(RebalancePlanError::Regions)?;
         let length = list_length(view, changes)?;
         let wish = TableSpec {
             partitions: planner::partitions_for(candidates.staying(), length)

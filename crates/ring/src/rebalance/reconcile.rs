@@ -5,12 +5,13 @@
 //! progress as complete. Every proposer therefore reaches the same result, and reversing a change
 //! midway costs little more than the moves already started.
 
+use super::sources::{CopyRules, Sources, is_local, named_lists};
 use crate::metadata::voters;
+use crate::placement::layout::Layout;
 use crate::placement::planner::{
     self, Candidate, Limits, Move, NodeStatus, PlanError, Present, TableSpec,
 };
-use crate::placement::replicas::{current_lists, next_lists, replica_counts};
-use crate::quorum::is_enough_to_copy;
+use crate::placement::replicas::{current_lists, next_lists};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::limits::{JOINT_MAX, LIST_CHANGES_MAX, MEMBER_CHANGES_MAX};
 use annulet_protocol::metadata::{
@@ -196,7 +197,11 @@ fn settle(
             }
         }
         // Lists change by one owner at a time: of two that are lost one stays in any case.
-        go == 0 && stay > 0
+        let is_silent = |index: &u32| {
+            let status = standing(view, missing, *index as usize);
+            !status.answers() && status != NodeStatus::GivenUp
+        };
+        go == 0 && stay > 0 && (!is_local(view, joint) || joint.next.iter().any(is_silent))
     };
     let changes = view.table.joint.iter().filter_map(|joint| {
         let place = ListPlace {
@@ -219,13 +224,16 @@ fn settle(
     changes
 }
 
-/// The owners to be that have to say that they have all they should. Not those that are given up
-/// and stand in the list as it is: where two of a list are lost, one stays in the next.
+/// The next replicas that must report that they have streamed a joint partition. A node whose loss
+/// was accepted is exempt: if two replicas of a list are lost, one stays in the next list.
 pub fn awaited(view: &View, joint: &Joint) -> Vec<NodeId> {
     let current = current_lists(view, joint.partition).into_iter().flatten();
     let current: BTreeSet<_> = current.collect();
-    let next = next_lists(view, joint).into_iter().flatten();
-    next.filter(|node| !(is_in(view, *node, MemberState::Lost) && current.contains(node)))
+    let is_local = is_local(view, joint);
+    let next = view.table.regions.iter().zip(next_lists(view, joint));
+    let next = next.filter(|(table, _)| !is_local || table.region == joint.region);
+    next.flat_map(|(_, list)| list)
+        .filter(|node| !(is_in(view, *node, MemberState::Lost) && current.contains(node)))
         .collect()
 }
 
@@ -254,9 +262,9 @@ pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>
     let opened = open(view, Missing::default(), at_once)?;
     let opened = opened.into_iter().filter_map(|change| joint(view, change));
     let silent: BTreeSet<_> = silent.iter().copied().collect();
-    let replicas = replica_counts(view);
+    let rules = CopyRules::of(view);
     for joint in view.table.joint.iter().cloned().chain(opened) {
-        let mut needed = lacking(view, joint.partition, &replicas, &silent);
+        let mut needed = lacking(view, &joint, &rules, &silent);
         needed.extend(awaited(view, &joint));
         needed.retain(|node| silent.contains(node) && is_in(view, *node, MemberState::Active));
         for node in needed {
@@ -266,20 +274,30 @@ pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>
     Ok(waiting)
 }
 
-/// The owners of a partition in buckets of which too little can be copied while these are silent.
+/// The replicas in each majority that a move cannot read while these nodes are silent.
 fn lacking(
     view: &View,
-    partition: u32,
-    replicas: &BTreeSet<u8>,
+    joint: &Joint,
+    rules: &CopyRules<'_>,
     silent: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
     let answers = |node: NodeId| !silent.contains(&node);
     let is_given_up = |node: NodeId| is_in(view, node, MemberState::Lost);
+    let (lists, is_local) = (named_lists(view, joint.partition), is_local(view, joint));
     let mut lacking = BTreeSet::new();
-    for list in current_lists(view, partition) {
-        for replicas in replicas.iter().copied().map(usize::from) {
-            if !is_enough_to_copy(&list, replicas, answers, is_given_up) {
-                lacking.extend(list.iter().take(replicas).copied());
+    for layout in &rules.layouts {
+        let lacks =
+            |sources: Sources<'_>| !sources.are_enough(*layout, &lists, answers, is_given_up);
+        for (region, list) in &lists {
+            let is_needed = match is_local && *region != joint.region {
+                true => {
+                    !lacks(Sources::Region(&joint.region))
+                        && lacks(Sources::RegionAndAll(&joint.region))
+                }
+                false => lacks(Sources::Region(region)),
+            };
+            if is_needed {
+                lacking.extend(layout.prefix(region, list));
             }
         }
     }
@@ -374,19 +392,23 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
     };
     let standing = |index: u32| standing(view, missing, index as usize);
     let zone = |index: u32| view.members.get(index as usize).map(|member| &member.zone);
-    let replicas = replica_counts(view);
+    let rules = CopyRules::of(view);
     let moves = planner::moves(
-        &present, &wanted, &under_way, limits, &replicas, standing, zone,
+        &present, &wanted, &under_way, limits, &rules, standing, zone,
     );
-    // The last owner of all waits for one in another region.
+    // A bucket's last replica waits for one in another of its regions.
     let is_owned = |one: &Move| {
-        let others = view
-            .table
-            .regions
-            .iter()
-            .filter(|table| table.region != one.region);
-        let mut owners = others.flat_map(|table| table.list(one.partition));
-        !one.next.is_empty() || owners.next().is_some()
+        let has_other = |layout: &Layout<'_>| {
+            let mut tables = view.table.regions.iter();
+            tables.any(|table| {
+                let is_other = table.region != one.region && layout.covers(&table.region);
+                is_other && table.list(one.partition).next().is_some()
+            })
+        };
+        let any = Layout::everywhere(1);
+        let layouts = rules.layouts.iter().chain([&any]);
+        let mut affected = layouts.filter(|layout| layout.covers(&one.region));
+        !one.next.is_empty() || affected.all(has_other)
     };
     let opened = moves.into_iter().filter(is_owned).filter_map(|one| {
         let lists = present.iter().find(|lists| lists.region == one.region);

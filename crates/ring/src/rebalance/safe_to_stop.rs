@@ -11,7 +11,8 @@
 //! Partitions that the node does not replicate are ignored, because stopping it does not affect
 //! them. A replica that is reachable but rejects writes does not count towards write quorums.
 
-use crate::placement::replicas::{Nodes, current_lists, next_lists, replica_counts};
+use crate::placement::layout::Layout;
+use crate::placement::replicas::{Nodes, current_lists, next_lists};
 use crate::quorum::majority;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{DiskState, Hello};
@@ -184,17 +185,19 @@ type Lost = (BTreeSet<u32>, BTreeSet<NodeId>);
 
 /// What would be lost while only these peers are there, by the number of replicas of buckets.
 fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTreeMap<u8, Lost> {
-    let replicas = replica_counts(view);
+    let layouts = Layout::all(view);
     let mut lost = BTreeMap::<u8, Lost>::new();
     each_version(view, |partition, lists| {
         let since = view.table.lists_epoch(partition);
         // Where it acts under an epoch of an earlier generation it serves nobody.
         let since = ordinal(view.tip.generation, since);
         let answers = |node: &NodeId| peers.get(node).is_some_and(|epoch| *epoch >= since);
-        for replicas in &replicas {
-            let owners = needing(lists, usize::from(*replicas), own, answers);
+        for layout in &layouts {
+            let regions = view.table.regions.iter().zip(lists);
+            let prefixes = regions.map(|(table, list)| layout.prefix(&table.region, list).into());
+            let owners = needing(&prefixes.collect::<Vec<_>>(), own, answers);
             if !owners.is_empty() {
-                let (partitions, missing) = lost.entry(*replicas).or_default();
+                let (partitions, missing) = lost.entry(layout.replicas).or_default();
                 partitions.insert(partition);
                 let others = owners.into_iter().filter(|node| *node != own);
                 missing.extend(others.filter(|node| !answers(node)));
@@ -220,16 +223,9 @@ fn lost_writes(known: &StopInput<'_>) -> Vec<Reason> {
     reasons.take(NAMED_MAX).collect()
 }
 
-/// The owners that have no quorum without this server, in buckets of so many replicas: those of all
-/// regions, or those of its own. Nobody: they can do without it.
-fn needing(
-    lists: &[Nodes],
-    replicas: usize,
-    own: NodeId,
-    answers: impl Fn(&NodeId) -> bool,
-) -> Nodes {
-    let first = |list: &Nodes| -> Nodes { list.iter().copied().take(replicas).collect() };
-    let regions: Vec<Nodes> = lists.iter().map(first).collect();
+/// The replicas that have no quorum without this node: those of all regions, or those of its own.
+/// Empty if they can do without it.
+fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) -> Nodes {
     let Some(region) = regions.iter().find(|region| region.contains(&own)) else {
         return Nodes::new();
     };

@@ -8,6 +8,7 @@ use annulet_ring::placement::planner::{
     Candidate, Limits, MAX_LIST_LENGTH, Move, NodeStatus, Present, RegionPlan, TableSpec, build,
     moves, partitions_for, rebalance,
 };
+use annulet_ring::rebalance::sources::CopyRules;
 use proptest::prelude::*;
 
 const LIMITS: Limits = Limits {
@@ -119,7 +120,7 @@ fn carry_out(
         Some(_) => NodeStatus::Stays,
         None => NodeStatus::Leaves,
     };
-    let replicas = BTreeSet::from([1, 3]);
+    let replicas = CopyRules::everywhere([1, 3]);
     let mut under_way: Vec<Move> = Vec::new();
     let mut copied = 0;
     loop {
@@ -261,7 +262,7 @@ proptest! {
             length: old.len(),
             owners: old.clone(),
         }];
-        let (wanted, replicas) = ([plan], BTreeSet::from([3]));
+        let (wanted, replicas) = ([plan], CopyRules::everywhere([3]));
         let mut have = old.clone();
         while have != planned {
             let new = moves(&lists, &wanted, &[], LIMITS, &replicas, standing, zone);
@@ -322,7 +323,7 @@ fn lists_that_are_too_short_come_first_then_those_of_who_leaves() {
             std::slice::from_ref(&wanted),
             &[],
             limits(total),
-            &BTreeSet::from([3]),
+            &CopyRules::everywhere([3]),
             |m| match m {
                 3 => NodeStatus::Leaves,
                 _ => NodeStatus::Stays,
@@ -365,7 +366,7 @@ fn what_only_a_lost_member_had_begins_last_and_takes_nobodys_turn() {
             arriving,
             ..LIMITS
         };
-        let replicas = BTreeSet::from([replicas]);
+        let replicas = CopyRules::everywhere([replicas]);
         let standing = |member| match member {
             0 => gone,
             _ => NodeStatus::Stays,
@@ -412,7 +413,7 @@ fn a_member_that_is_away_holds_up_only_what_it_owns() {
             0 if is_away => NodeStatus::Away,
             _ => NodeStatus::Stays,
         };
-        let replicas = BTreeSet::from([3]);
+        let replicas = CopyRules::everywhere([3]);
         let zone = |member: u32| member;
         let new = moves(&lists, &plan, &under_way, LIMITS, &replicas, standing, zone);
         let waits = |one: &Move| one.next.contains(&0);
@@ -472,7 +473,7 @@ fn started(have: Vec<u32>, want: Vec<u32>, replicas: u8, total: usize) -> Vec<u3
         1 => NodeStatus::Leaves,
         _ => NodeStatus::Stays,
     };
-    let replicas = BTreeSet::from([replicas]);
+    let replicas = CopyRules::everywhere([replicas]);
     let moves = moves(&present, &wanted, &[], limits, &replicas, status, |node| {
         node
     });

@@ -385,6 +385,7 @@ pub(crate) fn put(key: &str, value: impl Into<Bytes>) -> Operation {
         source: Source::FirstHand,
         record: Record::seal(BUCKET, key.as_bytes(), origin, Some(value.into()), None),
         gone: false,
+        forward: false,
     })
 }
 

@@ -154,6 +154,7 @@ impl Handoff {
             source: Source::Handoff,
             record: Record::seal(BUCKET, &KEY, Origin { stamp, op }, Some("v".into()), None),
             gone: false,
+            forward: false,
         };
         match self.replicas.send(to, Operation::Write(write)) {
             (node, Answer::Written(_)) => Ok(node),

@@ -140,6 +140,7 @@ impl<'a> Lww<'a> {
                 key: KEY,
                 version: record.head.version,
                 expiry: record.head.expiry.expect("a touch sets an expiry"),
+                forward: false,
             }),
             _ => Operation::Write(message::Write {
                 bucket: BUCKET,
@@ -151,6 +152,7 @@ impl<'a> Lww<'a> {
                 },
                 record,
                 gone: false,
+                forward: false,
             }),
         };
         let (after, answer) = self.replicas.send(node, operation);

@@ -75,7 +75,10 @@ impl Search<'_> {
     fn copies(&self, epoch: u8, node: usize) -> bool {
         let epoch = &self.epochs[usize::from(epoch)];
         let stays = self.breaks(Broken::StaysUncopied) && has(epoch.current, node);
-        epoch.next.is_some_and(|next| has(next, node)) && !stays
+        epoch
+            .next
+            .is_some_and(|next| has(next & !self.remote, node))
+            && !stays
     }
 
     /// Lets a server hold an epoch. What it gains it begins with empty, what it loses is gone,
@@ -188,7 +191,7 @@ impl Search<'_> {
                 let at = &state.nodes[node];
                 let enough = match self.breaks(Broken::CopiedFromOne) {
                     true => at.copied & epoch.current != 0,
-                    false => is_majority(epoch.sources, at.copied),
+                    false => epoch.is_copied(node, at.copied),
                 };
                 at.known >= decided && enough || !self.copies(decided, node)
             };
@@ -479,8 +482,12 @@ impl Search<'_> {
             if !self.copies(epoch, to) {
                 continue;
             }
-            let sources = self.epochs[usize::from(epoch)].sources;
-            if is_majority(sources, target.copied) {
+            let lists = &self.epochs[usize::from(epoch)];
+            let sources = match has(lists.current, to) {
+                true => lists.sources & !self.remote,
+                false => lists.sources,
+            };
+            if lists.is_copied(to, target.copied) {
                 // More changes nothing that a push would not.
                 continue;
             }

@@ -15,6 +15,7 @@ use annulet_protocol::hash::parse_storage_key;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use annulet_protocol::siblings::message::Spread;
+use annulet_replica::hints::forward::{ForwardBatch, Forwarder};
 use annulet_replica::hints::replay::{HintBatch, Replayer};
 use annulet_replica::hints::store::{Tally, waiting_for};
 use annulet_replica::rebalance::drain::{self, Drain};
@@ -44,6 +45,7 @@ const CLIENT_HAS_MS: u64 = 500;
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     pub(crate) courier: Replayer,
+    pub(crate) forwarder: Forwarder,
     sweep: Sweep,
     remover: BucketRemover,
     pub(crate) restorer: CorruptionRepair,
@@ -64,6 +66,10 @@ pub(crate) struct Upkeep {
 #[derive(Debug)]
 pub(crate) enum Asked {
     HintBatch(HintBatch),
+    /// With the reply to each request, which is empty until it arrives.
+    Forward(ForwardBatch, Vec<Vec<Answer>>),
+    /// One request of that: the number of the batch, and the position in it.
+    ForwardRequest(u64, usize),
     Inquiry(Inquiry, Vec<(NodeId, Answer)>),
     Round(Round),
     Page(PageRequest),
@@ -97,6 +103,7 @@ impl Upkeep {
             handover,
             has_lost_nothing: None,
             courier: Replayer::default(),
+            forwarder: Forwarder::default(),
             sweep: Sweep::new(expired_kept_ms),
             remover: BucketRemover::default(),
             restorer: CorruptionRepair::new(match fault.is(RepairFault::RestoredAtOnce) {
@@ -117,6 +124,7 @@ impl World {
         let kept_ms = self.scenario.expired_kept_ms;
         self.servers[server].upkeep = Upkeep::new(kept_ms, self.options.fault);
         self.servers[server].replica.siblings_tidied = self.scenario.siblings_tidied;
+        self.begin_forwarding(server);
         self.begin_copying(server);
         self.begin_repair(server);
         let life = self.servers[server].life;
@@ -126,6 +134,7 @@ impl World {
         let node = self.servers[server].replica.node;
         for other in &mut self.servers {
             other.upkeep.courier.handle_sign_of_life(node);
+            other.upkeep.forwarder.handle_sign_of_life(node);
         }
     }
 
@@ -143,6 +152,8 @@ impl World {
         if !holds_hints || self.settling.has_converged {
             self.deliver(server);
         }
+        self.forward(server);
+        self.check_residency(server);
         self.check_purged(server);
         self.sweep(server);
         self.enforce_limits(server);
@@ -337,6 +348,9 @@ impl World {
             Some(Asked::HintBatch(parcel)) => {
                 self.settle_parcel(server, &parcel, Some(&reply.results));
             }
+            Some(Asked::ForwardRequest(batch, at)) => {
+                self.forward_request_ends(server, (batch, at), reply.results);
+            }
             Some(Asked::Comparison(peer)) => self.compared(server, peer, Some(reply.results)),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &reply.results),
             _ => {}
@@ -351,7 +365,10 @@ impl World {
             return;
         }
         match at.upkeep.asked.remove(&number) {
-            None => {}
+            None | Some(Asked::Forward(..)) => {}
+            Some(Asked::ForwardRequest(batch, at)) => {
+                self.forward_request_ends(server, (batch, at), Vec::new());
+            }
             Some(Asked::HintBatch(parcel)) => self.settle_parcel(server, &parcel, None),
             Some(Asked::Comparison(peer)) => self.compared(server, peer, None),
             Some(Asked::Marks(peer)) => self.marks_arrive(server, peer, &[]),
@@ -411,6 +428,7 @@ impl World {
             Task::Ready { .. } => "ready",
             Task::Handed { .. } => "handed",
             Task::Note { .. } => "noted",
+            Task::Forwarded { .. } => "forwarded",
         };
         self.coverage.hit("upkeep", name);
     }

@@ -438,7 +438,7 @@ mod tests {
     /// What is said of a read that shows no value, by the lists of this epoch, after the only owner
     /// by the lists of epoch 5 has minted one.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
-        let (key, owners) = ((5, 0), [1, 0]);
+        let (key, owners) = ((5, 0), [1, 0, 0]);
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
         let mut causal = Causal::default();
         causal.know(key, owners, true);
@@ -472,7 +472,7 @@ mod tests {
     /// What is said of a read that shows a put beside the one that has overwritten it. `times`: it
     /// came to servers so often.
     fn shows_again(times: usize, forgets: bool) -> Option<&'static str> {
-        let (key, owners) = ((5, 0), [3, 0]);
+        let (key, owners) = ((5, 0), [3, 0, 0]);
         let needs = |side| Needs::of(Level::Quorum, side, owners, 0).unwrap();
         let mut causal = Causal::default();
         causal.know(key, owners, true);

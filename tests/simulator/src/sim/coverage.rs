@@ -597,6 +597,19 @@ impl Coverage {
         ]))
     }
 
+    /// The same with several regions.
+    pub fn missing_of_regions(&self) -> Vec<String> {
+        const REGIONS: &[&str] = &[
+            "cut",
+            "forwarded",
+            "spread",
+            "dropped",
+            "local_move",
+            "three",
+        ];
+        self.missing_of(pairs(&[("regions", REGIONS)]))
+    }
+
     fn missing_of(
         &self,
         required: impl Iterator<Item = (&'static str, &'static str)>,

@@ -150,6 +150,7 @@ impl Stage {
             source: Source::FirstHand,
             record,
             gone: false,
+            forward: false,
         }
     }
 

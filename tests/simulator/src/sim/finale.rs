@@ -276,6 +276,7 @@ impl World {
         }
         self.check_registers();
         self.check_hints();
+        self.check_forwarded();
         self.check_lists();
         self.check_chain();
         if let Some((op, _)) = self.clients.iter().flat_map(|c| &c.operations).next() {

@@ -8,7 +8,7 @@ use annulet_protocol::siblings::Siblings;
 use annulet_ring::placement::replicas::ReplicaSet;
 
 /// Most regions that the simulator makes.
-pub(crate) const REGIONS_MAX: usize = 2;
+pub(crate) const REGIONS_MAX: usize = 3;
 
 /// Owners of a key in each region.
 pub(crate) type PerRegion = [u8; REGIONS_MAX];
@@ -55,6 +55,9 @@ impl Needs {
                 Side::Write => write,
             }),
             Level::LocalQuorum => {
+                // Clients outside a bucket's home regions use the first of them.
+                let first = owners.iter().position(|count| *count > 0);
+                let home = first.filter(|_| owners[home] == 0).unwrap_or(home);
                 let mut needs = of_all(0);
                 needs.regions[home] = owners[home] / 2 + 1;
                 needs
@@ -179,19 +182,19 @@ mod tests {
             let read = Needs::of(read, Side::Read, owners, 1).unwrap();
             write.meets(read, owners)
         };
-        assert!(meets(Level::Quorum, Level::Quorum, [3, 0]));
-        assert!(!meets(Level::One, Level::Quorum, [3, 0]));
-        assert!(meets(Level::One, Level::All, [3, 0]));
-        assert!(meets(Level::EachQuorum, Level::LocalQuorum, [3, 3]));
-        assert!(meets(Level::EachQuorum, Level::Quorum, [3, 3]));
-        assert!(!meets(Level::LocalQuorum, Level::LocalQuorum, [3, 3]));
-        assert!(!meets(Level::Quorum, Level::LocalQuorum, [3, 3]));
+        assert!(meets(Level::Quorum, Level::Quorum, [3, 0, 0]));
+        assert!(!meets(Level::One, Level::Quorum, [3, 0, 0]));
+        assert!(meets(Level::One, Level::All, [3, 0, 0]));
+        assert!(meets(Level::EachQuorum, Level::LocalQuorum, [3, 3, 0]));
+        assert!(meets(Level::EachQuorum, Level::Quorum, [3, 3, 0]));
+        assert!(!meets(Level::LocalQuorum, Level::LocalQuorum, [3, 3, 0]));
+        assert!(!meets(Level::Quorum, Level::LocalQuorum, [3, 3, 0]));
     }
 
     /// All that can be needed of so many owners.
     fn all_of(owners: PerRegion) -> Vec<Needs> {
         let mut all = Vec::new();
-        for regions in (0..=owners[0]).flat_map(|x| (0..=owners[1]).map(move |y| [x, y])) {
+        for regions in (0..=owners[0]).flat_map(|x| (0..=owners[1]).map(move |y| [x, y, 0])) {
             let needs = |total| Needs {
                 total,
                 regions,
@@ -206,11 +209,12 @@ mod tests {
     fn quorums_overlap_unless_there_are_two_sets_without_a_common_member() {
         // By their numbers in a region.
         let apart = |n: u8| (0..=n).flat_map(move |x| (0..=n - x).map(move |y| (x, y)));
-        for owners in [[1, 0], [3, 0], [2, 1], [3, 3]] {
+        for owners in [[1, 0, 0], [3, 0, 0], [2, 1, 0], [3, 3, 0]] {
             let all = all_of(owners);
             for (one, other) in all.iter().flat_map(|one| all.iter().map(move |o| (one, o))) {
                 let are_apart = apart(owners[0]).any(|(x0, y0)| {
-                    apart(owners[1]).any(|(x1, y1)| one.is_met([x0, x1]) && other.is_met([y0, y1]))
+                    apart(owners[1])
+                        .any(|(x1, y1)| one.is_met([x0, x1, 0]) && other.is_met([y0, y1, 0]))
                 });
                 let meets = one.meets(*other, owners);
                 assert_eq!(meets, !are_apart, "{one:?} and {other:?} of {owners:?}");
@@ -220,7 +224,7 @@ mod tests {
 
     #[test]
     fn what_is_read_at_one_promises_nothing_to_later_reads() {
-        let owners = [1, 0];
+        let owners = [1, 0, 0];
         let read = |level| Needs::of(level, Side::Read, owners, 0).unwrap();
         let promises = |level| {
             let held = read(level).held_after_read(owners);

@@ -26,7 +26,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Most servers of a run of one region and of two, with those that have left.
-const SERVERS_MAX: [usize; REGIONS_MAX] = [9, 13];
+const SERVERS_MAX: [usize; REGIONS_MAX] = [9, 13, 16];
 /// Time between two looks at what is to follow.
 const TURN_US: Range<Micros> = 2_000..50_000;
 /// How long it takes until somebody sees that a disk is lost.

@@ -48,6 +48,7 @@ pub(crate) enum Trouble {
     SetCapacity,
     Throttle,
     Isolate,
+    CutRegion,
 }
 
 impl Trouble {
@@ -120,12 +121,7 @@ impl World {
             .rng
             .random_range(0..2 * self.scenario.trouble_gap_us);
         self.schedule(gap_us, Event::Trouble);
-        let Some(trouble) = self
-            .scenario
-            .troubles
-            .choose(&mut self.operator.rng)
-            .copied()
-        else {
+        let Some(&trouble) = self.scenario.troubles.choose(&mut self.operator.rng) else {
             return;
         };
         let now_us = self.now_us;
@@ -180,6 +176,7 @@ impl World {
             Trouble::CopyDisk => self.copy_disk(),
             Trouble::Throttle => self.servers[server].throttled_until_us = until_us,
             Trouble::Isolate => self.isolate(server, until_us),
+            Trouble::CutRegion => self.cut_region(server),
             Trouble::SetCapacity => self.set_capacity(),
         }
     }

@@ -139,7 +139,7 @@ impl Oracle {
     }
 
     pub(crate) fn owners(&self, key: KeyId) -> PerRegion {
-        self.keys.get(&key).map_or([0; 2], |key| key.owners)
+        self.keys.get(&key).map_or([0; 3], |key| key.owners)
     }
 
     /// An operation begins.
@@ -508,7 +508,7 @@ impl Oracle {
     pub(crate) fn moved(&mut self) {
         self.moves += 1;
         self.promises_end();
-        let owners = |key: KeyId| self.keys.get(&key).map_or([0; 2], |key| key.owners);
+        let owners = |key: KeyId| self.keys.get(&key).map_or([0; 3], |key| key.owners);
         self.causal.moved(owners);
         for key in self.keys.values_mut() {
             let owners = key.owners;
@@ -554,7 +554,7 @@ mod tests {
     /// What is said of a read that shows nothing, by the lists of this epoch, after the only owner
     /// by the lists of epoch 5 has taken a write.
     fn shows_nothing(level: Level, since: u64) -> Option<&'static str> {
-        let (key, owners) = ((4, 0), [1, 0]);
+        let (key, owners) = ((4, 0), [1, 0, 0]);
         let needs = |level, side| Needs::of(level, side, owners, 0).unwrap();
         let mut oracle = Oracle::default();
         oracle.know(key, owners, true);

@@ -177,6 +177,7 @@ impl World {
             source: Source::FirstHand,
             record: Record::seal(bucket, key, origin, value, None),
             gone: false,
+            forward: false,
         })
     }
 

@@ -466,6 +466,7 @@ impl World {
         let decided = decided.expect("a store in memory does not fail");
         decided.index(&at.fingerprints);
         at.upkeep.damaged.extend(decided.damaged.iter().cloned());
+        at.upkeep.forwarder.handle_queued(&decided.forwarded);
         let ahead = too_far_ahead(at, now_ms, writes, &decided.answers);
         let point = decided.enter(&mut at.gate);
         if decided.needs_sync {

@@ -259,7 +259,7 @@ impl World {
             }
             Some(needs) => self.oracle.begin(op, key, needs),
             // Its bucket was deleted, and the client does not know.
-            None if owners == [0, 0] => {}
+            None if owners == [0; 3] => {}
             None => self.oracle.fail(
                 "level",
                 format!("operation {op} goes on: {:?}", running.errand),

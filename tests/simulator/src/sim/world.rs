@@ -28,6 +28,7 @@ use annulet_protocol::hash::KeyHash;
 use annulet_protocol::ids::OpId;
 use annulet_protocol::ids::{ClusterId, Incarnation, NodeId};
 use annulet_protocol::level::Level;
+use annulet_protocol::regions::includes;
 use annulet_protocol::view::{Member, MemberState, View};
 use annulet_replica::storage::durability::SyncPoint;
 use annulet_replica::storage::memory::Mark;
@@ -470,8 +471,9 @@ impl World {
             true => 1,
             false => usize::from(bucket.replicas).min(self.scenario.list_length),
         };
-        for owners in owners.iter_mut().take(self.scenario.regions) {
-            *owners = count as u8;
+        let homes = self.operator.view.bucket_regions(bucket.number);
+        for (region, owners) in owners.iter_mut().enumerate().take(self.scenario.regions) {
+            *owners = count as u8 * u8::from(includes(homes, &format!("r{region}")));
         }
         owners
     }
@@ -508,7 +510,10 @@ fn draw(seed: u64, mut options: Options) -> (Scenario, Options) {
         true => drawn.elastic(&mut of_scenario),
         false => drawn.completed(&mut stream(seed, COMPLETING)),
     };
-    scenario.devote(seed);
+    match options.regions {
+        true => scenario.add_regions(&mut stream(seed, 5)),
+        false => scenario.devote(seed),
+    }
     if options.repair {
         scenario.add_repair(&mut of_repair);
     }
@@ -612,6 +617,9 @@ fn first_view(scenario: &Scenario, options: Options, rng: &mut ChaCha8Rng) -> Vi
     view.tip.features.set_level(features::PURGE);
     if options.size_limits {
         super::size_limits::set_limits(&mut view);
+    }
+    if options.regions {
+        super::regions::set_homes(&mut view, rng);
     }
     annulet_ring::metadata::begin(view)
 }

@@ -13,6 +13,7 @@ const SEEDS: Seeds = Seeds {
         batches: true,
         repair: false,
         size_limits: false,
+        regions: false,
     },
     count: 400,
     covered: 300,

@@ -15,6 +15,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: false,
         size_limits: false,
+        regions: false,
     },
     count: 1_600,
     covered: 500,

@@ -11,6 +11,7 @@ mod faults;
 mod floor_model;
 mod metadata_model;
 mod recoveries;
+mod regions;
 mod repair;
 mod ring_model;
 mod siblings_model;

@@ -14,6 +14,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: true,
         size_limits: false,
+        regions: false,
     },
     // More than the other whole-cluster suites together, because the product runs this way.
     count: 6_400,

@@ -266,3 +266,29 @@ fn reads_and_changes_that_ignore_promises_are_noticed() {
     noticed(Broken::ReservationStretched, &pushed(reserved(2)));
     noticed(Broken::ReservedEarly, &pushed(reserved(2)));
 }
+
+/// One replica is replaced in the first of two regions.
+const REPLACED_LOCALLY: &[&str] = &["ABCef", "ABCef/ABDef", "ABDef"];
+
+/// A `quorum` write or a Paxos round before the move, and another operation after it.
+fn across_a_local_move() -> [Scenario; 2] {
+    let acts = [
+        [Act::write(1).under(0), Act::read().under(2)],
+        [Act::change(1, 1).under(0), Act::change(2, 2).under(2)],
+    ];
+    acts.map(|acts| Scenario::new(REPLACED_LOCALLY, &acts))
+}
+
+#[test]
+fn a_local_move_keeps_quorum_writes_and_paxos_rounds() {
+    across_a_local_move().iter().for_each(holds);
+    let [write, _] = across_a_local_move();
+    holds(&write.at_local_quorum());
+}
+
+#[test]
+fn a_local_majority_is_not_enough_for_a_new_replica() {
+    for scenario in across_a_local_move() {
+        noticed(Broken::LocalMajority, &scenario);
+    }
+}

@@ -14,6 +14,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: false,
         size_limits: false,
+        regions: false,
     },
     // Below 3,000, the coverage assertions do not check how often events occur.
     count: 3_600,

@@ -13,6 +13,7 @@ const SEEDS: Seeds = Seeds {
         batches: false,
         repair: true,
         size_limits: true,
+        regions: false,
     },
     count: 1_000,
     covered: 60,

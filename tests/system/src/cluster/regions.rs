@@ -127,6 +127,12 @@ impl Regions {
         self.spaces[region].run(asking).await
     }
 
+    /// The bytes that a region has sent in its requests to the other.
+    pub fn bytes_sent(&self, region: usize) -> u64 {
+        let relays = self.relays[region].iter();
+        relays.map(|relay| relay.counts().bytes_there).sum()
+    }
+
     /// Cuts the link.
     pub fn cut(&self, outage: Outage) {
         match outage {

@@ -435,6 +435,7 @@ impl Runner<'_> {
     fn policy(&mut self, step: &Value) -> Done {
         let (client, name) = (self.client(step)?, self.name(step, "name"));
         let owned = |name| text(step, name).map(str::to_owned);
+        let regions = serde_json::from_value(step["regions"].clone()).ok();
         match text(step, "do").unwrap_or_default() {
             "create_bucket" => {
                 let options = BucketOptions {
@@ -449,6 +450,7 @@ impl Runner<'_> {
                     max_bytes: float(step, "max_bytes"),
                     evict: step["evict"].as_bool(),
                     cache: float(step, "cache"),
+                    regions,
                 };
                 self.policy_shown(step, wait(client.create_bucket(name, options))?)
             }
@@ -460,6 +462,7 @@ impl Runner<'_> {
                     grace_ms: float(step, "grace_ms"),
                     max_bytes: float(step, "max_bytes"),
                     evict: step["evict"].as_bool(),
+                    regions,
                 };
                 self.policy_shown(step, wait(client.set_bucket(name, changes))?)
             }

@@ -80,6 +80,10 @@ impl From<BucketPolicy> for Shown {
             ("grace_ms", Item::Number(bucket.grace_ms)),
             ("max_bytes", number(bucket.max_bytes)),
             ("evict", Item::Flag(bucket.evict)),
+            (
+                "regions",
+                Item::Set(bucket.regions.into_iter().map(Bytes::from).collect()),
+            ),
             ("merge", bucket.merge.map_or(Item::None, Item::Text)),
         ]))
     }

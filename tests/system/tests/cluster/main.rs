@@ -17,6 +17,7 @@ mod gathered;
 mod gossip;
 mod hints;
 #[cfg(target_os = "linux")]
+mod homes;
 mod hostile;
 mod loss;
 mod members;

@@ -170,6 +170,7 @@ impl Fixture {
             record: record.seal(bucket, key.as_bytes()),
             source: Source::Repair,
             owners: owners.to_vec(),
+            forward: false,
         })
     }
 
@@ -348,6 +349,7 @@ async fn the_newest_lww_hint_of_each_key_is_applied_and_harmless_ones_are_droppe
         source: Source::Repair,
         record: it.record(&deleted, 1_000, Some(b"old"), None),
         gone: false,
+        forward: false,
     });
     it.send(0, vec![old]).await;
     it.admin.bucket(LWW).put(&newer, "newer").await.unwrap();

@@ -1,7 +1,11 @@
 //! Two regions with three servers each, 40 ms apart: what each level waits for, where reads go,
 //! and what is left of it while the link between them is down.
 
-use annulet::{Bucket, Client, Config, ErrorKind, Level, Outcome, ReadOptions, WriteOptions};
+use annulet::admin::BucketSpec;
+use annulet::{
+    Bucket, Client, Config, ErrorKind, Level, Mode, Outcome, Profile, ReadOptions, WriteOptions,
+};
+use annulet_protocol::features::REGIONS;
 use annulet_tests::cluster::PATIENCE;
 use annulet_tests::cluster::calls::{read_at, until};
 use annulet_tests::cluster::regions::{NAMES, Outage, Regions, zone};
@@ -393,4 +397,64 @@ async fn what_only_one_region_has_is_repaired_by_reads_of_both() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
+    let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
+        return;
+    };
+    let as_admin = |profile: &mut Profile, _: &mut Config| {
+        *profile = regions.cluster.admin_profile();
+        profile.region = Some(NAMES[EAST].into());
+    };
+    let client = regions.client(EAST, as_admin).await;
+    let spec = BucketSpec {
+        regions: vec![NAMES[EAST].into()],
+        ..BucketSpec::new(Mode::Strong)
+    };
+    client.create_bucket_with("homed", &spec).await.unwrap();
+    let bucket = client.bucket("homed");
+    regions.cut(Outage::Silent);
+    for count in 1..=20 {
+        assert_eq!(bucket.increment("visits", 1).await.unwrap(), count);
+    }
+    regions.heal(Outage::Silent);
+    let abroad = regions.client(WEST, |_, _| {}).await.bucket("homed");
+    until("a client of the other region reads it", async || {
+        abroad
+            .get("visits")
+            .await
+            .is_ok_and(|entry| entry.is_some())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_local_put_crosses_the_link_once() {
+    const PUTS: u64 = 50;
+    const BYTES: u64 = 100 << 10;
+    let Some(regions) = Regions::start(SERVERS, ONE_WAY).await else {
+        return;
+    };
+    let [(client, east), (_west, west)] = &clients(&regions).await;
+    until("nodes can forward", async || {
+        client.feature_status().await.level >= REGIONS
+    })
+    .await;
+    let (before, value) = (regions.bytes_sent(EAST), "v".repeat(BYTES as usize));
+    for number in 0..PUTS {
+        let key = number.to_string();
+        let put = put(east, &key, &value, Level::LocalQuorum, None);
+        put.await.unwrap();
+    }
+    for number in 0..PUTS {
+        until("the other region has it", async || {
+            let key = number.to_string();
+            text(west, &key, Level::LocalQuorum).await.is_some()
+        })
+        .await;
+    }
+    let copies = (regions.bytes_sent(EAST) - before) as f64 / (PUTS * BYTES) as f64;
+    assert!((0.5..1.5).contains(&copies), "{copies} copies");
 }

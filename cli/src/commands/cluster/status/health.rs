@@ -12,6 +12,7 @@ pub(super) fn to_json(health: &NodeHealth) -> Value {
         "log_lines_dropped": health.log_lines_dropped,
         "quarantined_hints": health.quarantined_hints,
         "slow_sync_ms": health.slow_sync_ms,
+        "forwarding_lag_ms": health.forwarding_lag_ms,
     })
 }
 
@@ -23,6 +24,12 @@ pub(super) fn problems(health: &NodeHealth) -> Vec<String> {
             "slow disk: a sync takes {:.1} s, which delays its writes; check the disk, or replace \
              the node",
             health.slow_sync_ms as f64 / 1_000.0
+        ));
+    }
+    if health.forwarding_lag_ms > 0 {
+        lines.push(format!(
+            "forwarding to another region is {} s behind; check that region and the link to it",
+            health.forwarding_lag_ms / 1_000
         ));
     }
     if health.writes_stopped || health.writes_delayed {

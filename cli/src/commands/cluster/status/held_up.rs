@@ -7,7 +7,10 @@ use crate::failure::Failure;
 use crate::output;
 use annulet::Client;
 use annulet::admin::{BucketLoss, MemberState, NodeId, View};
+use annulet_ring::rebalance::reconcile;
+use annulet_ring::rebalance::sources::CopyRules;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// See the module.
 pub(super) struct HeldUp {
@@ -41,8 +44,18 @@ impl HeldUp {
                 MemberState::Lost => {}
             }
         }
+        let mut groups = vec![to_go.clone()];
+        if let Some(by_region) = local_moves(view, &to_go) {
+            // Nodes of other regions matter only if a majority of all replicas is missing.
+            let silent = [&to_go[..], &to_stay[..]].concat();
+            let needed = reconcile::waiting(view, &silent).unwrap_or_default();
+            let is_local = |id: &NodeId| by_region.contains_key(region(view, *id));
+            to_stay.retain(|id| is_local(id) || needed.contains_key(id));
+            groups = by_region.into_values().collect();
+        }
+        let shared = groups.iter().map(|group| shared(view, group)).max();
         let mut held_up = Self {
-            shared: shared(view, &to_go),
+            shared: shared.unwrap_or(0),
             buckets: Vec::new(),
             to_go,
             to_stay,
@@ -113,6 +126,24 @@ impl HeldUp {
 
 fn ids(members: &[NodeId]) -> Vec<String> {
     members.iter().map(ToString::to_string).collect()
+}
+
+fn region(view: &View, id: NodeId) -> &str {
+    view.member(id).map_or("", |member| &member.region)
+}
+
+/// The leaving nodes by region, if each of those regions can replace them by local moves.
+fn local_moves<'a>(view: &'a View, to_go: &[NodeId]) -> Option<BTreeMap<&'a str, Vec<NodeId>>> {
+    let mut by_region = BTreeMap::<_, Vec<_>>::new();
+    for id in to_go {
+        by_region.entry(region(view, *id)).or_default().push(*id);
+    }
+    let has_spares = |name: &&str| {
+        let staying = view.members.iter().filter(|node| !node.state.is_to_go());
+        staying.filter(|node| node.region == *name).count() >= view.table.list_length.into()
+    };
+    let is_local = CopyRules::of(view).has_local_moves && by_region.keys().all(has_spares);
+    is_local.then_some(by_region)
 }
 
 /// Partitions of which several of these members are owners, in any region.

@@ -6,6 +6,7 @@ use crate::output;
 use annulet::admin::{NodeId, View};
 use annulet::{BucketPolicy, Level, Mode};
 use annulet_protocol::hash::KeyHash;
+use annulet_ring::placement::layout::Layout;
 use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::{Quorum, Side};
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ pub(super) struct Unavailable<'a> {
 
 /// Buckets whose operations ask the same.
 struct Alike<'a> {
-    asked: Asked,
+    asked: Asked<'a>,
     /// How many partitions have no quorum for it.
     partitions: usize,
     names: Vec<&'a str>,
@@ -32,8 +33,8 @@ struct Alike<'a> {
 
 /// What operations that name no level ask of the owners of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Asked {
-    replicas: u8,
+struct Asked<'a> {
+    layout: Layout<'a>,
     levels: [(Level, Side); 2],
     /// Index of the region that the clients are in, where it makes a difference.
     home: Option<usize>,
@@ -126,27 +127,29 @@ impl Alike<'_> {
             "UNAVAILABLE: {partitions} of {all} partitions have no quorum{clients} in buckets of \
              {} replicas ({named}{more}), because too many of their replicas are unreachable from \
              this client",
-            self.asked.replicas
+            self.asked.layout.replicas
         )
     }
 }
 
-impl Asked {
+impl<'a> Asked<'a> {
     /// What the operations of a bucket ask: those of clients in each region, if it is not the same.
-    fn of(view: &View, bucket: &BucketPolicy) -> Vec<Self> {
+    fn of(view: &'a View, bucket: &BucketPolicy) -> Vec<Self> {
         let (read, write) = match bucket.mode {
             // It has no levels.
             Mode::Strong => (Level::Quorum, Level::Quorum),
             Mode::Lww | Mode::Siblings => (bucket.read_level, bucket.write_level),
         };
+        let layout = Layout::of(view, bucket);
         let asked = |home| Self {
-            replicas: bucket.replicas,
+            layout,
             levels: [(read, Side::Read), (write, Side::Write)],
             home,
         };
-        let regions = view.table.regions.len();
-        match regions > 1 && [read, write].contains(&Level::LocalQuorum) {
-            true => (0..regions).map(|region| asked(Some(region))).collect(),
+        let regions = &view.table.regions;
+        let homes = (0..regions.len()).filter(|at| layout.covers(&regions[*at].region));
+        match regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
+            true => homes.map(|region| asked(Some(region))).collect(),
             false => vec![asked(None)],
         }
     }

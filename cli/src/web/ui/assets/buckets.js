@@ -68,6 +68,9 @@ const COLUMNS = [
   }),
   textColumn('Durability', (bucket) => bucket.durability),
   numberColumn('Replicas', (bucket) => bucket.replicas, format.count, 'In each region'),
+  textColumn('Regions', ({ regions }) => {
+    return regions.map((name) => format.visible(name) || 'no region').join(', ') || 'all'
+  }),
   numberColumn(
     'TTL',
     (bucket) => bucket.ttl_ms,

@@ -69,6 +69,7 @@ export interface Bucket {
   name: string
   mode: string
   replicas: number
+  regions: string[]
   read_level: string
   write_level: string
   durability: string

@@ -87,6 +87,7 @@ impl Change {
                 source,
                 record: record.clone(),
                 owners,
+                forward: false,
             })),
             Self::Touch(_) => None,
         }
@@ -116,6 +117,7 @@ impl Change {
                 source,
                 record: record.clone(),
                 gone: false,
+                forward: false,
             })
         };
         match self {
@@ -126,6 +128,7 @@ impl Change {
                 source: Source::FirstHand,
                 record: record.clone(),
                 owners: Vec::new(),
+                forward: false,
             }),
             Self::Touch(touch) => match (&touch.record, touch.head.expiry) {
                 _ if touch.asked == Some(node) => Operation::Read(Read::new(bucket, key)),
@@ -137,6 +140,7 @@ impl Change {
                     key: key.clone(),
                     version: touch.head.version,
                     expiry,
+                    forward: false,
                 }),
                 // A touch always sets one; without it there is nothing to tell.
                 (_, None) => Operation::Unknown,

@@ -19,6 +19,7 @@ use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Operation, Read};
 use annulet_protocol::record::{Kind, Version};
 use annulet_protocol::time::client::CLOSE_MS;
+use annulet_ring::placement::replicas::Nodes;
 
 /// The most times that one write is stamped again. Each replica may have a different mark.
 const RESTAMPS_MAX: u8 = 4;
@@ -146,7 +147,7 @@ impl WriteOperation {
             ..Read::new(self.start.bucket().number, self.start.key.clone())
         };
         let mut unanswered = Vec::new();
-        for node in self.start.owners().all() {
+        for node in Nodes::from_iter(self.owners.iter().map(|owner| owner.node)) {
             let attempt = self.owners.name();
             unanswered.push((node, attempt));
             self.push(node, attempt, Operation::Read(read.clone()), now, effects);
@@ -213,6 +214,6 @@ impl WriteOperation {
         (self.holders, self.superseded) = (Fallbacks::default(), None);
         self.taken.clear();
         self.owners.restart(self.start.owners().all());
-        self.send_all(now, effects);
+        self.send_all(core, now, effects);
     }
 }

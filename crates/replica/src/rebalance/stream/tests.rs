@@ -104,6 +104,7 @@ impl Cluster {
             source: Source::Repair,
             record: Record::seal(bucket, key.as_bytes(), origin, value, None),
             gone: false,
+            forward: false,
         };
         let answers = self.decide(server, &[Mutation::Write(write)]);
         assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");

@@ -1,8 +1,8 @@
 //! A replica closes a range only when no *holder* has an older write for it.
 //!
 //! The holders of a range are the members that may have a hint for it or undrained records of it.
-//! In a small cluster they are all members. In a large one they are its replicas, its first
-//! fallback nodes and its [former replicas](former).
+//! In a small cluster they are all members in the bucket's regions. In a large one they are its
+//! replicas, its first fallback nodes and its [former replicas](former).
 //!
 //! A cycle that wants to close a range only notes that. The next cycle asks the holders *before* it
 //! pulls from the other replicas, so a write that is handed off in between is seen in one place or
@@ -261,7 +261,7 @@ fn holders_of(range: RangeId, formers: &[FormerReplica], view: &View) -> Option<
         let formers = formers.map(|former| former.node);
         replicas.all().chain(fallbacks).chain(formers).collect()
     };
-    nodes.retain(|node| is_awaited(view, *node));
+    nodes.retain(|node| is_awaited(view, *node) && view.may_store(range.bucket, *node));
     Some(nodes)
 }
 

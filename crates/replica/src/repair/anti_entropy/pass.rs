@@ -31,7 +31,7 @@ pub(super) struct Compared {
     pub(super) range: RangeId,
     pub(super) standing: Standing,
     pub(super) owners: ReplicaSet,
-    /// The other current replicas.
+    /// The other current replicas, those of this node's region first.
     pub(super) peers: Vec<(NodeId, Report)>,
     /// A peer's floor that is above this replica's `merged` mark. The records at or below it were
     /// discarded.
@@ -130,7 +130,12 @@ impl Pass {
         let (Moment { view, marks, .. }, node) = (local.moment, local.replica.node);
         let compared = |range| {
             let (standing, owners) = standing_in((view, marks), node, range)?;
-            let current = owners.regions.iter().flat_map(|list| &list.nodes);
+            let own = owners.region_of(node);
+            let (near, far): (Vec<_>, Vec<_>) = owners
+                .regions
+                .iter()
+                .partition(|list| Some(list.region) == own);
+            let current = near.into_iter().chain(far).flat_map(|list| &list.nodes);
             let peers = current.filter(|peer| **peer != node);
             let peers = peers.map(|peer| (*peer, Report::default())).collect();
             standing.complete.then_some(Compared {

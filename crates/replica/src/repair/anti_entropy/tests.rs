@@ -302,6 +302,7 @@ impl Cluster {
             key,
             source: Source::FirstHand,
             gone: false,
+            forward: false,
         };
         for id in to {
             assert_eq!(
@@ -348,6 +349,7 @@ impl Cluster {
             source,
             record: record.seal(SIBLINGS, b"k"),
             owners: Vec::new(),
+            forward: false,
         };
         self.send(id, Operation::Merge(merge))
     }

@@ -221,6 +221,7 @@ impl Round {
                 source: Source::Repair,
                 record: entry.record.seal(bucket, &entry.key),
                 owners: Vec::new(),
+                forward: false,
             }),
             false => Operation::Compare(Compare {
                 bucket,

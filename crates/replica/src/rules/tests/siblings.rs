@@ -46,6 +46,7 @@ fn merge(source: Source, record: &Siblings) -> Merge {
         source,
         record: record.seal(SIBLINGS, b"k"),
         owners: Vec::new(),
+        forward: false,
     }
 }
 

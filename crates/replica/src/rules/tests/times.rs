@@ -15,6 +15,7 @@ fn touch(write: &Write, stamp_ms: u64, at_ms: u64) -> Mutation {
         key: write.key.clone(),
         version,
         expiry: Expiry::seal(write.bucket, &write.key, &version, at_ms, stamp),
+        forward: false,
     })
 }
 

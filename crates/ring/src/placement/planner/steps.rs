@@ -12,10 +12,10 @@
 //! ([`Present::after`]), and a partly executed plan leads to an equally good table (see
 //! [`rebalance()`](super::rebalance())).
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use super::{NONE, Present, RegionPlan};
-use crate::quorum::is_enough_to_copy;
+use crate::rebalance::sources::{CopyRules, Sources};
 
 /// A change from one preference list to the next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub enum NodeStatus {
 }
 
 impl NodeStatus {
-    fn answers(self) -> bool {
+    pub(crate) fn answers(self) -> bool {
         match self {
             Self::Stays | Self::Leaves | Self::Filling => true,
             Self::Lost | Self::GivenUp | Self::Away => false,
@@ -158,7 +158,7 @@ enum Urgency {
 
 /// Further moves towards a plan that may begin beside those that are under way, the most urgent
 /// first. The present lists are those before the moves under way, and in as many partitions as the
-/// plan's; `replicas` are those that buckets have. Who is lost goes before anybody else comes or
+/// plan's; `rules` say what a move has to copy. Who is lost goes before anybody else comes or
 /// goes: every owner to be has to say that it has all it should. No move begins towards a node that
 /// does not answer, nor one that could not be over before a node that may come back is there, nor
 /// one that would take a quorum away from those that answer, nor one that takes something from who
@@ -170,13 +170,13 @@ pub fn moves<Z: PartialEq>(
     wanted: &[RegionPlan],
     under_way: &[Move],
     limits: Limits,
-    replicas: &BTreeSet<u8>,
+    rules: &CopyRules<'_>,
     standing: impl Fn(u32) -> NodeStatus,
     zone: impl Fn(u32) -> Z,
 ) -> Vec<Move> {
     let situation = Situation {
         present,
-        replicas,
+        rules,
         standing: &standing,
     };
     let mut candidates = Vec::new();
@@ -282,7 +282,7 @@ fn unlike<'a>(
 /// The lists as they are, and what is known of those that own them.
 struct Situation<'a, S> {
     present: &'a [Present],
-    replicas: &'a BTreeSet<u8>,
+    rules: &'a CopyRules<'a>,
     standing: &'a S,
 }
 
@@ -299,20 +299,28 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         }
     }
 
-    /// When a move can be over: when every owner to be, in every region, says that it has copied
-    /// what it should from those that have it.
+    /// When a move can complete: once every next replica that takes part has read its sources.
     fn prospect(&self, one: &Move) -> Prospect {
-        let others = self
-            .present
-            .iter()
-            .filter(|lists| lists.region != one.region);
-        let mut others = others.flat_map(|lists| lists.list(one.partition));
+        let lists = self.present.iter();
+        let lists = lists.map(|lists| (lists.region.as_str(), lists.list(one.partition)));
+        let lists: Vec<_> = lists.collect();
+        let own = lists.iter().find(|(region, _)| *region == one.region);
+        let lengths = (own.map_or(0, |(_, list)| list.len()), one.next.len());
+        let sources = self.rules.sources(&one.region, lengths);
+        let others = lists.iter().filter(|(region, _)| *region != one.region);
+        let mut others = others.flat_map(|(_, list)| *list);
         let is_away = |owner: &u32| (self.standing)(*owner) == NodeStatus::Away;
         let is_lost = |owner: &u32| (self.standing)(*owner) == NodeStatus::Lost;
-        let copies = self.can_copy(one.partition, NodeStatus::answers);
-        if others.any(|owner| is_away(owner) || is_lost(owner))
+        let can_copy = |stands: fn(NodeStatus) -> bool| {
+            let has = |owner| stands((self.standing)(owner));
+            let is_given_up = |owner| (self.standing)(owner) == NodeStatus::GivenUp;
+            let mut layouts = self.rules.layouts.iter();
+            layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_given_up))
+        };
+        let copies = can_copy(NodeStatus::answers);
+        if sources == Sources::EachRegion && others.any(|owner| is_away(owner) || is_lost(owner))
             || one.next.iter().any(is_away)
-            || !copies && self.can_copy(one.partition, |standing| !standing.is_lost())
+            || !copies && can_copy(|standing| !standing.is_lost())
         {
             Prospect::Waits
         } else if !copies || one.next.iter().any(is_lost) {
@@ -320,17 +328,6 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         } else {
             Prospect::Open
         }
-    }
-
-    /// Whether all that buckets have in a partition can be copied from owners that stand so.
-    fn can_copy(&self, partition: u32, stands: impl Fn(NodeStatus) -> bool) -> bool {
-        let has = |owner| stands((self.standing)(owner));
-        let is_given_up = |owner| (self.standing)(owner) == NodeStatus::GivenUp;
-        self.present.iter().all(|lists| {
-            let list = lists.list(partition);
-            let mut replicas = self.replicas.iter().copied().map(usize::from);
-            replicas.all(|replicas| is_enough_to_copy(list, replicas, has, is_given_up))
-        })
     }
 }
 

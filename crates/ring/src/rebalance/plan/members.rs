@@ -1,6 +1,7 @@
 //! The set of nodes after the planned changes.
 
 use super::{JoiningNode, PlanNode, RebalancePlanError, RingChange};
+use crate::metadata::regions;
 use crate::placement::planner::Candidate;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::{Member, View};
@@ -58,6 +59,14 @@ impl Candidates {
             true => Err(RebalancePlanError::NoCapacity),
             false => Ok(Self(standings)),
         }
+    }
+
+    /// Checks the rules for regions that the cluster would apply to these changes.
+    pub(super) fn check_regions(&self, view: &View) -> Result<(), String> {
+        let mut joining = self.0.iter().filter(|one| one.id().is_none());
+        joining.try_for_each(|one| regions::check_join(view, &one.then.region))?;
+        let staying = self.0.iter().filter(|one| one.stays);
+        regions::check_homes(view, &staying.map(|one| one.then.region.as_str()).collect())
     }
 
     /// How many are to own something.

@@ -153,6 +153,7 @@ pub fn an_expired_value_is_renewed(stage: &mut Stage) -> Step {
         key: value.key.clone(),
         version: value.record.head.version,
         expiry: stage.renewal(&value),
+        forward: false,
     };
     stage.world.note(b, &[Mutation::Touch(touch)]);
     stage.wait(200)

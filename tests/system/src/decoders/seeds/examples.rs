@@ -51,6 +51,7 @@ pub(super) fn write_gone(record: Record) -> Operation {
             ..record
         },
         gone: true,
+        forward: false,
     })
 }
 
@@ -255,6 +256,7 @@ pub(super) fn merge() -> Operation {
         source: Source::Repair,
         record: siblings().seal(BUCKET, &KEY),
         owners: vec![NodeId(2)],
+        forward: false,
     })
 }
 

@@ -53,6 +53,7 @@ fn add_requests(seeds: &mut Seeds) {
         key: KEY,
         version: record.head.version,
         expiry: expiry(&record),
+        forward: false,
     };
     let operations = [
         ("read", Operation::Read(Read::new(BUCKET, KEY))),
@@ -103,6 +104,7 @@ fn add_requests_of_many(seeds: &mut Seeds) {
     let many = WriteMany {
         bucket: BUCKET,
         records: records.expect("there are records"),
+        forward: false,
     };
     let many = request(vec![Operation::WriteMany(many)]);
     seeds.add("request", "write_many", encode(&many));

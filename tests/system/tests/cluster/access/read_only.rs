@@ -54,6 +54,7 @@ async fn diverge(cluster: &Cluster, node: usize, key: &'static str, value: Optio
         source: Source::FirstHand,
         record: Record::seal(DEFAULT, key.as_bytes(), Origin { stamp, op }, value, None),
         gone: false,
+        forward: false,
     };
     at(cluster, node, Operation::Write(write)).await;
 }

@@ -43,6 +43,7 @@ fn a_newcomer_has_the_end_that_was_set_last() {
             source: Source::Repair,
             record: record.clone(),
             gone: false,
+            forward: false,
         };
         cluster.decide(server, &[Mutation::Write(write)]);
     }

@@ -32,6 +32,7 @@ fn write(cluster: &Cluster, server: usize, record: &Record) {
         source: Source::Repair,
         record: record.clone(),
         gone: false,
+        forward: false,
     };
     let answers = cluster.decide(server, &[Mutation::Write(write)]);
     assert!(matches!(answers[..], [Answer::Written(_)]), "{answers:?}");

@@ -123,6 +123,7 @@ impl Cluster {
                 key,
                 version,
                 expiry,
+                forward: false,
             }),
         )
     }

@@ -23,6 +23,7 @@ impl Cluster {
                 self.now_ms + ttl_ms,
                 stamp,
             ),
+            forward: false,
         };
         self.send(id, Operation::Touch(touch))
     }

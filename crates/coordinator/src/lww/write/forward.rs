@@ -1,0 +1,149 @@
+//! Keeps a write at a local level within the client's region.
+//!
+//! One local replica, the *forwarder*, is asked to store forwarding hints with the write. The write
+//! succeeds only once it has, so the other regions get the write even if the client exits. If the
+//! forwarder fails or lags, a replica that has acknowledged the write takes its place. If no local
+//! replica can, the client sends the write to the other regions itself.
+
+use super::{WriteDone, WriteOperation};
+use crate::Effects;
+use crate::attempts::{OwnerState, Owners, travel_ms};
+use crate::client::{Core, Now};
+use annulet_protocol::ids::NodeId;
+use annulet_protocol::level::Level;
+use annulet_ring::placement::replicas::Nodes;
+
+/// How long the forwarder may take before a replica that has answered is asked as well.
+const FORWARDER_MS: u64 = 25;
+
+/// The progress of a write that is sent only to the client's region.
+#[derive(Debug, Default)]
+pub(super) struct Forwarding {
+    /// The replicas that were asked to forward it, in order.
+    asked: Nodes,
+    /// When the last one is replaced, by the monotonic clock.
+    until_ms: u64,
+    /// One of them has acknowledged it.
+    is_stored: bool,
+}
+
+impl WriteOperation {
+    /// Drops the replicas of other regions and chooses the forwarder, if the write can stay local.
+    /// Call it before the first messages are sent under a view or timestamp.
+    pub(super) fn choose_route(&mut self, core: &Core, now: Now) {
+        self.forwarding = None;
+        let is_local = matches!(
+            self.start.level,
+            Level::One | Level::Available | Level::LocalQuorum
+        );
+        let local = is_local.then(|| self.start.local_owners()).flatten();
+        let Some(local) = local.filter(|_| !self.completed) else {
+            self.has_far_owners = self.owners.iter().any(|one| core.is_far(one.node));
+            return;
+        };
+        let needs_region = self.start.level == Level::LocalQuorum;
+        let is_reachable = needs_region || local.all().any(|node| !core.peers.is_away(node));
+        self.has_far_owners = !is_reachable
+            || !self.quorum.is_met(|node| local.contains(node))
+            || self.taken.iter().any(|node| !local.contains(*node));
+        if self.has_far_owners {
+            return;
+        }
+        self.owners.retain(|node| local.contains(node));
+        // A future replica may not be ready, and the minter of a sibling is not sent the record.
+        let current = local.regions.iter().flat_map(|list| &list.nodes).copied();
+        let mut asked: Nodes = current.filter(|node| !self.owners.is_done(*node)).collect();
+        core.rank_writers(&self.start.op, &self.quorum, &mut asked, now);
+        asked.truncate(1);
+        self.forwarding = Some(Forwarding {
+            asked,
+            until_ms: self.forwarder_deadline_ms(now),
+            is_stored: false,
+        });
+    }
+
+    /// Whether this replica's messages ask it to forward the write.
+    pub(super) fn is_forwarder(&self, node: NodeId) -> bool {
+        let forwarding = self.forwarding.as_ref();
+        forwarding.is_some_and(|forwarding| forwarding.asked.contains(&node))
+    }
+
+    /// Takes a replica's acknowledgement. Returns whether it repeats an earlier one.
+    pub(super) fn note_forwarded(&mut self, node: NodeId) -> bool {
+        let forwarding = self.forwarding.as_mut();
+        let Some(forwarding) = forwarding.filter(|one| one.asked.contains(&node)) else {
+            return false;
+        };
+        forwarding.is_stored = true;
+        self.taken.contains(&node)
+    }
+
+    /// Whether the other regions do not have to be told anything more.
+    pub(super) fn is_forwarded(&self) -> bool {
+        let forwarding = self.forwarding.as_ref();
+        forwarding.is_none_or(|forwarding| forwarding.is_stored)
+    }
+
+    /// Replaces a forwarder that has failed or lags, or sends the write directly.
+    pub(super) fn ensure_forwarder(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
+        let (owners, until_ms) = (&self.owners, self.forwarder_deadline_ms(now));
+        let pending = self.forwarding.as_mut();
+        let Some(forwarding) = pending.filter(|one| !one.is_stored && !self.completed) else {
+            return;
+        };
+        let is_expected = forwarding
+            .asked
+            .last()
+            .is_some_and(|node| may_answer(owners, *node));
+        if is_expected && now.mono_ms < forwarding.until_ms {
+            return;
+        }
+        if let Some(node) = forwarding.substitute(owners) {
+            forwarding.asked.push(node);
+            forwarding.until_ms = until_ms;
+            return self.send(node, now, effects);
+        }
+        // A local quorum gains nothing from other regions until it is met.
+        let is_hopeless = self.start.level == Level::LocalQuorum
+            && !self.quorum.is_met(|node| self.taken.contains(&node));
+        if is_hopeless || owners.iter().any(|one| may_answer(owners, one.node)) {
+            return;
+        }
+        let replicas = self.start.owners();
+        let remote: Nodes = replicas.all().filter(|node| !owners.has(*node)).collect();
+        (self.forwarding, self.has_far_owners) = (None, true);
+        self.owners.add(remote.iter().copied());
+        for node in remote {
+            self.send(node, now, effects);
+        }
+    }
+
+    /// When a lagging forwarder is replaced.
+    pub(super) fn forwarder_wake_ms(&self) -> Option<u64> {
+        let pending = |one: &&Forwarding| !one.is_stored && !self.completed;
+        let forwarding = self.forwarding.as_ref().filter(pending)?;
+        forwarding
+            .substitute(&self.owners)
+            .map(|_| forwarding.until_ms)
+    }
+
+    fn forwarder_deadline_ms(&self, now: Now) -> u64 {
+        let wait_ms = FORWARDER_MS + travel_ms(self.change.value_bytes());
+        now.mono_ms + wait_ms.min(self.start.timeout_ms / 4)
+    }
+}
+
+impl Forwarding {
+    /// A replica that has acknowledged the write and has not been asked to forward it.
+    fn substitute(&self, owners: &Owners) -> Option<NodeId> {
+        let mut nodes = owners.iter().map(|owner| owner.node);
+        nodes.find(|node| owners.is_done(*node) && !self.asked.contains(node))
+    }
+}
+
+/// Whether a replica is expected to answer soon.
+fn may_answer(owners: &Owners, node: NodeId) -> bool {
+    owners.is(node, |state| {
+        matches!(state, OwnerState::InFlight { slow: false, .. })
+    })
+}

@@ -1,0 +1,130 @@
+//! Writes by a client in the north, with replicas 1 to 3 there and 4 to 6 in the south.
+
+use super::*;
+use crate::client::Home;
+use annulet_protocol::features::{REGIONS, SIZE_LIMIT};
+use annulet_protocol::ids::Incarnation;
+
+fn core_in(region: &str, feature_level: u32, homes: &[&str]) -> Core {
+    let mut view = View::clone(&view(1));
+    let member = |id| Member {
+        id: NodeId(id),
+        region: if id <= 3 { "north" } else { "south" }.into(),
+        ..view.members[0].clone()
+    };
+    view.members = (1..=6).map(member).collect();
+    view.table.regions = vec![
+        RegionTable::new("north", 3, 6, [0, 1, 2]),
+        RegionTable::new("south", 3, 6, [3, 4, 5]),
+    ];
+    view.tip.features.set_level(feature_level);
+    let homes = homes.iter().map(ToString::to_string).collect();
+    view.tip.features.set_bucket_regions(BUCKET, homes);
+    let home = Home {
+        region: region.into(),
+        ..Home::default()
+    };
+    Core::new(Incarnation([7; 16]), Arc::new(view), home)
+}
+
+fn local_put(level: Level) -> Rig<WriteOperation> {
+    put_by(core_in("north", REGIONS, &[]), level)
+}
+
+fn targets(rig: &Rig<WriteOperation>) -> Vec<u64> {
+    let writes = rig.sent_since(0).into_iter();
+    let mut nodes: Vec<_> = writes
+        .filter(|one| one.1 == "write")
+        .map(|one| one.0)
+        .collect();
+    nodes.dedup();
+    nodes
+}
+
+fn forwarders(rig: &Rig<WriteOperation>) -> Vec<u64> {
+    let sent = rig.sent.iter();
+    let asked = sent.filter(|send| matches!(&send.operation, Operation::Write(w) if w.forward));
+    asked.map(|send| send.node.0).collect()
+}
+
+/// The forwarder, and the other local replicas.
+fn roles(rig: &Rig<WriteOperation>) -> (u64, Vec<u64>) {
+    let [forwarder] = forwarders(rig)[..] else {
+        panic!("{:?}", forwarders(rig));
+    };
+    (forwarder, (1..=3).filter(|n| *n != forwarder).collect())
+}
+
+#[test]
+fn a_local_write_stays_in_its_region_and_waits_for_the_forwarder() {
+    for level in [Level::One, Level::Available, Level::LocalQuorum] {
+        let mut rig = local_put(level);
+        let (forwarder, others) = roles(&rig);
+        others.iter().for_each(|node| rig.answer(*node, WRITTEN));
+        assert!(rig.done.is_none(), "{level}");
+        rig.answer(forwarder, WRITTEN);
+        assert!(matches!(rig.done, Some(Ok(_))) && rig.machine.is_finished());
+        assert_eq!((targets(&rig), rig.sent.len()), (vec![1, 2, 3], 3));
+    }
+}
+
+#[test]
+fn other_levels_and_older_clusters_are_written_directly() {
+    let older = put_by(core_in("north", SIZE_LIMIT, &[]), Level::LocalQuorum);
+    for rig in [
+        local_put(Level::Quorum),
+        local_put(Level::EachQuorum),
+        older,
+    ] {
+        assert_eq!((targets(&rig).len(), forwarders(&rig).len()), (6, 0));
+    }
+}
+
+#[test]
+fn a_replica_that_has_answered_replaces_a_forwarder_that_fails_or_lags() {
+    for fails in [true, false] {
+        let mut rig = local_put(Level::LocalQuorum);
+        let (forwarder, others) = roles(&rig);
+        others.iter().for_each(|node| rig.answer(*node, WRITTEN));
+        match fails {
+            true => rig.respond(forwarder, 1, Err(not_sent())),
+            false => rig.pass(25),
+        }
+        assert_eq!(forwarders(&rig), [forwarder, others[0]]);
+        assert!(rig.done.is_none());
+        rig.answer(others[0], WRITTEN);
+        assert!(matches!(rig.done, Some(Ok(WriteDone { owners: 2, .. }))));
+        assert_eq!(targets(&rig), [1, 2, 3]);
+    }
+}
+
+#[test]
+fn the_client_sends_directly_if_no_local_replica_answers() {
+    let mut rig = local_put(Level::One);
+    (1..=3).for_each(|node| rig.respond(node, 1, Err(not_sent())));
+    assert_eq!(targets(&rig), [1, 2, 3, 4, 5, 6]);
+    rig.answer(5, WRITTEN);
+    assert!(matches!(rig.done, Some(Ok(_))));
+}
+
+#[test]
+fn available_leaves_no_hints_for_far_replicas_that_answer_in_their_time() {
+    let mut rig = put_by(core_in("north", SIZE_LIMIT, &[]), Level::Available);
+    (1..=3).for_each(|node| rig.answer(node, WRITTEN));
+    rig.pass(300);
+    assert_eq!((rig.sent.len(), rig.core.counts.hints), (6, 0));
+    assert!(!rig.core.peers.is_away(NodeId(4)));
+}
+
+#[test]
+fn a_client_elsewhere_keeps_values_and_hints_in_the_home_region() {
+    for level in [Level::LocalQuorum, Level::Available] {
+        let mut rig = put_by(core_in("north", REGIONS, &["south"]), level);
+        rig.answer(4, WRITTEN);
+        rig.answer(5, WRITTEN);
+        assert!(matches!(rig.done, Some(Ok(_))));
+        rig.pass(TIMEOUT_MS - 1);
+        assert!(rig.core.counts.hints > 0);
+        assert!(rig.sent.iter().all(|send| send.node.0 > 3), "{level}");
+    }
+}

@@ -1,0 +1,108 @@
+//! The encoding of a view, which hides buckets with home regions from older clients.
+//!
+//! An older client ignores unknown fields, so it would count replicas in every region and send
+//! values there. Such a bucket is therefore encoded with all its settings in `homed_buckets`, and
+//! does not exist for that client.
+
+use super::{Members, Tip, View};
+use crate::bounded;
+use crate::bucket::Bucket;
+use crate::ids::ClusterId;
+use crate::limits::{BUCKETS_MAX, GRACE_MS, REGIONS_MAX};
+use crate::placement::Table;
+use crate::size_limit::SizeLimit;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Cow;
+
+#[derive(Serialize, Deserialize)]
+struct Encoded<'a> {
+    cluster: ClusterId,
+    name: Cow<'a, str>,
+    seed: u64,
+    epoch: u64,
+    value_bytes_max: u32,
+    members: Cow<'a, Members>,
+    table: Cow<'a, Table>,
+    buckets: Vec<Cow<'a, Bucket>>,
+    #[serde(default, skip_serializing_if = "Tip::is_none")]
+    tip: Tip,
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "bounded::list::<BUCKETS_MAX, _, _>"
+    )]
+    homed_buckets: Vec<HomedBucket>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct HomedBucket {
+    bucket: Bucket,
+    #[serde(deserialize_with = "bounded::list::<REGIONS_MAX, _, _>")]
+    regions: Vec<String>,
+    grace_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    limit: Option<SizeLimit>,
+}
+
+impl Serialize for View {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (mut tip, mut buckets, mut homed_buckets) = (self.tip.clone(), Vec::new(), Vec::new());
+        for bucket in &self.buckets {
+            let (number, regions) = (bucket.number, self.bucket_regions(bucket.number));
+            if regions.is_empty() {
+                buckets.push(Cow::Borrowed(bucket));
+                continue;
+            }
+            tip.features.set_grace_ms(number, GRACE_MS);
+            tip.features.set_size_limit(number, None);
+            homed_buckets.push(HomedBucket {
+                bucket: bucket.clone(),
+                regions: regions.to_vec(),
+                grace_ms: self.grace_ms(number),
+                limit: self.size_limit(number),
+            });
+        }
+        let encoded = Encoded {
+            cluster: self.cluster,
+            name: Cow::Borrowed(&self.name),
+            seed: self.seed,
+            epoch: self.epoch,
+            value_bytes_max: self.value_bytes_max,
+            members: Cow::Borrowed(&self.members),
+            table: Cow::Borrowed(&self.table),
+            buckets,
+            tip,
+            homed_buckets,
+        };
+        encoded.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for View {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let encoded = Encoded::deserialize(deserializer)?;
+        let mut view = Self {
+            cluster: encoded.cluster,
+            name: encoded.name.into_owned(),
+            seed: encoded.seed,
+            epoch: encoded.epoch,
+            value_bytes_max: encoded.value_bytes_max,
+            members: encoded.members.into_owned(),
+            table: encoded.table.into_owned(),
+            buckets: encoded.buckets.into_iter().map(Cow::into_owned).collect(),
+            tip: encoded.tip,
+        };
+        let has_homed = !encoded.homed_buckets.is_empty();
+        for homed in encoded.homed_buckets {
+            let (number, features) = (homed.bucket.number, &mut view.tip.features);
+            features.set_grace_ms(number, homed.grace_ms);
+            features.set_size_limit(number, homed.limit);
+            features.set_bucket_regions(number, homed.regions);
+            view.buckets.push(homed.bucket);
+        }
+        if has_homed {
+            view.buckets.sort_by_key(|bucket| bucket.number);
+        }
+        Ok(view)
+    }
+}

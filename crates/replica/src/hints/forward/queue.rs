@@ -1,0 +1,134 @@
+//! The storage format of forwarding hints.
+//!
+//! Each is an entry of [`Notes`]. Its key is a tag byte, the destination's kind (1 byte) and id
+//! (8), a timestamp (8) and the start of the node's incarnation (8), so a destination's hints form
+//! one range, oldest first. Its value is the storage key of the record to send.
+//!
+//! [`Notes`]: crate::storage::Family::Notes
+
+use crate::storage::{Family, Slice, Span, Store, StoreError};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::ids::{Incarnation, NodeId};
+use annulet_protocol::view::View;
+use bytes::{Buf, Bytes};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+const TAG: u8 = 4;
+const REGION: u8 = 0;
+const NODE: u8 = 1;
+/// The lengths of a key, and of its part that names the destination.
+const KEY_BYTES: usize = 26;
+const PREFIX_BYTES: usize = 10;
+/// The most entries, and bytes, that [`backlog`] reads at a time.
+const SLICE: (usize, usize) = (4_096, 1 << 20);
+
+/// Where a forwarding hint sends its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Destination {
+    /// Any one replica in another region, given by the hash of its name.
+    Region(u64),
+    /// A replica in this node's region.
+    Node(NodeId),
+}
+
+/// Hints that were stored for one destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Queued {
+    /// Their destination.
+    pub destination: Destination,
+    /// The timestamp of the oldest.
+    pub stamp: Stamp,
+    /// Their size.
+    pub bytes: u64,
+}
+
+impl Destination {
+    /// The destination for the region of this name.
+    pub fn region(name: &str) -> Self {
+        Self::Region(xxh3_64(name.as_bytes()))
+    }
+
+    /// The index in the view's table of the region that it names, if it names one that exists.
+    pub fn region_in(self, view: &View) -> Option<usize> {
+        let mut tables = view.table.regions.iter();
+        tables.position(|table| Self::region(&table.region) == self)
+    }
+
+    fn prefix(self) -> Vec<u8> {
+        let (kind, id) = match self {
+            Self::Region(hash) => (REGION, hash),
+            Self::Node(node) => (NODE, node.0),
+        };
+        [TAG, kind].into_iter().chain(id.to_be_bytes()).collect()
+    }
+}
+
+impl Queued {
+    /// The hint for a storage key.
+    pub(crate) fn new(destination: Destination, stamp: Stamp, storage_key: &[u8]) -> Self {
+        Self {
+            destination,
+            stamp,
+            bytes: (KEY_BYTES + storage_key.len()) as u64,
+        }
+    }
+
+    /// The key of a single hint's entry.
+    pub(crate) fn key(&self, incarnation: Incarnation) -> Bytes {
+        let mut key = self.destination.prefix();
+        key.extend(self.stamp.0.to_be_bytes());
+        key.extend(&incarnation.0[..8]);
+        key.into()
+    }
+
+    /// Decodes an entry.
+    pub(super) fn of(key: &[u8], storage_key: &[u8]) -> Option<Self> {
+        let mut rest = key
+            .strip_prefix(&[TAG])
+            .filter(|_| key.len() == KEY_BYTES)?;
+        let destination = match (rest.get_u8(), rest.get_u64()) {
+            (REGION, hash) => Destination::Region(hash),
+            (NODE, id) => Destination::Node(NodeId(id)),
+            _ => return None,
+        };
+        Some(Self::new(destination, Stamp(rest.get_u64()), storage_key))
+    }
+}
+
+/// Reads a destination's entries from a timestamp on.
+pub(super) fn read(
+    store: &impl Store,
+    (destination, from): (Destination, Stamp),
+    entries_max: usize,
+) -> Result<Slice, StoreError> {
+    let mut prefix = destination.prefix();
+    let mut span = Span::prefix(&prefix, entries_max, SLICE.1);
+    prefix.extend(from.0.to_be_bytes());
+    span.from = prefix.into();
+    store.range(Family::Notes, &span)
+}
+
+/// The hints that the node stored before this incarnation, summed for each destination.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn backlog(store: &impl Store, incarnation: Incarnation) -> Result<Vec<Queued>, StoreError> {
+    let mut sums = BTreeMap::<Destination, Queued>::new();
+    let mut span = Span::prefix(&[TAG], SLICE.0, SLICE.1);
+    loop {
+        let Slice { entries, cut } = store.range(Family::Notes, &span)?;
+        let earlier = entries.iter();
+        let earlier =
+            earlier.filter(|(key, _)| key.get(PREFIX_BYTES + 8..) != Some(&incarnation.0[..8]));
+        for hint in earlier.filter_map(|(key, value)| Queued::of(key, value)) {
+            let sum = sums.entry(hint.destination);
+            sum.and_modify(|sum| sum.bytes += hint.bytes)
+                .or_insert(hint);
+        }
+        match entries.last() {
+            Some((last, _)) if cut => span = span.after(last),
+            _ => return Ok(sums.into_values().collect()),
+        }
+    }
+}

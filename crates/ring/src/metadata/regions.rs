@@ -1,0 +1,235 @@
+//! The rules for the regions of buckets and of joining nodes.
+
+use super::Rejection;
+use annulet_protocol::bucket::Bucket;
+use annulet_protocol::placement::RegionTable;
+use annulet_protocol::regions::{ALL, CURRENT, includes, listed, misspelt};
+use annulet_protocol::view::{MemberState, View};
+use std::collections::BTreeSet;
+
+/// The home regions of a new bucket.
+pub(super) fn of_new_bucket(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
+    let regions = resolve(view, names)?;
+    let is_filled = |table: &RegionTable| {
+        (0..view.table.partitions).all(|partition| table.list(partition).next().is_some())
+    };
+    let mut tables = view.table.regions.iter();
+    if !tables.any(|table| includes(&regions, &table.region) && is_filled(table)) {
+        return Err(Rejection::Invalid(format!(
+            "region {} does not hold every partition yet: wait for the rebalance with `annulet \
+             cluster status --wait`",
+            listed(&regions)
+        )));
+    }
+    Ok(regions)
+}
+
+/// The new home regions of a bucket, if they leave its data where it is.
+pub(super) fn after_change(
+    view: &View,
+    bucket: &Bucket,
+    names: &[String],
+) -> Result<Vec<String>, Rejection> {
+    let regions = resolve(view, names)?;
+    let in_use = |homes: &[String]| -> Vec<&str> {
+        let populated = populated(view).into_iter();
+        populated.filter(|name| includes(homes, name)).collect()
+    };
+    let current = in_use(view.bucket_regions(bucket.number));
+    if in_use(&regions) != current {
+        return Err(Rejection::Invalid(format!(
+            "bucket `{}` is stored in {}, and this setting cannot move data: create another \
+             bucket, and copy the data with `annulet export` and `annulet import`",
+            bucket.name,
+            listed(current)
+        )));
+    }
+    Ok(regions)
+}
+
+/// The sorted list of allowed regions, which must include those of all nodes that stay.
+pub(super) fn allowed(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
+    let staying = view.members.iter().filter(|node| !node.state.is_to_go());
+    let used: BTreeSet<_> = staying.map(|node| node.region.as_str()).collect();
+    let regions: BTreeSet<&str> = match names {
+        [only] if only == ALL && !used.contains(ALL) => BTreeSet::new(),
+        [only] if only == CURRENT && !used.contains(CURRENT) => used.clone(),
+        _ => names.iter().map(String::as_str).collect(),
+    };
+    // The unnamed region cannot be typed.
+    let missing: Vec<_> = used
+        .difference(&regions)
+        .filter(|n| !n.is_empty())
+        .collect();
+    if !regions.is_empty() && !missing.is_empty() {
+        return Err(Rejection::Invalid(format!(
+            "the allowed regions must include {}, where the cluster has nodes",
+            listed(missing)
+        )));
+    }
+    Ok(regions.into_iter().map(Into::into).collect())
+}
+
+/// Checks that a node may join in a region. A wrong name would start a new region, to which all
+/// data is copied.
+///
+/// # Errors
+/// Says which names are valid.
+pub fn check_join(view: &View, region: &str) -> Result<(), String> {
+    let used: BTreeSet<_> = view.members.iter().map(|m| m.region.as_str()).collect();
+    let allowed = view.allowed_regions();
+    if region.is_empty() {
+        return match used.contains("") {
+            true => Ok(()),
+            false => Err(format!(
+                "the node has no region, but all other nodes have one: set `region` (existing \
+                 regions: {})",
+                Vec::from_iter(used).join(", ")
+            )),
+        };
+    }
+    let known = used.into_iter().chain(allowed.iter().map(String::as_str));
+    if let Some(meant) = misspelt(region, known) {
+        return Err(format!(
+            "region `{region}` differs from `{meant}` only in case or spaces: correct the node's \
+             `region`"
+        ));
+    }
+    if !includes(allowed, region) {
+        return Err(format!(
+            "region `{region}` is not one of the allowed regions {}: correct the node's `region`, \
+             or allow it with `annulet cluster set --regions`",
+            listed(allowed)
+        ));
+    }
+    Ok(())
+}
+
+/// Checks that every bucket keeps a region, if only these regions keep nodes.
+///
+/// # Errors
+/// Names a bucket that would not.
+pub(crate) fn check_homes(view: &View, staying: &BTreeSet<&str>) -> Result<(), String> {
+    for bucket in &view.buckets {
+        let homes = view.bucket_regions(bucket.number);
+        if !homes.is_empty() && !homes.iter().any(|home| staying.contains(home.as_str())) {
+            return Err(format!(
+                "no node would be left in {}, where bucket `{}` is stored: add a node there, or \
+                 delete the bucket first",
+                listed(homes),
+                bucket.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The regions that may hold data. A node that has left the table may still be draining.
+fn populated(view: &View) -> BTreeSet<&str> {
+    let members = view.members.iter();
+    let members = members.filter(|member| member.state != MemberState::Joining);
+    members.map(|member| member.region.as_str()).collect()
+}
+
+/// The sorted regions that a command means. A region's name takes precedence over a keyword.
+fn resolve(view: &View, names: &[String]) -> Result<Vec<String>, Rejection> {
+    let known = populated(view);
+    let regions: BTreeSet<&str> = match names {
+        [only] if only == ALL && !known.contains(ALL) => return Ok(Vec::new()),
+        [only] if only == CURRENT && !known.contains(CURRENT) => known.clone(),
+        _ => names.iter().map(String::as_str).collect(),
+    };
+    if let Some(unknown) = regions.difference(&known).next() {
+        return Err(Rejection::Invalid(format!(
+            "the cluster has no region `{unknown}`; use `{CURRENT}`, or some of {}",
+            listed(&known)
+        )));
+    }
+    let active = view.members.iter();
+    let mut active = active.filter(|member| member.state == MemberState::Active);
+    if !regions.is_empty() && !active.any(|member| regions.contains(member.region.as_str())) {
+        let why = format!("all nodes of {} are leaving", listed(&regions));
+        return Err(Rejection::Invalid(why));
+    }
+    Ok(regions.into_iter().map(Into::into).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Plan;
+    use annulet_protocol::codec;
+    use annulet_protocol::features::REGIONS;
+    use annulet_protocol::ids::{ClusterId, NodeId};
+    use annulet_protocol::view::Member;
+
+    fn view(regions: &[&str]) -> View {
+        let member = |(id, region): (u64, &&str)| Member {
+            id: NodeId(id),
+            address: format!("host-{id}:7400"),
+            capacity: 1,
+            zone: String::new(),
+            region: (*region).into(),
+            state: MemberState::Active,
+        };
+        let plan = Plan {
+            cluster: ClusterId([7; 16]),
+            name: "test".into(),
+            seed: 1,
+            epoch: 5,
+            value_bytes_max: 1_000,
+            partitions: 4,
+            list_length: 3,
+            members: (1..).zip(regions).map(member).collect(),
+            buckets: vec![Bucket::new(1, "first"), Bucket::new(2, "second")],
+        };
+        let mut view = plan.view().unwrap();
+        view.tip.features.set_level(REGIONS);
+        crate::metadata::begin(view)
+    }
+
+    fn names(list: &str) -> Vec<String> {
+        list.split(',').map(Into::into).collect()
+    }
+
+    #[test]
+    fn a_change_of_regions_is_accepted_only_if_it_moves_nothing() {
+        let mut view = view(&["", "us"]);
+        let set = |view: &View, list| after_change(view, &view.buckets[0], &names(list)).ok();
+        assert_eq!(set(&view, "current"), Some(names(",us")));
+        assert_eq!(set(&view, "all"), Some(Vec::new()));
+        assert_eq!((set(&view, "us"), set(&view, "us,mars")), (None, None));
+        view.tip.features.set_bucket_regions(1, names("us"));
+        assert_eq!(set(&view, "us"), Some(names("us")));
+        assert_eq!((set(&view, "all"), set(&view, "current")), (None, None));
+    }
+
+    #[test]
+    fn a_node_joins_only_in_a_well_spelt_and_allowed_region() {
+        let mut view = view(&["eu", "us"]);
+        assert_eq!(check_join(&view, "ap"), Ok(()));
+        assert!(check_join(&view, "EU").unwrap_err().contains("`eu`"));
+        assert!(allowed(&view, &names("eu,ap")).is_err(), "`us` has a node");
+        let list = allowed(&view, &names("current")).unwrap();
+        view.tip.features.set_allowed_regions(list);
+        assert_eq!(check_join(&view, "us"), Ok(()));
+        assert!(check_join(&view, "ap").unwrap_err().contains("allowed"));
+    }
+
+    #[test]
+    fn a_bucket_keeps_a_node_in_one_of_its_regions() {
+        let mut view = view(&["ap", "eu", "us"]);
+        view.tip.features.set_bucket_regions(2, names("eu,us"));
+        assert_eq!(check_homes(&view, &["ap", "us"].into()), Ok(()));
+        let refused = check_homes(&view, &["ap"].into()).unwrap_err();
+        assert!(refused.contains("`second`"), "{refused}");
+    }
+
+    #[test]
+    fn a_homed_bucket_keeps_its_settings_and_its_place_in_an_encoded_view() {
+        let mut view = view(&["eu", "us"]);
+        view.tip.features.set_bucket_regions(1, names("eu"));
+        view.tip.features.set_grace_ms(1, 60_000);
+        assert_eq!(codec::decode_view(&codec::encode(&view)).unwrap(), view);
+    }
+}

@@ -1,0 +1,189 @@
+//! Clusters of several regions: homed buckets, forwarding, and cuts between regions.
+
+use super::background::Asked;
+use super::network::Link;
+use super::operator::Trouble;
+use super::scenario::Scenario;
+use super::server::{Server, State};
+use super::world::{Event, World, key_bytes};
+use annulet_protocol::features;
+use annulet_protocol::hash::storage_key;
+use annulet_protocol::level::Level;
+use annulet_protocol::message::Answer;
+use annulet_protocol::view::View;
+use annulet_replica::hints::forward::queue::{self, Queued};
+use annulet_replica::hints::forward::{ForwardBatch, Outcome};
+use annulet_replica::storage::Family;
+use annulet_ring::rebalance::sources::is_local;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha8Rng;
+use std::sync::Arc;
+
+/// The limit of the forwarding queues on every other node, which a cut soon exceeds.
+const SMALL_QUEUE_BYTES: u64 = 400;
+
+impl Scenario {
+    /// Spreads the cluster over two or three regions, which are cut off now and then.
+    pub(crate) fn add_regions(&mut self, rng: &mut ChaCha8Rng) {
+        self.regions = if rng.random_bool(0.7) { 3 } else { 2 };
+        (self.nodes, self.list_length) = (if self.moves_lists() { 4 } else { 3 }, 3);
+        self.clients = self.clients.max(self.regions);
+        // An explicit level may ask for more replicas than a homed bucket has.
+        let levels = [None, Some(Level::LocalQuorum), Some(Level::Quorum)];
+        self.only_level = *levels.choose(rng).expect("not empty");
+        let cuts = self.troubles.len().div_ceil(6);
+        self.troubles.extend([Trouble::CutRegion].repeat(cuts));
+    }
+}
+
+/// Gives about half of the buckets one or two home regions.
+pub(crate) fn set_homes(view: &mut View, rng: &mut ChaCha8Rng) {
+    view.tip.features.set_level(features::REGIONS);
+    for bucket in &view.buckets {
+        let count = *[0, 0, 1, 2].choose(rng).expect("not empty");
+        let tables = view.table.regions.choose_multiple(rng, count);
+        let mut homes: Vec<_> = tables.map(|table| table.region.clone()).collect();
+        homes.sort_unstable();
+        view.tip.features.set_bucket_regions(bucket.number, homes);
+    }
+}
+
+impl World {
+    /// Cuts the nodes and clients of a server's region off from all others.
+    pub(crate) fn cut_region(&mut self, server: usize) {
+        let (regions, number) = (self.scenario.regions, self.next_number());
+        let is_inside = |index: usize| index % regions == server % regions;
+        for to in 0..self.servers.len() {
+            let crosses = |from: &usize| is_inside(*from) != is_inside(to);
+            for from in (0..self.servers.len()).filter(crosses) {
+                self.network.cut(Link::Peer(from, to), number);
+            }
+            for client in (0..self.clients.len()).filter(crosses) {
+                self.network.cut(Link::Request(client, to), number);
+                self.network.cut(Link::Reply(client, to), number);
+            }
+        }
+        let duration_us = self.operator.rng.random_range(50_000..1_500_000);
+        let trouble = Trouble::Partition;
+        self.schedule(duration_us, Event::TroubleEnds { trouble, number });
+        self.coverage.hit("regions", "cut");
+    }
+
+    /// Loads the forwarding hints that a server had before it started.
+    pub(crate) fn begin_forwarding(&mut self, server: usize) {
+        let at = &mut self.servers[server];
+        let hints = queue::backlog(&at.store, at.replica.incarnation);
+        let hints = hints.expect("notes are never damaged here");
+        at.upkeep.forwarder.handle_queued(&hints);
+    }
+
+    /// Sends the batches that are due.
+    pub(crate) fn forward(&mut self, server: usize) {
+        let bytes_max = [u64::MAX, SMALL_QUEUE_BYTES][server % 2];
+        let now_ms = self.now_us / 1_000;
+        while let Some(turn) = self.servers[server]
+            .upkeep
+            .forwarder
+            .next(bytes_max, now_ms)
+        {
+            let at = &self.servers[server];
+            let batch = turn.read(&at.store, &at.view);
+            if batch.dropped > 0 {
+                self.coverage.hit("regions", "dropped");
+            }
+            if batch.requests.is_empty() {
+                self.forward_ends(server, batch, &[]);
+                continue;
+            }
+            let (whole, regions) = (self.next_number(), self.scenario.regions);
+            for (at, (node, operations)) in batch.requests.iter().cloned().enumerate() {
+                let is_near = self.server_of(node) % regions == server % regions;
+                let name = if is_near { "spread" } else { "forwarded" };
+                self.coverage.hit("regions", name);
+                let (number, asked) = (self.next_number(), Asked::ForwardRequest(whole, at));
+                self.servers[server].upkeep.asked.insert(number, asked);
+                self.ask_peer(server, number, node, operations);
+            }
+            let replies = vec![Vec::new(); batch.requests.len()];
+            let asked = Asked::Forward(batch, replies);
+            self.servers[server].upkeep.asked.insert(whole, asked);
+        }
+    }
+
+    /// Takes the reply to a request of a batch, or no answers if it has timed out.
+    pub(crate) fn forward_request_ends(
+        &mut self,
+        server: usize,
+        (whole, at): (u64, usize),
+        answers: Vec<Answer>,
+    ) {
+        let asked = &mut self.servers[server].upkeep.asked;
+        if let Some(Asked::Forward(_, replies)) = asked.get_mut(&whole) {
+            replies[at] = answers;
+        }
+        let is_open = |one: &Asked| matches!(one, Asked::ForwardRequest(of, _) if *of == whole);
+        if !asked.values().any(is_open)
+            && let Some(Asked::Forward(batch, replies)) = asked.remove(&whole)
+        {
+            self.forward_ends(server, batch, &replies);
+        }
+    }
+
+    fn forward_ends(&mut self, server: usize, batch: ForwardBatch, replies: &[Vec<Answer>]) {
+        let outcome = Outcome::of(batch, replies);
+        self.note_tasks(server, Vec::from_iter(outcome.task()));
+        let forwarder = &mut self.servers[server].upkeep.forwarder;
+        forwarder.finish(&outcome, self.now_us / 1_000);
+    }
+
+    /// No entry of a server mentions a key of a bucket whose home is elsewhere.
+    pub(crate) fn check_residency(&mut self, server: usize) {
+        if !self.options.regions {
+            return;
+        }
+        let view = Arc::clone(&self.operator.view);
+        if view.table.joint.iter().any(|joint| is_local(&view, joint)) {
+            self.coverage.hit("regions", "local_move");
+        }
+        if self.scenario.regions == 3 {
+            self.coverage.hit("regions", "three");
+        }
+        let store = &self.servers[server].store;
+        let entries = Family::ALL.map(|family| store.entries(family)).concat();
+        let region = server % self.scenario.regions;
+        let foreign = view
+            .buckets
+            .iter()
+            .filter(|b| self.owners_of(b)[region] == 0);
+        let keys = foreign.flat_map(|b| (0..self.scenario.keys).map(move |key| (b.number, key)));
+        let is_stored = |&(bucket, key): &(u32, usize)| {
+            let name = key_bytes(key);
+            let stored = storage_key(view.hash(bucket, &name), bucket, &name);
+            let mut all = entries.iter().flat_map(|(key, value)| [key, value]);
+            all.any(|bytes| bytes.ends_with(&stored))
+        };
+        let found = keys.into_iter().find(is_stored);
+        if let Some(key) = found {
+            let why = format!("s{server} stores key {key:?} outside its home regions");
+            self.oracle.fail("residency", why);
+        }
+    }
+
+    /// In the end every forwarding hint has been delivered.
+    pub(crate) fn check_forwarded(&mut self) {
+        let is_gone = |at: &Server| at.state == State::Perished;
+        if self.operator.has_damaged || self.servers.iter().any(is_gone) {
+            return;
+        }
+        let left = |at: &Server| -> Vec<Queued> {
+            // No incarnation is that of this run, so all hints count as backlog.
+            queue::backlog(&at.store, Default::default()).expect("notes are never damaged here")
+        };
+        let mut left = self.servers.iter().map(left).enumerate();
+        if let Some((server, hints)) = left.find(|(_, hints)| !hints.is_empty()) {
+            let why = format!("s{server} still has the forwarding hints {hints:?}");
+            self.oracle.fail("forwarded", why);
+        }
+    }
+}

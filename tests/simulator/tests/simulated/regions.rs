@@ -1,0 +1,26 @@
+//! Whole clusters of several regions from seeds, with homed buckets, forwarding and local moves.
+
+use annulet_simulator::seeds::Seeds;
+use annulet_simulator::sim::{Coverage, Fault, Options};
+
+const SEEDS: Seeds = Seeds {
+    test: "regions::several_regions_keep_every_promise",
+    options: Options {
+        traced: false,
+        fault: Fault::None,
+        elastic: false,
+        two_versions: false,
+        batches: false,
+        repair: true,
+        size_limits: false,
+        regions: true,
+    },
+    count: 1_000,
+    covered: 40,
+    missing: Coverage::missing_of_regions,
+};
+
+#[test]
+fn several_regions_keep_every_promise() {
+    SEEDS.run();
+}

@@ -1,0 +1,138 @@
+//! Home regions, forwarding and local moves, on real nodes without a delay between their regions.
+
+use annulet::admin::BucketSpec;
+use annulet::{Client, ErrorKind, Level, Mode};
+use annulet_protocol::features::REGIONS;
+use annulet_tests::cluster::calls::{read_at, until, until_within, write_at};
+use annulet_tests::cluster::wire::{metric_of, repair_report};
+use annulet_tests::cluster::{Cluster, Options};
+use std::time::Duration;
+
+const KEYS: u64 = 20;
+
+/// Three nodes in each region, and a client of the first with the admin role.
+async fn start(regions: &[&str]) -> (Cluster, Client) {
+    let mut options = Options::servers(3 * regions.len());
+    for (index, place) in options.places.iter_mut().enumerate() {
+        place.region = regions[index / 3].into();
+    }
+    let cluster = Cluster::start_with(options).await;
+    let admin = client(&cluster, regions[0]).await;
+    until("the feature level has risen", async || {
+        admin.feature_status().await.level >= REGIONS
+    })
+    .await;
+    (cluster, admin)
+}
+
+async fn client(cluster: &Cluster, region: &str) -> Client {
+    let mut profile = cluster.admin_profile();
+    profile.region = Some(region.into());
+    Client::connect(profile).await.unwrap()
+}
+
+async fn stored(cluster: &Cluster, node: usize, bucket: u32) -> u64 {
+    let shares = repair_report(cluster, node).await.buckets;
+    let share = shares.iter().find(|share| share.bucket == bucket);
+    share.map_or(0, |share| share.keys)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
+    let (mut cluster, admin) = start(&["eu", "us"]).await;
+    let mut buckets = Vec::new();
+    for &mode in Mode::ALL {
+        let spec = BucketSpec {
+            regions: vec!["us".into()],
+            ..BucketSpec::new(mode)
+        };
+        let created = admin.create_bucket_with(mode.to_string(), &spec).await;
+        buckets.push(created.unwrap());
+    }
+    // Its hints must stay at home too.
+    cluster.kill(5);
+    for (bucket, key) in buckets.iter().flat_map(|b| (0..KEYS).map(move |k| (b, k))) {
+        let bucket = admin.bucket(&bucket.name);
+        bucket.put(key.to_string(), "v").await.unwrap();
+    }
+    admin.close().await;
+    for bucket in &buckets {
+        until("its home has every key", async || {
+            stored(&cluster, 3, bucket.number).await == KEYS
+        })
+        .await;
+    }
+    for node in 0..3 {
+        assert_eq!(metric_of(&cluster, node, "annulet_writes_total").await, 0.0);
+    }
+
+    let admin = client(&cluster, "eu").await;
+    let moved = admin.set_bucket_regions("lww", &["eu".into()]).await;
+    assert_eq!(moved.unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_forward_a_local_write_after_its_client_and_they_themselves_were_gone() {
+    let (mut cluster, admin) = start(&["eu", "us"]).await;
+    (3..6).for_each(|node| cluster.kill(node));
+    let bucket = admin.bucket("default");
+    for key in 0..KEYS {
+        let options = write_at(Level::LocalQuorum);
+        let put = bucket.put_with(key.to_string(), "v", &options);
+        put.await.unwrap();
+    }
+    admin.close().await;
+    (0..3).for_each(|node| cluster.kill(node));
+    cluster.start_all().await;
+    until("every write is forwarded once", async || {
+        let mut forwarded = 0.0;
+        for node in 0..3 {
+            forwarded += metric_of(&cluster, node, "annulet_forwarded_total").await;
+        }
+        forwarded >= KEYS as f64
+    })
+    .await;
+    let number = admin.view().bucket_named("default").unwrap().number;
+    for node in 3..6 {
+        until("every remote replica has them", async || {
+            stored(&cluster, node, number).await == KEYS
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_node_is_rebuilt_while_another_region_is_unreachable() {
+    let (mut cluster, admin) = start(&["eu", "us", "ap"]).await;
+    let bucket = admin.bucket("default");
+    for key in 0..KEYS {
+        bucket.put(key.to_string(), "v").await.unwrap();
+    }
+    let view = admin.view();
+    let id = |node| {
+        let mut members = view.members.iter();
+        let address = cluster.address(node);
+        members.find(|one| one.address == address).unwrap().id
+    };
+    let dead = (0..3).find(|node| !view.tip.keepers.contains(&id(*node)));
+    let (dead, id) = dead.map(|node| (node, id(node))).unwrap();
+    [dead, 6, 7, 8]
+        .into_iter()
+        .for_each(|node| cluster.kill(node));
+    let spare = cluster.join_region((dead + 1) % 3, "eu").await;
+    admin.remove_member(id).await.unwrap();
+    let (_, status) = cluster.status(&[]);
+    assert!(!status.contains("--accept-loss"), "{status}");
+    until_within(Duration::from_secs(240), "it is replaced", async || {
+        let view = admin.newest_view().await.unwrap();
+        view.member(id).is_none() && view.table.joint.is_empty()
+    })
+    .await;
+    let number = view.bucket_named("default").unwrap().number;
+    until("the spare has every key", async || {
+        stored(&cluster, spare, number).await == KEYS
+    })
+    .await;
+    let found = bucket.get_with("0", &read_at(Level::Quorum)).await;
+    assert!(found.unwrap().is_some());
+}
