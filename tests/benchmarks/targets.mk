@@ -62,6 +62,13 @@ bench-cache: ## Eviction, near cache, watches and compression; CASES=hit-ratio r
 	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
 	    scripts/python.sh run python -u -m cache $(CASES) $(addprefix --scale ,$(SCALE))
 
+.PHONY: bench-regions
+bench-regions: setup dist-cli bench-redis-py
+bench-regions: ## Three regions with a delay between them, as root; CASES=join runs one
+	scripts/python.sh install dist
+	ANNULET_BIN=$(DIST_CLI) PYTHONPATH=tests/support:tests/benchmarks:target/python/bench \
+	    scripts/python.sh run python -u -m regions $(CASES) $(addprefix --scale ,$(SCALE))
+
 .PHONY: bench-django
 bench-django: setup dist-cli bench-redis-py
 bench-django: ## Django's cache API, beside its Redis backend; ARGS="--seconds 1"

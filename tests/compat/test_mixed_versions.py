@@ -150,17 +150,34 @@ def lost_writes(cluster, states):
     return lost
 
 
-def test_rolling_upgrade_under_load(current, released, tmp_path):
-    lay_out(released, tmp_path / "cluster")
+def lay_out_regions(build, root, regions):
+    """Three nodes in each region. The profile is in the first."""
+    lay_out(build, root, nodes=3 * len(regions), partitions=16)
+    members = (root / "cluster.toml").read_text().split("[[member]]\n")
+    for at, region in enumerate(regions * 3, 1):
+        members[at] = f'region = "{region}"\n{members[at]}'
+    (root / "cluster.toml").write_text("[[member]]\n".join(members))
+    substitute(root / "profile.toml", r"\A", f'region = "{regions[0]}"\n')
+
+
+@pytest.mark.parametrize("regions", [[], ["eu", "us", "ap"]], ids=["one-region", "three-regions"])
+def test_rolling_upgrade_under_load(current, released, tmp_path, regions):
+    if regions:
+        lay_out_regions(released, tmp_path / "cluster", regions)
+    else:
+        lay_out(released, tmp_path / "cluster")
     with Cluster(released, tmp_path / "cluster") as cluster, ExitStack() as stack:
-        cluster.start(*NODES)
+        nodes = list(cluster.addresses)
+        cluster.start(*nodes)
         for mode in MODES:
             cluster.cli("bucket", "create", mode, "--mode", mode)
             # Nodes of both versions then purge during the upgrade.
             cluster.cli("bucket", "set", mode, "--grace", "10s")
+            if regions and mode != "strong":
+                cluster.cli("bucket", "set", mode, "--read=local_quorum", "--write=local_quorum")
         load = Load({"old": released, "new": current}, cluster, tmp_path, stack)
         load.advance()
-        for node in NODES:
+        for node in nodes:
             ask = ["node", "safe-to-stop", cluster.addresses[node]]
             wait_for(
                 f"node {node} to be safe to stop",
@@ -181,6 +198,11 @@ def test_rolling_upgrade_under_load(current, released, tmp_path):
         states = load.finish()
         wait_for("hinted handoff", lambda: cluster.hints() == 0)
         assert lost_writes(cluster, states) == []
+        if regions:
+            assert any(cluster.metric(node, "annulet_forwarded_total") for node in nodes)
+            # Whichever way a write took, the last region gets it too.
+            substitute(cluster.profile, r"\Aregion = .*", f'region = "{regions[-1]}"')
+            wait_for("the last region", lambda: not lost_writes(cluster, states))
 
     for history in load.histories:
         operations = [json.loads(line) for line in history.read_text().splitlines()]

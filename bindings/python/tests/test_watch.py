@@ -59,7 +59,8 @@ def test_a_blocking_watch_times_out_and_stays_open(profile: str) -> None:
                 with pytest.raises(annulet.Timeout):
                     watch.next(timeout=timeout)
             bucket.put("watch/limited", "v")
-            assert watch.next(timeout=float("inf")).state == "value"
+            event = watch.next(timeout=float("inf"))
+            assert event is not None and event.state == "value"
         assert watch.next(timeout=0) is None
         with pytest.raises(annulet.InvalidInput):
             bucket.watch("watch/limited").next(timeout=-1)

@@ -185,7 +185,8 @@ fn region_advice(args: &InitArgs) -> Option<String> {
     (!names.is_empty()).then(|| match args.add {
         true => "note: a new region gets a copy of every bucket without home regions, and slows \
                  down those of mode strong; see which with `annulet cluster plan --join \
-                 ZONE:CAPACITY:REGION`, and pin them with `annulet bucket set NAME --regions current`"
+                 ZONE:CAPACITY:REGION`, and pin them with `annulet bucket set NAME --regions \
+                 current`"
             .to_owned(),
         false => format!(
             "note: once the cluster runs, refuse nodes with a misspelt region: `annulet cluster \

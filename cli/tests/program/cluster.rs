@@ -390,6 +390,7 @@ fn buckets_change(dev: &Dev) {
         "number",
         "mode",
         "replicas",
+        "regions",
         "read_level",
         "write_level",
         "durability",

@@ -210,3 +210,22 @@ fn unreachable(why: &str) -> Error {
 /// The pause after the first failed attempt. It doubles up to the maximum.
 const PAUSE_MS: u64 = 50;
 const PAUSE_MS_MAX: u64 = 500;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_in_the_clients_region_are_asked_first() {
+        let mut view = View::clone(&annulet_coordinator::testing::view(1));
+        view.members[2].region = "eu".into();
+        let seeds: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
+        for random in 0..4 {
+            let bootstrap = Bootstrap::new(&seeds, Some(view.clone()), "eu", random);
+            assert_eq!(bootstrap.addresses[0], seeds[2]);
+            assert!(!bootstrap.is_racing);
+        }
+        assert!(Bootstrap::new(&seeds, None, "eu", 0).is_racing);
+        assert!(!Bootstrap::new(&seeds, None, "", 0).is_racing);
+    }
+}

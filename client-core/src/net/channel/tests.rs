@@ -7,6 +7,12 @@ use annulet_coordinator::testing::{WRITTEN, refusal};
 use annulet_protocol::message::{Load, RefusalKind};
 
 #[test]
+fn requests_in_flight_follow_the_distance_of_a_node() {
+    let limits = [0, 1, 70, 1_000].map(|ms| requests_max(Class::Write, ms * 1_000));
+    assert_eq!(limits, [2, 2, 17, FAR_REQUESTS_MAX]);
+}
+
+#[test]
 fn a_server_that_only_refuses_is_not_taken_for_quick() {
     let full = || refusal(RefusalKind::Full);
     assert!(!has_worked(0, &[full()]) && !has_worked(1, &[WRITTEN, full()]));

@@ -5,8 +5,8 @@
 //! region, which stores a hint for each of its region's other replicas in turn.
 //!
 //! The sender is a replica, so a hint only names the record. That keeps it small, and makes it safe
-//! to drop: anti-entropy still delivers the record, and purging waits until it has. The oldest hints
-//! of the longest queue are dropped once all queues together exceed their limit.
+//! to drop: anti-entropy still delivers the record, and purging waits until it has. The oldest
+//! hints of the longest queue are dropped once all queues together exceed their limit.
 //!
 //! # Layout
 //! - this file: when each destination is served, and what follows from the replies

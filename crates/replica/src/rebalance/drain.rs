@@ -593,8 +593,8 @@ impl Entry {
     }
 }
 
-/// The replicas in a node's own region, which suffice for a drain: anti-entropy carries to the other
-/// regions whatever only this node had.
+/// The replicas in a node's own region, which suffice for a drain: anti-entropy carries to the
+/// other regions whatever only this node had.
 fn local_owners(view: &View, own: NodeId, owners: &ReplicaSet) -> Option<ReplicaSet> {
     let member = view
         .member(own)

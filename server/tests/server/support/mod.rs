@@ -255,7 +255,17 @@ pub(crate) async fn try_connect(address: SocketAddr) -> std::io::Result<TcpStrea
 /// Listens on a free port.
 #[allow(clippy::disallowed_methods)] // Taken before the cluster file can name it.
 pub(crate) fn listener() -> TcpListener {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let holder = tokio::net::TcpSocket::new_v4().unwrap();
+    holder.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    holder.set_reuseaddr(true).unwrap();
+    let address = holder.local_addr().unwrap();
+    // Keeps other sockets off the port while its server is stopped. Only Linux lets a server bind
+    // beside this socket.
+    match cfg!(target_os = "linux") {
+        true => std::mem::forget(holder),
+        false => drop(holder),
+    }
+    let listener = std::net::TcpListener::bind(address).unwrap();
     listener.set_nonblocking(true).unwrap();
     TcpListener::from_std(listener).unwrap()
 }

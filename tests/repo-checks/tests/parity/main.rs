@@ -175,7 +175,10 @@ const RUST_ONLY: [(&str, &[&str]); 4] = [
             "repair_status",
             "revoke",
             "safe_to_stop",
+            "set_allowed_regions",
             "set_auto_remove",
+            // In the packages it is an option of `set_bucket`.
+            "set_bucket_regions",
             "set_list_length",
             "set_maintenance",
             "set_member",

@@ -158,6 +158,10 @@ impl World {
         let Some(bucket) = view.bucket(errand.bucket.number) else {
             return;
         };
+        // Such a miss rests on no reply: a cache may lose any value.
+        if running.met_recovery && view.evicts(bucket.number) {
+            return;
+        }
         let hash = view.hash(bucket.number, &key_bytes(errand.key));
         let owners = ReplicaSet::of(view, bucket, hash);
         let mut current = owners.regions.iter().flat_map(|list| &list.nodes);

@@ -1,4 +1,4 @@
-//! Home regions, forwarding and local moves, on real nodes without a delay between their regions.
+//! Home regions, forwarding, local moves and cached views, on real nodes without a WAN delay.
 
 use annulet::admin::BucketSpec;
 use annulet::{Client, ErrorKind, Level, Mode};
@@ -46,7 +46,7 @@ async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
             regions: vec!["us".into()],
             ..BucketSpec::new(mode)
         };
-        let created = admin.create_bucket_with(mode.to_string(), &spec).await;
+        let created = admin.create_bucket_with(format!("us-{mode}"), &spec).await;
         buckets.push(created.unwrap());
     }
     // Its hints must stay at home too.
@@ -67,7 +67,7 @@ async fn a_homed_bucket_is_stored_only_at_home_whoever_writes_it() {
     }
 
     let admin = client(&cluster, "eu").await;
-    let moved = admin.set_bucket_regions("lww", &["eu".into()]).await;
+    let moved = admin.set_bucket_regions("us-lww", &["eu".into()]).await;
     assert_eq!(moved.unwrap_err().kind(), ErrorKind::InvalidInput);
 }
 
@@ -99,6 +99,44 @@ async fn nodes_forward_a_local_write_after_its_client_and_they_themselves_were_g
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_with_a_cached_view_downloads_only_what_has_changed() {
+    const BUCKETS: u64 = 40;
+    let options = Options {
+        relays: true,
+        ..Options::servers(1)
+    };
+    let cluster = Cluster::start_with(options).await;
+    let admin = Client::connect(cluster.admin_profile()).await.unwrap();
+    // Names that do not compress.
+    let name = |number: u64| {
+        let parts = (0..3).map(|part| (3 * number + part).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        parts.map(|part| format!("{part:x}")).collect::<String>()
+    };
+    let spec = BucketSpec::new(Mode::Lww);
+    for number in 0..BUCKETS {
+        admin.create_bucket_with(name(number), &spec).await.unwrap();
+    }
+    let (mut profile, cache) = (cluster.profile(), cluster.folder().join("view.cache"));
+    profile.view_cache = Some(cache.clone());
+    let connect = async || {
+        let before = cluster.relay(0).counts().bytes_back;
+        let client = Client::connect(profile.clone()).await.unwrap();
+        (client, cluster.relay(0).counts().bytes_back - before)
+    };
+    admin.close().await;
+    let (first, whole) = connect().await;
+    until("the view is cached", async || cache.is_file()).await;
+    first.close().await;
+    let (second, confirmed) = connect().await;
+    assert!(confirmed + 10 * BUCKETS < whole, "{confirmed} of {whole}");
+    second.close().await;
+
+    let admin = Client::connect(cluster.admin_profile()).await.unwrap();
+    admin.create_bucket_with("later", &spec).await.unwrap();
+    assert!(connect().await.0.view().bucket_named("later").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

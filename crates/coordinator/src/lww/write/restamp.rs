@@ -16,6 +16,7 @@ use crate::{Attempt, Effects, Response};
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
+use annulet_protocol::limits::SKEW_MS_MAX;
 use annulet_protocol::message::{Answer, Operation, Read};
 use annulet_protocol::record::{Kind, Version};
 use annulet_protocol::time::client::CLOSE_MS;
@@ -91,7 +92,11 @@ impl WriteOperation {
             return false;
         }
         let is_put = record.head.kind == Kind::Value;
-        let may_undo_delete = is_put && !is_future(winner.stamp) && !core.restamps_blindly();
+        // If the client's clock was set back during the call, a reaction to the put looks like a
+        // future version too.
+        let may_be_reaction = !is_future(winner.stamp)
+            || winner.stamp.millis() <= start.op.first_sent_ms + SKEW_MS_MAX;
+        let may_undo_delete = is_put && may_be_reaction && !core.restamps_blindly();
         let found = self.restamps.lookup.as_ref().and_then(|one| one.found);
         let is_value = found == Some((winner, Kind::Value));
         let is_unread = self.may_be_unread() && !self.owners.any_in_flight();

@@ -6,7 +6,7 @@ use super::fixtures::{CLUSTER, ballot, epoch_record, grown};
 use super::messages::{changed, crowded, without_names};
 use annulet_protocol::bucket::{Bucket, Mode};
 use annulet_protocol::codec::encode;
-use annulet_protocol::features::{PURGE, SIZE_LIMIT};
+use annulet_protocol::features::{PURGE, REGIONS, SIZE_LIMIT};
 use annulet_protocol::ids::{ChangeId, NodeId};
 use annulet_protocol::level::Level;
 use annulet_protocol::members::{
@@ -21,6 +21,7 @@ use annulet_protocol::metadata::{
     DeleteBucket, Deltas, EpochId, EpochRecord, Granted, ListPlace, Offer, Prepare, Promised,
     SetBucket, SetWithGrace,
 };
+use annulet_protocol::regions::{AllowedRegions, BucketRegions, CreateWithRegions, SetRegions};
 use annulet_protocol::siblings::merges::Merge;
 use annulet_protocol::size_limit::{BucketLimit, CreateWithLimit, SetWithLimit, SizeLimit};
 use annulet_protocol::view::{Member, MemberState};
@@ -57,6 +58,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     add_answers(seeds);
     add_buckets(seeds);
     add_limits(seeds);
+    add_regions(seeds);
     add_members(seeds);
     add_recoveries(seeds);
 }
@@ -259,6 +261,47 @@ fn add_members(seeds: &mut Seeds) {
         }
         seeds.add("member_reply", file, bytes);
     }
+}
+
+fn add_regions(seeds: &mut Seeds) {
+    let regions = || vec!["eu".to_owned(), "us".to_owned()];
+    let allowed = AllowedRegions { regions: regions() };
+    let homed = EpochRecord {
+        buckets: vec![BucketChange::Regions(BucketRegions {
+            number: 3,
+            regions: regions(),
+        })],
+        feature_level: Some(REGIONS),
+        allowed_regions: Some(Box::new(allowed.clone())),
+        ..epoch_record()
+    };
+    seeds.add("epoch_record", "regions", encode(&homed));
+    let create = BucketCommand::CreateWithRegions(CreateWithRegions {
+        bucket: Bucket::new(0, "pages"),
+        grace_ms: Some(60_000),
+        limit: Some(SizeLimit::new(1 << 30, true)),
+        regions: regions(),
+    });
+    let set = BucketCommand::SetRegions(SetRegions {
+        name: "pages".into(),
+        number: 3,
+        regions: regions(),
+    });
+    let (cluster, change) = (CLUSTER, ChangeId([0xab; 16]));
+    for (file, command) in [("create_with_regions", create), ("set_regions", set)] {
+        let request = BucketRequest {
+            cluster,
+            change,
+            command,
+        };
+        seeds.add("bucket_request", file, encode(&request));
+    }
+    let request = MemberRequest {
+        cluster,
+        change,
+        command: MemberCommand::AllowRegions(allowed),
+    };
+    seeds.add("member_request", "allow_regions", encode(&request));
 }
 
 fn add_limits(seeds: &mut Seeds) {

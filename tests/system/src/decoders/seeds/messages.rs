@@ -232,6 +232,14 @@ fn add_views(seeds: &mut Seeds) {
         ..view()
     };
     seeds.add("view", "one_member", encode(&one));
+    let mut homed = view();
+    let (number, south) = (homed.buckets[0].number, vec!["south".to_owned()]);
+    homed
+        .tip
+        .features
+        .set_level(annulet_protocol::features::REGIONS);
+    homed.tip.features.set_bucket_regions(number, south);
+    seeds.add("view", "a_homed_bucket", encode(&homed));
     for (name, from, to) in [
         (
             "not_a_power_of_two",

@@ -66,6 +66,16 @@ fn a_put_that_may_have_been_read_does_not_pass_a_delete() {
 }
 
 #[test]
+fn a_put_does_not_pass_a_delete_because_its_clock_was_set_back() {
+    let (mut rig, (head, superseded)) = (put(Level::Quorum), delete());
+    rig.answer(1, WRITTEN);
+    rig.now.wall_ms -= 10_000;
+    rig.answer(2, superseded);
+    rig.answer(2, Answer::FoundHead(head));
+    assert!(has_yielded(&rig));
+}
+
+#[test]
 fn a_put_that_no_replica_has_stored_passes_a_delete() {
     let mut rig = after_a_delete();
     answer_write(&mut rig, 3, Ok(delete().1));

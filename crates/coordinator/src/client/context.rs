@@ -1,0 +1,251 @@
+//! The context in which one operation runs.
+
+#[cfg(feature = "faults")]
+use super::Fault;
+use super::{Core, Home, Now};
+use crate::error::{Error, ErrorKind, Result};
+use crate::{Attempt, Outgoing};
+use annulet_protocol::bucket::{Bucket, Mode};
+use annulet_protocol::clock::Stamp;
+use annulet_protocol::hash::KeyHash;
+use annulet_protocol::ids::{NodeId, OpId};
+use annulet_protocol::level::Level;
+use annulet_protocol::limits::{BUDGET_MS_MAX, SKEW_MS_MAX};
+use annulet_protocol::message::Operation;
+use annulet_protocol::metadata::ordinal;
+use annulet_protocol::view::View;
+use annulet_ring::placement::replicas::ReplicaSet;
+use annulet_ring::quorum::{LevelError, Quorum, Side};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The validated inputs of an operation: view, bucket, key, id, level and deadline.
+#[derive(Clone, Debug)]
+pub struct OpContext {
+    /// The view that the owners are read off.
+    pub view: Arc<View>,
+    /// Place of the bucket among the view's.
+    pub(super) place: usize,
+    /// The key.
+    pub key: Bytes,
+    /// Where it lies.
+    pub hash: KeyHash,
+    /// The operation, for life.
+    pub op: OpId,
+    /// The index in the view's table of the region that local levels use: the client's, or the
+    /// bucket's first home region if the client is in none of them.
+    pub home: Option<usize>,
+    /// The client is in that region, and nodes forward its writes to the others.
+    pub(super) can_stay_local: bool,
+    /// The client's region if the view lacks it, for the error message.
+    pub(super) unknown_region: Option<Box<str>>,
+    /// The level.
+    pub level: Level,
+    /// Whether the caller named the level.
+    pub(super) is_level_named: bool,
+    /// Whether it has passed [`Core::admit_paced`].
+    pub(super) is_admitted: bool,
+    /// How long the caller waits, in milliseconds.
+    pub timeout_ms: u64,
+    /// When the caller stops waiting, in monotonic milliseconds.
+    pub deadline_ms: u64,
+    /// A get fails with [`Error::is_over_read_limit`] instead of fetching a longer value.
+    pub read_bytes_max: Option<u32>,
+    /// The monotonic time at which `op` got its cluster time.
+    pub(super) began_ms: u64,
+    #[cfg(feature = "faults")]
+    pub(super) fault: Option<Fault>,
+}
+
+impl OpContext {
+    /// The bucket, as of its view.
+    pub fn bucket(&self) -> &Bucket {
+        // Place and view are set together, by `begin` and `move_to`, and a view never changes.
+        &self.view.buckets[self.place]
+    }
+
+    /// The owners under its view.
+    pub fn owners(&self) -> ReplicaSet {
+        ReplicaSet::of(&self.view, self.bucket(), self.hash)
+    }
+
+    /// The replicas in the client's region, if there are others to which they can forward writes.
+    pub(crate) fn local_owners(&self) -> Option<ReplicaSet> {
+        let (region, owners) = (self.home.filter(|_| self.can_stay_local)?, self.owners());
+        owners
+            .only(region)
+            .filter(|local| local.count() < owners.count())
+    }
+
+    /// What the level asks of these owners.
+    ///
+    /// # Errors
+    /// As [`OpContext::quorum_at`].
+    pub fn quorum(&self, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
+        self.quorum_at(self.level, side, owners)
+    }
+
+    /// What this level asks of these owners.
+    ///
+    /// # Errors
+    /// `InvalidInput` if that is none or there are not so many, `Unavailable` if the client's
+    /// region has none yet.
+    pub fn quorum_at(&self, level: Level, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
+        if let (Level::Explicit { read: 0, .. }, Side::Read)
+        | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
+        {
+            let why = format!("level `{level}` requires no replica: it must require at least one");
+            return Err(Error::new(ErrorKind::InvalidInput, why));
+        }
+        let owners = self.counted(level, side, owners);
+        Quorum::of(level, side, &owners, self.home).map_err(|error| {
+            let kind = match error {
+                LevelError::NoRegion => return self.no_region(),
+                LevelError::TooFewOwners { .. } => ErrorKind::InvalidInput,
+                LevelError::NoLocalOwners => ErrorKind::Unavailable,
+            };
+            Error::new(kind, error.to_string())
+        })
+    }
+
+    fn no_region(&self) -> Error {
+        let regions = self.view.table.regions.iter();
+        let regions: Vec<_> = regions.map(|table| format!("`{}`", table.region)).collect();
+        let cause = match &self.unknown_region {
+            Some(region) => format!("the cluster has no region `{region}`"),
+            None => "the client has no region".to_owned(),
+        };
+        let why = format!(
+            "{cause}: for level `local_quorum`, set `region` in the profile to one of {}",
+            regions.join(", ")
+        );
+        Error::new(ErrorKind::InvalidInput, why)
+    }
+
+    /// A message of this operation to a server.
+    pub fn send(&self, node: NodeId, attempt: Attempt, now: Now, operation: Operation) -> Outgoing {
+        Outgoing {
+            node,
+            attempt,
+            epoch: self.lists_epoch(),
+            view: self.view.ordinal(),
+            bucket: self.bucket().number,
+            budget_ms: self.budget_ms(now.mono_ms),
+            operation,
+        }
+    }
+
+    /// Milliseconds left until the deadline.
+    pub fn budget_ms(&self, now_ms: u64) -> u32 {
+        let left = self.deadline_ms.saturating_sub(now_ms);
+        u32::try_from(left)
+            .unwrap_or(BUDGET_MS_MAX)
+            .min(BUDGET_MS_MAX)
+    }
+
+    /// Whether a timestamp is too far ahead to be that of a concurrent write. Cluster time may
+    /// have jumped since the operation began, so the earlier of the two times counts.
+    pub(crate) fn is_future(&self, core: &Core, now: Now, stamp: Stamp) -> bool {
+        let own_ms = self.op.first_sent_ms + now.mono_ms.saturating_sub(self.began_ms);
+        stamp.millis() > own_ms.min(core.clock.corrected_ms(now)) + SKEW_MS_MAX
+    }
+
+    /// Lets it share the admission of the first operation of its batch.
+    pub fn admit_with(&mut self, first: &Self) {
+        self.is_admitted = first.is_admitted;
+    }
+
+    /// Why an operation ends whose bucket is in the view no more.
+    pub fn bucket_deleted(&self) -> Error {
+        let why = format!("bucket `{}` was deleted", self.bucket().name);
+        Error::new(ErrorKind::InvalidInput, why)
+    }
+
+    /// The same operation at this level.
+    #[must_use]
+    pub fn at(&self, level: Level) -> Self {
+        Self {
+            level,
+            ..self.clone()
+        }
+    }
+
+    /// Checks that its bucket has this mode. `what`: the operation, for people.
+    ///
+    /// # Errors
+    /// `InvalidInput`.
+    pub fn expect(&self, mode: Mode, what: &str) -> Result<()> {
+        let bucket = self.bucket();
+        if bucket.mode == mode {
+            return Ok(());
+        }
+        let why = format!(
+            "{what} requires a bucket of mode {mode}, but `{}` has mode {}",
+            bucket.name, bucket.mode
+        );
+        Err(Error::new(ErrorKind::InvalidInput, why))
+    }
+
+    /// The same operation at the bucket's read level, unless the caller named one.
+    #[must_use]
+    pub fn reading(&self) -> Self {
+        let level = match self.is_level_named {
+            true => self.level,
+            false => self.bucket().read_level,
+        };
+        Self {
+            level,
+            ..self.clone()
+        }
+    }
+
+    /// The epoch that set the lists of the key's partition.
+    pub fn lists_epoch(&self) -> u64 {
+        self.lists_epoch_at(self.hash)
+    }
+
+    /// The same of a key that lies here.
+    pub fn lists_epoch_at(&self, hash: KeyHash) -> u64 {
+        let table = &self.view.table;
+        let number = table.lists_epoch(hash.partition(table.partitions));
+        ordinal(self.view.tip.generation, number)
+    }
+
+    /// Of what [`Core::begin_reads`] began, the read of the key at this place.
+    #[must_use]
+    pub fn of_key(&self, place: usize, key: Bytes, hash: KeyHash) -> Self {
+        let op = OpId {
+            sequence: self.op.sequence + place as u64,
+            ..self.op
+        };
+        Self {
+            key,
+            hash,
+            op,
+            ..self.clone()
+        }
+    }
+
+    /// Moves to a newer view in which the key has the very same owners, set by the same epoch, if
+    /// it is such a one: then the operation goes on, and all that was answered still counts.
+    pub fn goes_on_under(&mut self, view: &Arc<View>, home: &Home) -> bool {
+        let bucket = view.bucket(self.bucket().number);
+        let same = bucket.is_some_and(|b| ReplicaSet::of(view, b, self.hash) == self.owners());
+        // Epochs of an earlier generation may have been lost, and their numbers been used again.
+        let generation = |view: &View| view.tip.generation;
+        same && generation(view) == generation(&self.view) && self.move_to(view, home)
+    }
+
+    /// Moves to a newer view. `false` if the bucket is not there any more.
+    pub fn move_to(&mut self, view: &Arc<View>, home: &Home) -> bool {
+        let number = self.bucket().number;
+        let Some(place) = view.buckets.iter().position(|b| b.number == number) else {
+            return false;
+        };
+        self.place = place;
+        (self.home, self.can_stay_local) = home.region_for(view, number);
+        self.unknown_region = home.unknown_region(view);
+        self.view = Arc::clone(view);
+        true
+    }
+}

@@ -1,0 +1,94 @@
+"""What the client processes do. Times are those of the machine's monotonic clock."""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import statistics
+import time
+
+from annulet import sync
+
+BATCH = 50
+PATIENCE = 180
+
+
+def names(prefix: str, count: int) -> list[str]:
+    return [f"{prefix}-{number}" for number in range(count)]
+
+
+def fill(keys: list[str], size: int, level: str | None = None) -> None:
+    with sync.connect(timeout=20) as client:
+        for first in range(0, len(keys), BATCH):
+            entries = {key: os.urandom(size) for key in keys[first : first + BATCH]}
+            results = client.bucket("default").multi_put(entries, level=level)
+            assert all(isinstance(result, sync.Written) for result in results), results
+
+
+def put_for(prefix: str, size: int, seconds: float) -> int:
+    """Writes new keys as fast as the region takes them, and returns their number."""
+    count, end = 0, time.monotonic() + seconds
+    with sync.connect(timeout=20) as client:
+        while time.monotonic() < end:
+            entries = {f"{prefix}-{count + n}": os.urandom(size) for n in range(BATCH)}
+            results = client.bucket("default").multi_put(entries)
+            assert all(isinstance(result, sync.Written) for result in results), results
+            count += BATCH
+    return count
+
+
+def await_keys(keys: list[str], pause: float = 0.2) -> float:
+    """Returns the time at which this region had all keys."""
+    deadline = time.monotonic() + PATIENCE
+    with sync.connect(timeout=20) as client:
+        for first in range(0, len(keys), BATCH):
+            batch, bucket = keys[first : first + BATCH], client.bucket("default")
+            while not all(isinstance(entry, sync.Entry) for entry in bucket.multi_get(batch)):
+                assert time.monotonic() < deadline, f"{batch[0]} or a later key did not arrive"
+                time.sleep(pause)
+        return time.monotonic()
+
+
+def put_and_die(key: str, at: float) -> None:
+    client = sync.connect()
+    time.sleep(max(0, at - time.monotonic()))
+    client.bucket("default").put(key, "value")
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+def increment(bucket: str, start: float, seconds: float) -> tuple[int, int]:
+    """Increments a key once a second on average. Returns the numbers of calls and of failures."""
+    calls = failures = 0
+    with sync.connect() as client:
+        client.bucket(bucket).get("counter", timeout=10)
+        time.sleep(max(0, start - time.monotonic()))
+        while time.monotonic() < start + seconds:
+            calls += 1
+            try:
+                client.bucket(bucket).increment("counter", 1)
+            except sync.Error:
+                failures += 1
+            time.sleep(random.expovariate(1))
+    return calls, failures
+
+
+def django_session(bucket: str, count: int) -> tuple[float, float]:
+    """The median seconds that it takes to read a session, and to read and change it."""
+    from django.conf import settings
+
+    cache = {"BACKEND": "annulet.django.AnnuletCache", "LOCATION": f"annulet:///{bucket}"}
+    settings.configure(CACHES={"default": cache}, SECRET_KEY="benchmark")
+    from annulet.django_sessions import SessionStore
+
+    created = SessionStore()
+    created["visits"] = 0
+    created.save()
+    reads, changes = [], []
+    for _ in range(count):
+        session, start = SessionStore(created.session_key), time.monotonic()
+        session["visits"] += 1
+        reads.append(time.monotonic() - start)
+        session.save()
+        changes.append(time.monotonic() - start)
+    return statistics.median(reads), statistics.median(changes)
