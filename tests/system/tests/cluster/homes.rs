@@ -157,10 +157,14 @@ async fn a_dead_node_is_rebuilt_while_another_region_is_unreachable() {
     [dead, 6, 7, 8]
         .into_iter()
         .for_each(|node| cluster.kill(node));
-    let spare = cluster.join_region((dead + 1) % 3, "eu").await;
     admin.remove_member(id).await.unwrap();
+    // Without a spare it waits for the other region, and giving up data would not help.
     let (_, status) = cluster.status(&[]);
+    assert!(status.contains("HELD UP"), "{status}");
     assert!(!status.contains("--accept-loss"), "{status}");
+    let spare = cluster.join_region((dead + 1) % 3, "eu").await;
+    let (_, status) = cluster.status(&[]);
+    assert!(!status.contains("HELD UP"), "{status}");
     until_within(Duration::from_secs(240), "it is replaced", async || {
         let view = admin.newest_view().await.unwrap();
         view.member(id).is_none() && view.table.joint.is_empty()

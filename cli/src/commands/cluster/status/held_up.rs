@@ -23,6 +23,8 @@ pub(super) struct HeldUp {
     buckets: Vec<BucketLoss>,
     /// Partitions of which several owners are to go.
     shared: usize,
+    /// Only other regions lack replicas, so accepting the loss of `to_go` would not help.
+    is_remote: bool,
 }
 
 impl HeldUp {
@@ -59,10 +61,17 @@ impl HeldUp {
             buckets: Vec::new(),
             to_go,
             to_stay,
+            is_remote: false,
         };
         let waits_for = held_up.waits_for();
         if !waits_for.is_empty() {
             held_up.buckets = client.plan_loss(&waits_for).await?;
+        }
+        let regions: Vec<_> = held_up.to_go.iter().map(|id| region(view, *id)).collect();
+        let mut local = waits_for.clone();
+        local.retain(|id| regions.contains(&region(view, *id)));
+        if !local.is_empty() && local.len() < waits_for.len() && held_up.shared == 0 {
+            held_up.is_remote = client.plan_loss(&local).await?.is_empty();
         }
         let waits = !held_up.buckets.is_empty() || held_up.shared > 0;
         Ok(waits.then_some(held_up))
@@ -106,7 +115,7 @@ impl HeldUp {
                 "  Restart these nodes, which are not being decommissioned: {to_stay}"
             ));
         }
-        if !self.to_go.is_empty() {
+        if !self.to_go.is_empty() && !self.is_remote {
             lines.push(format!(
                 "  If permanently lost, run: `annulet cluster recover --accept-loss {to_go}`"
             ));
@@ -202,6 +211,7 @@ mod tests {
             to_stay: vec![restarts],
             buckets: Vec::new(),
             shared: 3,
+            is_remote: false,
         };
         let command = format!("`annulet cluster recover --accept-loss {lost},{also_lost}`");
         let said = held_up.lines(4).join("\n");

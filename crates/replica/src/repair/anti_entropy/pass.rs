@@ -2,7 +2,7 @@
 //! that differ. A range pulls from one replica at a time, so a missing record is fetched once.
 
 use super::lag::Peers;
-use super::pull::{Probe, Pull};
+use super::pull::{Probe, Pull, Wanted};
 use super::{Action, Findings, Local};
 use crate::rebalance::stream::PAGE_BYTES;
 use crate::repair::maintenance::{Maintenance, MarkChange, standing_in};
@@ -15,7 +15,6 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, RefusalKind};
 use annulet_protocol::repair::{Fetch, Fetched, RangeId, Ranges, RepairAnswer, RepairQuestion};
 use annulet_ring::placement::replicas::ReplicaSet;
-use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most questions of each kind, and keys to fetch, in one request.
@@ -50,7 +49,7 @@ pub(super) struct Compared {
 enum Asked {
     States(Vec<usize>),
     Probe(usize, Probe),
-    Fetch(Vec<(usize, Bytes)>),
+    Fetch(Vec<(usize, Wanted)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +79,7 @@ struct Request {
     questions: Vec<(Asked, RepairQuestion)>,
     parts: usize,
     lists: usize,
-    fetch: Vec<(usize, Bytes)>,
+    fetch: Vec<(usize, Wanted)>,
 }
 
 impl Request {
@@ -92,7 +91,7 @@ impl Request {
     fn add(&mut self, store: &impl Store, (index, pull): (usize, &mut Pull), may_read: bool) {
         if !pull.wanted.is_empty() {
             let room = (FETCHED_MAX - self.fetch.len()) * usize::from(may_read);
-            let keys = pull.wanted.drain(..pull.wanted.len().min(room));
+            let keys = std::iter::from_fn(|| pull.next_wanted(store)).take(room);
             return self.fetch.extend(keys.map(|key| (index, key)));
         }
         while let Some(mut probe) = pull.probes.pop() {
@@ -112,7 +111,7 @@ impl Request {
 
     fn finish(mut self) -> Vec<(Asked, RepairQuestion)> {
         if !self.fetch.is_empty() {
-            let keys = self.fetch.iter().map(|(_, key)| key.clone()).collect();
+            let keys = self.fetch.iter().map(|(_, one)| one.key.clone()).collect();
             let bytes_max = PAGE_BYTES as u32;
             let question = RepairQuestion::Fetch(Fetch { keys, bytes_max });
             self.questions.push((Asked::Fetch(self.fetch), question));
@@ -345,12 +344,15 @@ impl Pass {
         }
     }
 
-    fn take_fetched(&mut self, mut keys: Vec<(usize, Bytes)>, fetched: Fetched) {
+    fn take_fetched(&mut self, mut keys: Vec<(usize, Wanted)>, fetched: Fetched) {
         let rest = keys.split_off(keys.len().min(fetched.count as usize));
         for (index, key) in rest.into_iter().rev() {
             self.ranges[index].with_pull(|pull| pull.wanted.push_front(key));
         }
-        let indices: BTreeMap<_, _> = keys.into_iter().map(|(index, key)| (key, index)).collect();
+        let indices: BTreeMap<_, _> = keys
+            .into_iter()
+            .map(|(index, one)| (one.key, index))
+            .collect();
         for index in fetched.failed.iter().filter_map(|key| indices.get(key)) {
             self.ranges[*index].with_pull(|pull| pull.failed = true);
         }

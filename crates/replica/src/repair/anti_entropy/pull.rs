@@ -45,6 +45,14 @@ impl Probe {
     }
 }
 
+/// A record to fetch.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    /// Its storage key.
+    pub(super) key: Bytes,
+    fingerprint: u64,
+}
+
 /// The progress of pulling one range from one replica.
 #[derive(Debug)]
 pub(super) struct Pull {
@@ -53,8 +61,7 @@ pub(super) struct Pull {
     entries: u64,
     /// The token ranges that are left, the next one last.
     pub(super) probes: Vec<Probe>,
-    /// The storage keys to fetch.
-    pub(super) wanted: VecDeque<Bytes>,
+    pub(super) wanted: VecDeque<Wanted>,
     /// Some record could not be pulled.
     pub(super) failed: bool,
     /// If set, it also fetches the dropped values that have not expired at this time.
@@ -89,6 +96,18 @@ impl Pull {
 
     pub(super) fn is_over(&self) -> bool {
         self.probes.is_empty() && self.wanted.is_empty()
+    }
+
+    /// The next record to fetch. It skips those that have arrived since they were listed, as most
+    /// do while another region forwards its writes.
+    pub(super) fn next_wanted(&mut self, store: &impl Store) -> Option<Wanted> {
+        let restores = self.restores_at_ms.is_some();
+        let is_missing = |Wanted { key, fingerprint }: &Wanted| {
+            let own = store.read(Family::Records, std::slice::from_ref(key)).pop();
+            let own = own.and_then(|entry| Digest::of(key, &entry.ok()??).ok());
+            restores || own.is_none_or(|own| own.fingerprint != *fingerprint)
+        };
+        std::iter::from_fn(|| self.wanted.pop_front()).find(is_missing)
     }
 
     /// Ends the pull. The next pass finds whatever is still missing.
@@ -198,7 +217,10 @@ impl Pull {
             };
             match (held, takes_values || theirs.empty) {
                 (true, _) => {}
-                (false, true) => self.wanted.push_back(theirs.key),
+                (false, true) => self.wanted.push_back(Wanted {
+                    key: theirs.key,
+                    fingerprint: theirs.digest,
+                }),
                 (false, false) => self.failed = true,
             }
         }

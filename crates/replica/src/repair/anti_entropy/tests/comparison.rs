@@ -12,6 +12,31 @@ fn filled(count: usize) -> Cluster {
 }
 
 #[test]
+fn a_record_that_arrives_during_a_comparison_is_not_fetched() {
+    let mut cluster = filled(1);
+    let long = "x".repeat(100_000);
+    let write = cluster.put(&[1], (LWW, "k"), Some(&long), None);
+    (cluster.now_ms, cluster.traffic) = (cluster.now_ms + INTERVAL_MS, 0);
+    let (mut logic, mut lists) = (std::mem::take(&mut cluster.node(2).logic), 0);
+    while let Action::Ask(requests) =
+        logic.next(&cluster.nodes[&2].local(&cluster.view, cluster.now_ms))
+    {
+        for (peer, operations) in requests {
+            use annulet_protocol::repair::RepairQuestion::List;
+            if matches!(operations[..], [Operation::Repair(List(_)), ..]) {
+                cluster.send(2, from(Source::Handoff, &write));
+                lists += 1;
+            }
+            let answers = cluster.ask(peer.0, operations);
+            let local = cluster.nodes[&2].local(&cluster.view, cluster.now_ms);
+            logic.handle_answers(&local, peer, answers);
+        }
+    }
+    assert!(lists > 0);
+    assert!(cluster.traffic < long.len(), "{}", cluster.traffic);
+}
+
+#[test]
 fn a_write_on_one_replica_reaches_the_others_in_every_mode() {
     let mut cluster = Cluster::new();
     cluster.run(5);
