@@ -42,6 +42,10 @@ def blocking(text: str) -> str:
     for name in ("iter", "enter", "exit"):
         text = text.replace(f"__a{name}__", f"__{name}__")
     text = text.replace("__anext__", "__next__").replace("def aclose(", "def close(")
+    # Only the blocking watch has it: asyncio has timeouts of its own.
+    step = "    def __next__(self) -> WatchEvent: ...\n"
+    timed = "    def next(self, timeout: _Duration | None = None) -> WatchEvent | None: ...\n"
+    text = text.replace(step, step + timed)
     return "# Made by tools/sync_stub.py from __init__.pyi.\n" + text
 
 

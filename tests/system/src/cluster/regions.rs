@@ -113,6 +113,16 @@ impl Regions {
         client.expect("a cluster that answers")
     }
 
+    /// Runs `work` in a region's network. Admin calls need this, because they connect from the
+    /// calling thread.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        region: usize,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        self.spaces[region].run(work).await
+    }
+
     /// A command that runs the program in a region.
     pub fn command(&self, region: usize) -> Command {
         self.cluster.nodes[region * self.first].command()

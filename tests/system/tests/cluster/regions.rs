@@ -413,7 +413,9 @@ async fn a_strong_bucket_works_at_home_while_the_other_region_is_cut_off() {
         regions: vec![NAMES[EAST].into()],
         ..BucketSpec::new(Mode::Strong)
     };
-    client.create_bucket_with("homed", &spec).await.unwrap();
+    let admin = client.clone();
+    let create = async move { admin.create_bucket_with("homed", &spec).await };
+    regions.run(EAST, create).await.unwrap();
     let bucket = client.bucket("homed");
     regions.cut(Outage::Silent);
     for count in 1..=20 {
@@ -439,7 +441,9 @@ async fn a_local_put_crosses_the_link_once() {
     };
     let [(client, east), (_west, west)] = &clients(&regions).await;
     until("nodes can forward", async || {
-        client.feature_status().await.level >= REGIONS
+        let client = client.clone();
+        let level = async move { client.feature_status().await.level };
+        regions.run(EAST, level).await >= REGIONS
     })
     .await;
     let (before, value) = (regions.bytes_sent(EAST), "v".repeat(BYTES as usize));
