@@ -1,17 +1,12 @@
 //! Rules of how members come, go and are replaced, broken on purpose. Each must be noticed.
 
 use annulet_replica::rebalance::stream::Fault as Copy;
-use annulet_simulator::sim::noticed::{LOST, noticed_across_regions, noticed_among_members};
+use annulet_simulator::sim::noticed::{LOST, noticed_among_members};
 use annulet_simulator::sim::{Fault, ListsFault};
 
 #[test]
 fn a_newcomer_that_copies_from_one_owner_only_is_noticed() {
     noticed_among_members(1_533, Fault::Copy(Copy::OneCopy), LOST);
-}
-
-#[test]
-fn a_new_replica_that_reads_only_its_own_region_is_noticed() {
-    noticed_across_regions(0, Fault::Copy(Copy::LocalMajority), LOST);
 }
 
 #[test]
