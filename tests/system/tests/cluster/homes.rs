@@ -165,8 +165,10 @@ async fn a_dead_node_is_rebuilt_while_another_region_is_unreachable() {
     assert!(status.contains("HELD UP"), "{status}");
     assert!(!status.contains("--accept-loss"), "{status}");
     let spare = cluster.join_region((dead + 1) % 3, "eu").await;
-    let (_, status) = cluster.status(&[]);
-    assert!(!status.contains("HELD UP"), "{status}");
+    until("the spare has joined", async || {
+        !cluster.status(&[]).1.contains("HELD UP")
+    })
+    .await;
     until_within(Duration::from_secs(240), "it is replaced", async || {
         let view = admin.newest_view().await.unwrap();
         view.member(id).is_none() && view.table.joint.is_empty()
