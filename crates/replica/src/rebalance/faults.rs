@@ -15,8 +15,6 @@ pub enum Fault {
     ListMajority,
     /// What was copied for another next list counts for this one.
     OldCopy,
-    /// A new replica reads only a majority of its own region.
-    LocalMajority,
 }
 
 impl Streamer {
@@ -40,12 +38,6 @@ impl Streamer {
     pub(super) fn takes_list_majority(&self) -> bool {
         #[cfg(feature = "faults")]
         return self.breaks(Fault::ListMajority);
-        #[cfg(not(feature = "faults"))]
-        false
-    }
-    pub(super) fn takes_local_majority(&self) -> bool {
-        #[cfg(feature = "faults")]
-        return self.breaks(Fault::LocalMajority);
         #[cfg(not(feature = "faults"))]
         false
     }

@@ -278,9 +278,6 @@ impl Streamer {
         let Some(sets) = sets.filter(|_| self.far.contains(&job.source)) else {
             return true;
         };
-        if self.takes_local_majority() {
-            return false;
-        }
         let is_read = |source: &&NodeId| {
             let source = **source;
             self.jobs
@@ -488,7 +485,7 @@ impl Streamer {
         layouts(view, own, joint)
             .into_iter()
             .all(|(layout, is_new)| {
-                let sources = match (is_local, is_new && !self.takes_local_majority()) {
+                let sources = match (is_local, is_new) {
                     (false, _) => Sources::EachRegion,
                     (true, false) => Sources::Region(&joint.region),
                     (true, true) => Sources::RegionAndAll(&joint.region),

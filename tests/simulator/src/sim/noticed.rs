@@ -71,20 +71,6 @@ pub fn noticed_with_repair(hint: u64, fault: Fault, oracles: &[&str]) {
     search(options, (hint, SEEDS), oracles);
 }
 
-/// The same as [`noticed`] in runs with several regions.
-///
-/// # Panics
-/// If none does.
-pub fn noticed_across_regions(hint: u64, fault: Fault, oracles: &[&str]) {
-    let options = Options {
-        fault,
-        repair: true,
-        regions: true,
-        ..Options::default()
-    };
-    search(options, (hint, SEEDS), oracles);
-}
-
 /// Goes round so many seeds, beginning with a hint.
 fn search(options: Options, (hint, seeds): (u64, u64), oracles: &[&str]) {
     let fault = options.fault;

@@ -13,16 +13,20 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_ring::placement::replicas::Nodes;
 
-/// How long the forwarder may take before a replica that has answered is asked as well.
-const FORWARDER_MS: u64 = 25;
+/// How far the forwarder may lag behind a replica that has answered, before that one is asked as
+/// well. Twice that replica's response time is added: each substitute sends another copy to every
+/// region, which must not become the rule under load.
+const FORWARDER_MS: u64 = 50;
 
 /// The progress of a write that is sent only to the client's region.
 #[derive(Debug, Default)]
 pub(super) struct Forwarding {
     /// The replicas that were asked to forward it, in order.
     asked: Nodes,
-    /// When the last one is replaced, by the monotonic clock.
-    until_ms: u64,
+    /// When the last one was asked, by the monotonic clock.
+    asked_ms: u64,
+    /// When it is replaced. This is set once there is a substitute.
+    until_ms: Option<u64>,
     /// One of them has acknowledged it.
     is_stored: bool,
 }
@@ -57,7 +61,8 @@ impl WriteOperation {
         asked.truncate(1);
         self.forwarding = Some(Forwarding {
             asked,
-            until_ms: self.forwarder_deadline_ms(now),
+            asked_ms: now.mono_ms,
+            until_ms: None,
             is_stored: false,
         });
     }
@@ -86,7 +91,7 @@ impl WriteOperation {
 
     /// Replaces a forwarder that has failed or lags, or sends the write directly.
     pub(super) fn ensure_forwarder(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
-        let (owners, until_ms) = (&self.owners, self.forwarder_deadline_ms(now));
+        let (owners, timeout_ms) = (&self.owners, self.start.timeout_ms);
         let pending = self.forwarding.as_mut();
         let Some(forwarding) = pending.filter(|one| !one.is_stored && !self.completed) else {
             return;
@@ -95,12 +100,16 @@ impl WriteOperation {
             .asked
             .last()
             .is_some_and(|node| may_answer(owners, *node));
-        if is_expected && now.mono_ms < forwarding.until_ms {
-            return;
-        }
         if let Some(node) = forwarding.substitute(owners) {
+            let took_ms = now.mono_ms.saturating_sub(forwarding.asked_ms);
+            let lag_ms = FORWARDER_MS + 2 * took_ms + travel_ms(self.change.value_bytes());
+            let until_ms = now.mono_ms + lag_ms.min(timeout_ms / 4);
+            if is_expected && now.mono_ms < *forwarding.until_ms.get_or_insert(until_ms) {
+                return;
+            }
             forwarding.asked.push(node);
-            forwarding.until_ms = until_ms;
+            forwarding.asked_ms = now.mono_ms;
+            forwarding.until_ms = forwarding.substitute(owners).map(|_| until_ms);
             return self.send(node, now, effects);
         }
         // A local quorum gains nothing from other regions until it is met.
@@ -122,14 +131,7 @@ impl WriteOperation {
     pub(super) fn forwarder_wake_ms(&self) -> Option<u64> {
         let pending = |one: &&Forwarding| !one.is_stored && !self.completed;
         let forwarding = self.forwarding.as_ref().filter(pending)?;
-        forwarding
-            .substitute(&self.owners)
-            .map(|_| forwarding.until_ms)
-    }
-
-    fn forwarder_deadline_ms(&self, now: Now) -> u64 {
-        let wait_ms = FORWARDER_MS + travel_ms(self.change.value_bytes());
-        now.mono_ms + wait_ms.min(self.start.timeout_ms / 4)
+        forwarding.substitute(&self.owners).and(forwarding.until_ms)
     }
 }
 

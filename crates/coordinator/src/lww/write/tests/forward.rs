@@ -69,6 +69,18 @@ fn a_local_write_stays_in_its_region_and_waits_for_the_forwarder() {
 }
 
 #[test]
+fn a_forwarder_is_not_replaced_because_all_replicas_are_busy() {
+    let mut rig = local_put(Level::LocalQuorum);
+    let (forwarder, others) = roles(&rig);
+    rig.pass(80);
+    others.iter().for_each(|node| rig.answer(*node, WRITTEN));
+    rig.pass(100);
+    rig.answer(forwarder, WRITTEN);
+    assert!(matches!(rig.done, Some(Ok(_))));
+    assert_eq!(forwarders(&rig), [forwarder]);
+}
+
+#[test]
 fn other_levels_and_older_clusters_are_written_directly() {
     let older = put_by(core_in("north", SIZE_LIMIT, &[]), Level::LocalQuorum);
     for rig in [
@@ -88,7 +100,7 @@ fn a_replica_that_has_answered_replaces_a_forwarder_that_fails_or_lags() {
         others.iter().for_each(|node| rig.answer(*node, WRITTEN));
         match fails {
             true => rig.respond(forwarder, 1, Err(not_sent())),
-            false => rig.pass(25),
+            false => rig.pass(50),
         }
         assert_eq!(forwarders(&rig), [forwarder, others[0]]);
         assert!(rig.done.is_none());
