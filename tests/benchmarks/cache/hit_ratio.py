@@ -50,7 +50,7 @@ def measure(build: Build, scale: float) -> Iterator[Figure]:
 def on_annulet(build: Build, trace: Trace, limit: int, level: str) -> tuple[float, float]:
     with cluster(build) as nodes, delayed(nodes.addresses[3], FAR_S) as far:
         nodes.await_feature_level(build)
-        nodes.cli("bucket", "create", "pages", "--cache", limit, "--read-level", level)
+        nodes.cli("bucket", "create", "pages", "--cache", limit, "--read", level)
         address_map = {nodes.addresses[3]: far}
         with annulet.sync.connect(profile=nodes.profile, address_map=address_map) as client:
             bucket = client.bucket("pages")
