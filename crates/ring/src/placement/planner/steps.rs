@@ -156,15 +156,17 @@ enum Urgency {
     Order,
 }
 
-/// Further moves towards a plan that may begin beside those that are under way, the most urgent
-/// first. The present lists are those before the moves under way, and in as many partitions as the
-/// plan's; `rules` say what a move has to copy. Who is lost goes before anybody else comes or
-/// goes: every owner to be has to say that it has all it should. No move begins towards a node that
-/// does not answer, nor one that could not be over before a node that may come back is there, nor
-/// one that would take a quorum away from those that answer, nor one that takes something from who
-/// has it to a disk that is filling up. What only a lost node had begins last, for what other
-/// buckets have there, and counts for nothing in the limits from then on. `zone`: that of each
-/// member, also of who is to own nothing any more.
+/// The next moves towards a plan that may start beside those in progress, the most urgent first.
+/// The present lists are those before the moves in progress, and have as many partitions as the
+/// plan. `rules` say what a move has to copy.
+///
+/// Lost nodes leave the lists before any other change, because every next replica must confirm that
+/// it has its data. A move does not start if its target is unreachable, if it needs a node that is
+/// down but may return, if it would leave the reachable nodes without a quorum, or if it moves an
+/// existing replica to a disk that is filling up. A partition with data that only a lost node held
+/// moves last, for the sake of its other buckets, and then does not count towards the limits.
+///
+/// `zone` must cover every member, including those that will hold no replicas.
 pub fn moves<Z: PartialEq>(
     present: &[Present],
     wanted: &[RegionPlan],
