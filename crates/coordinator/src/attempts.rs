@@ -10,8 +10,8 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Refusal, RefusalKind};
 use smallvec::SmallVec;
 
-/// Bytes that pass between the client and one owner in a millisecond, at least: three owners that
-/// are sent a value at once then take half of a link of 100 Mbit/s.
+/// The assumed minimum throughput to one replica. Sending to three at this rate takes half of a 100
+/// Mbit/s link.
 const BYTES_PER_MS: usize = 2_000;
 
 /// The state of an operation's request to one replica.
@@ -19,38 +19,38 @@ const BYTES_PER_MS: usize = 2_000;
 pub enum OwnerState {
     /// Not asked yet.
     Idle,
-    /// Asked; no answer yet.
+    /// Awaiting a reply.
     InFlight {
         /// The message.
         attempt: Attempt,
-        /// When it was sent, or when the answer should be here, if that is long and on its way.
+        /// The send time, or the expected end of a large reply that has started to arrive.
         since_ms: u64,
-        /// It takes long, and another owner was asked instead; an answer still counts.
+        /// Late enough to ask another replica instead. Its reply still counts.
         slow: bool,
-        /// It takes so long that it may have stopped.
+        /// So late that the node may be down.
         overdue: bool,
     },
-    /// To be asked again at this time.
+    /// Backing off before a retry.
     Waiting {
         /// Monotonic milliseconds.
         until_ms: u64,
     },
-    /// Did what was asked.
+    /// Succeeded.
     Done,
-    /// Will not do it, whatever the number of attempts.
+    /// Failed, and will not be retried.
     Lost,
 }
 
 /// One replica of the key, with its request state and retry count.
 #[derive(Clone, Debug)]
 pub struct Owner {
-    /// Who.
+    /// The replica's node.
     pub node: NodeId,
-    /// Where it stands.
+    /// The state of its request.
     pub state: OwnerState,
     /// Messages sent to it.
     pub tries: u32,
-    /// It could not be reached, or could not do what was asked for now, the last time.
+    /// Its last attempt failed because it was unreachable or temporarily unable to serve.
     pub absent: bool,
     /// Its last reply said that it is recovering from a crash.
     pub is_recovering: bool,
@@ -64,18 +64,18 @@ pub struct Owners {
     list: SmallVec<[Owner; 3]>,
     round: u16,
     messages: u32,
-    /// Why an owner did not do what was asked, the last that did not.
+    /// The most recent replica error.
     error: Option<Error>,
     /// A refusal at a quota, which explains a failure better than any later error.
     quota: Option<Box<Error>>,
-    /// The epoch of the view that was asked for.
+    /// The highest epoch for which a view was requested.
     wanted_epoch: u64,
-    /// How long those that are asked to read have, where that is longer than near ones have.
+    /// The read patience, if distant replicas need more than the default.
     patience_ms: u64,
 }
 
 impl Owners {
-    /// None asked yet, in the order given.
+    /// Starts with all replicas idle, in the given order.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let idle = |node| Owner {
             node,
@@ -91,14 +91,13 @@ impl Owners {
         }
     }
 
-    /// The same, whose messages are named from this round on: two of them in one operation are told
-    /// apart by it.
+    /// Numbers attempts from this round, to tell apart two phases of one operation.
     pub fn from_round(mut self, round: u16) -> Self {
         self.round = round;
         self
     }
 
-    /// Adds nodes that were not asked yet, behind the others.
+    /// Appends idle nodes.
     pub fn add(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.list.extend(Self::new(nodes).list);
     }
@@ -108,13 +107,13 @@ impl Owners {
         self.list.retain(|owner| keeps(owner.node));
     }
 
-    /// Starts over with these owners; answers to earlier messages are no longer expected.
+    /// Starts over with these replicas. Replies to earlier messages are ignored.
     pub fn restart(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.list = Self::new(nodes).list;
         self.round = self.round.wrapping_add(1);
     }
 
-    /// Names a message.
+    /// Allocates an attempt id.
     pub fn name(&mut self) -> Attempt {
         self.messages += 1;
         Attempt {
@@ -124,7 +123,7 @@ impl Owners {
         }
     }
 
-    /// Notes that a message goes to this owner, and names it.
+    /// Marks a replica as in flight, and returns the attempt id.
     pub fn sent(&mut self, node: NodeId, now_ms: u64) -> Attempt {
         let attempt = self.name();
         if let Some(owner) = self.get_mut(node) {
@@ -139,15 +138,15 @@ impl Owners {
         attempt
     }
 
-    /// Sets where an owner stands.
+    /// Sets a replica's state.
     pub fn set(&mut self, node: NodeId, state: OwnerState) {
         if let Some(owner) = self.get_mut(node) {
             owner.state = state;
         }
     }
 
-    /// Takes a refusal. Gives the epoch of the view to get, if a newer one is needed and was not
-    /// asked for before. `epoch`: the server's.
+    /// Handles a refusal by a node at `epoch`. Returns the epoch of the view to fetch, if a newer
+    /// one is needed and not yet requested.
     pub fn refused(
         &mut self,
         core: &mut Core,
@@ -165,7 +164,7 @@ impl Owners {
         }
         let newer = epoch > start.view.ordinal();
         let verdict = match judge_refusal(refusal) {
-            // A server that knows no newer view will not change its mind.
+            // Refreshing cannot help unless the node has a newer view.
             Verdict::Refresh if !newer => Verdict::Lost,
             verdict => verdict,
         };
@@ -177,7 +176,7 @@ impl Owners {
         })
     }
 
-    /// Takes a failure to get any answer.
+    /// Handles a send failure.
     pub fn unanswered(
         &mut self,
         core: &mut Core,
@@ -194,12 +193,12 @@ impl Owners {
         if matches!(failure, SendFailure::Rejected(e, _) if e.kind() == ErrorKind::Overloaded) {
             core.hedging.note_overload(at.0.mono_ms);
         }
-        // What was never sent costs no server anything, and connections have limits of their own.
+        // An unsent message loads no node, and reconnects have their own limits.
         let was_sent = !matches!(failure, SendFailure::NotSent(_));
         self.failed(core, at, node, (judge_failure(failure), was_sent));
     }
 
-    /// Gives an owner up.
+    /// Gives up on a replica.
     pub fn lose(&mut self, node: NodeId, error: Error) {
         self.error = Some(error);
         self.set(node, OwnerState::Lost);
@@ -227,8 +226,8 @@ impl Owners {
         }
     }
 
-    /// Why the operation ends at its deadline: what the replicas said, if all have said something
-    /// or one has refused at its quota, and otherwise that time is over.
+    /// The error at the deadline. It is the replicas' error if none is still in flight or one has
+    /// refused at its quota, and otherwise a timeout.
     pub fn timeout(&mut self, what: &str) -> Error {
         let has_reason = self.error.is_some() || self.recovering().next().is_some();
         if self.is_over_quota() || has_reason && !self.any_in_flight() {
@@ -282,8 +281,8 @@ impl Owners {
         }
     }
 
-    /// An owner did not do what was asked: it is asked again later if the verdict, the number of
-    /// tries and, for what was sent, the retry budget allow it.
+    /// Schedules a retry if the verdict, the attempt limit and the retry budget allow it. Unsent
+    /// messages do not use the budget.
     fn failed(
         &mut self,
         core: &mut Core,
@@ -294,8 +293,8 @@ impl Owners {
         let Some(owner) = self.get_mut(node) else {
             return;
         };
-        // One change of the ring makes all owners refuse all that is under way, and none of them is
-        // in trouble: what is asked again under the new view is no retry.
+        // A ring change makes healthy replicas refuse every request in flight, so resending under
+        // the new view does not use the budget.
         let (after, is_retry) = match verdict {
             Verdict::Lost => (None, false),
             Verdict::Again(after) => (Some(after), was_sent),
@@ -322,14 +321,13 @@ impl Owners {
         }
     }
 
-    /// Notes why an owner, or somebody in its place, did not do what was asked.
+    /// Records the error of a replica or fallback.
     pub fn note_error(&mut self, error: Error) {
         self.error = Some(error);
     }
 
-    /// Owners that have not done what was asked and do not seem to be able to now, or have not
-    /// answered for so long that they were marked slow. `impatient`: those that could not be
-    /// reached once and are to be asked again among them, not only those that could not be twice.
+    /// The replicas that are unavailable or slow. One that awaits a retry is included after two
+    /// failures, or after one if `impatient`.
     pub fn missing(&self, impatient: bool) -> impl Iterator<Item = NodeId> + '_ {
         let missing = move |owner: &&Owner| match owner.state {
             OwnerState::Lost => owner.absent,
@@ -340,39 +338,38 @@ impl Owners {
         self.list.iter().filter(missing).map(|owner| owner.node)
     }
 
-    /// Whether one of them refused for a newer view than it was asked under.
+    /// Whether a refusal called for a view newer than `epoch`.
     pub fn want_view(&self, epoch: u64) -> bool {
         self.wanted_epoch > epoch
     }
 
-    /// Whether this node is one of them.
+    /// Whether this node is tracked.
     pub fn has(&self, node: NodeId) -> bool {
         self.is(node, |_| true)
     }
 
-    /// Whether this owner did what was asked.
+    /// Whether this replica's request succeeded.
     pub fn is_done(&self, node: NodeId) -> bool {
         self.is(node, |state| state == OwnerState::Done)
     }
 
-    /// All, in order.
+    /// All replicas, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Owner> {
         self.list.iter()
     }
 
-    /// One.
     fn get_mut(&mut self, node: NodeId) -> Option<&mut Owner> {
         self.list.iter_mut().find(|owner| owner.node == node)
     }
 
-    /// Whether this owner's state is one for which `is` holds.
+    /// Whether this replica's state satisfies `is`.
     pub fn is(&self, node: NodeId, is: impl Fn(OwnerState) -> bool) -> bool {
         self.list
             .iter()
             .any(|owner| owner.node == node && is(owner.state))
     }
 
-    /// Whether this owner is waiting for an answer to this very message.
+    /// Whether this attempt is the one in flight to this replica.
     pub fn expects(&self, node: NodeId, attempt: Attempt) -> bool {
         self.is(
             node,
@@ -387,14 +384,14 @@ impl Owners {
             .any(|owner| matches!(owner.state, OwnerState::InFlight { .. }))
     }
 
-    /// Whether an owner is to be asked again later.
+    /// Whether any retry is scheduled.
     pub fn any_waiting(&self) -> bool {
         self.list
             .iter()
             .any(|owner| matches!(owner.state, OwnerState::Waiting { .. }))
     }
 
-    /// The earliest time at which an owner is to be asked again.
+    /// The time of the earliest retry.
     pub fn next_wake_ms(&self) -> Option<u64> {
         let until = |owner: &Owner| match owner.state {
             OwnerState::Waiting { until_ms } => Some(until_ms),
@@ -406,8 +403,8 @@ impl Owners {
         self.list.iter().filter_map(until).min()
     }
 
-    /// The answer to this message has begun to come, and is this long: until it can be here, its
-    /// owner has not stopped. There must be time left to ask another one if it has.
+    /// Allows transfer time for a reply that has started to arrive. The allowance is at most half
+    /// the timeout, which leaves time to ask another replica.
     pub fn arrives(
         &mut self,
         (now, start): (Now, &OpContext),
@@ -422,26 +419,25 @@ impl Owners {
         }
     }
 
-    /// How long those that are asked to read have before they may have stopped.
+    /// How long a read waits before it suspects that a replica is down.
     pub fn patience_ms(&self) -> u64 {
         self.patience_ms.max(SLOW_MS)
     }
 
-    /// Gives those that are asked to read as much time as the farthest of them needs, and says how
-    /// much that is.
+    /// Sets the read patience for the farthest replica in flight, and returns it.
     pub fn learn_patience(&mut self, core: &Core, start: &OpContext) -> u64 {
         self.patience_ms = patience_ms(core, start, self.farthest(core));
         self.patience_ms
     }
 
-    /// How far the farthest is that has not answered, as [`Core::distance`] says it.
+    /// The greatest [`Core::distance`] of any replica in flight.
     pub fn farthest(&self, core: &Core) -> u8 {
         let asked = self.outstanding().map(|(node, _)| core.distance(node));
         asked.max().unwrap_or(0)
     }
 
-    /// Marks the owners slow that have not answered for `after_ms`, as they may have stopped, and
-    /// says which are newly so.
+    /// Marks replicas that have been silent for `after_ms` as slow and overdue. Returns those newly
+    /// overdue.
     pub fn mark_slow(&mut self, now_ms: u64, after_ms: u64) -> SmallVec<[NodeId; 3]> {
         let mut newly = SmallVec::new();
         for owner in &mut self.list {
@@ -461,7 +457,7 @@ impl Owners {
         newly
     }
 
-    /// Marks those slow of which `is_late` holds, given when they were asked.
+    /// Marks replicas as slow if their send time satisfies `is_late`.
     pub fn set_aside(&mut self, is_late: impl Fn(u64) -> bool) {
         for owner in &mut self.list {
             if let OwnerState::InFlight { since_ms, slow, .. } = &mut owner.state {
@@ -470,7 +466,7 @@ impl Owners {
         }
     }
 
-    /// The earliest time at which an owner is to be marked slow.
+    /// The earliest time at which a replica becomes overdue.
     pub fn next_slow_ms(&self, after_ms: u64) -> Option<u64> {
         let at = |owner: &Owner| match owner.state {
             OwnerState::InFlight {
@@ -487,7 +483,7 @@ impl Owners {
         self.list.iter().filter_map(at).min()
     }
 
-    /// When the first of those was asked that have not answered and are not slow.
+    /// The send time of the oldest request in flight that is not marked slow.
     pub fn first_sent_ms(&self) -> Option<u64> {
         let at = |owner: &Owner| match owner.state {
             OwnerState::InFlight {
@@ -504,7 +500,7 @@ impl Owners {
         self.list.iter().filter_map(at).min()
     }
 
-    /// Messages that have no answer yet.
+    /// The messages in flight.
     pub fn outstanding(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
         self.list.iter().filter_map(|owner| match owner.state {
             OwnerState::InFlight { attempt, .. } => Some((owner.node, attempt)),
@@ -514,7 +510,7 @@ impl Owners {
         })
     }
 
-    /// Owners whose waiting is over.
+    /// The replicas whose retry is due.
     pub fn due(&self, now_ms: u64) -> SmallVec<[NodeId; 3]> {
         let due = |owner: &&Owner| match owner.state {
             OwnerState::Waiting { until_ms } => until_ms <= now_ms,
@@ -531,14 +527,13 @@ impl Owners {
     }
 }
 
-/// How long an owner that is so far, as [`Core::distance`] says it, has for a read before it may
-/// have stopped. There must be time left to ask others.
+/// The read patience for a replica at this [`Core::distance`], capped to leave time to ask others.
 pub(super) fn patience_ms(core: &Core, start: &OpContext, distance: u8) -> u64 {
     let patience_ms = core.hedging.patience_ms(distance, SLOW_MS);
     patience_ms.min(SLOW_MS.max(start.timeout_ms / 2))
 }
 
-/// How long so many bytes may be on their way to or from an owner: that is no silence.
+/// The transfer time to allow for this many bytes.
 pub(super) fn travel_ms(bytes: usize) -> u64 {
     (bytes / BYTES_PER_MS) as u64
 }
@@ -546,15 +541,14 @@ pub(super) fn travel_ms(bytes: usize) -> u64 {
 /// How to handle a replica that refused or failed a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Ask it again, not before so many milliseconds if it named a time.
+    /// Retry, after the node's requested delay in milliseconds if there is one.
     Again(Option<u32>),
     /// Get a newer view, then start over.
     Refresh,
-    /// Leave it.
+    /// Do not retry.
     Lost,
 }
 
-/// Sorts a refusal.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn judge_refusal(refusal: &Refusal) -> Verdict {
     match refusal.kind {
@@ -565,7 +559,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
         RefusalKind::Behind | RefusalKind::Overloaded | RefusalKind::Stopping => {
             Verdict::Again(refusal.retry_after_ms)
         }
-        // It waited too long in a queue; there is a little time left, or the deadline ends it.
+        // It expired in a queue. Retry if any time is left.
         RefusalKind::TooLate => Verdict::Again(None),
         // The same message would be refused again.
         RefusalKind::SkewedClock
@@ -585,7 +579,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
     }
 }
 
-/// Whether a refusal says that the server cannot do it now, and not that it never will.
+/// Whether a refusal is temporary.
 #[deny(clippy::wildcard_enum_match_arm)]
 fn is_passing(kind: RefusalKind) -> bool {
     match kind {
@@ -613,18 +607,17 @@ fn is_passing(kind: RefusalKind) -> bool {
     }
 }
 
-/// Whether a failure says that the server could not be reached or has too much to do.
+/// Whether a failure means that the node is unreachable or overloaded.
 fn is_absence(failure: &SendFailure) -> bool {
     match failure {
         SendFailure::NotSent(_) | SendFailure::Unanswered(_) => true,
-        // Its certificate may have ended: to this client it is away.
+        // The node's certificate may have expired, which makes it unreachable for this client.
         SendFailure::Rejected(error, _) => {
             error.is_retryable() || error.kind() == ErrorKind::Unauthorized
         }
     }
 }
 
-/// Sorts a failure to get any answer.
 fn judge_failure(failure: &SendFailure) -> Verdict {
     match failure {
         SendFailure::NotSent(_) | SendFailure::Unanswered(_) => Verdict::Again(None),

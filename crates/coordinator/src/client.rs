@@ -36,9 +36,9 @@ pub use context::OpContext;
 /// The client's zone and region, used to prefer nearby replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Home {
-    /// Its zone; empty: none in particular.
+    /// The zone; empty if unset.
     pub zone: String,
-    /// Its region; empty: none in particular.
+    /// The region; empty if unset.
     pub region: String,
 }
 
@@ -49,7 +49,7 @@ pub struct Call<'a> {
     pub bucket: &'a str,
     /// The key.
     pub key: Bytes,
-    /// The level, or the bucket's.
+    /// The consistency level; `None`: the bucket's default.
     pub level: Option<Level>,
     /// How long the caller waits, in milliseconds, at least 1.
     pub timeout_ms: u64,
@@ -59,8 +59,8 @@ impl Home {
     /// Index of the region in a view's table.
     pub fn region_of(&self, view: &View) -> Option<usize> {
         let mut names = view.table.regions.iter().map(|table| &table.region);
-        // Each operation asks, mostly without a name: to compare two empty texts takes 140 ns on
-        // processors with AVX-512, since they point nowhere.
+        // This runs for every operation, usually with no region. Comparing two empty strings takes
+        // 140 ns with AVX-512, because their pointers dangle.
         match self.region.is_empty() {
             true => names.position(String::is_empty),
             false => names.position(|name| *name == self.region),
@@ -93,46 +93,46 @@ pub struct Heard {
     pub round_trip_us: u64,
     /// The server's clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How busy it is.
+    /// The node's load.
     pub load: Load,
-    /// What it answered, if that was short enough for its time to be compared with others'.
+    /// The kind of request, if it was small enough for its latency to be comparable.
     pub compared: Option<Side>,
 }
 
 /// Event counters for the client's statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Reads for which another replica was asked since the first took longer than most do.
+    /// Hedged reads.
     pub hedges: u64,
-    /// Messages to find out how a replica is that nobody asks otherwise.
+    /// Probes of replicas that reads do not otherwise ask.
     pub trials: u64,
-    /// Records left with a fallback for an owner that could not be reached.
+    /// Hints sent.
     pub hints: u64,
-    /// Reads of a session for which more owners were asked than their level needs.
+    /// Session reads that asked more replicas than their level needs.
     pub widened: u64,
 }
 
 /// The state of one client: its view, clock, node statistics, and retry and hedging budgets.
 #[derive(Debug)]
 pub struct Core {
-    /// Drawn at random for this core alone.
+    /// Random, and unique to this client.
     incarnation: Incarnation,
     sequence: u64,
     view: Arc<View>,
-    /// Places of the view's buckets by name.
+    /// The index of each bucket in the view, by name.
     buckets: HashMap<String, usize>,
     /// Distance of each member, as [`Peers::rank`] takes it.
     distances: ByNode<u8>,
     home: Home,
     /// The buckets that a node has reported as read-only for this client's certificate.
     read_only: BTreeSet<u32>,
-    /// Mints stamps and judges expiry.
+    /// Issues timestamps and judges expiry.
     pub clock: ClientClock,
-    /// What is known of the servers.
+    /// The latency, load and reachability of each node.
     pub peers: Peers,
-    /// How many retries may still be made.
+    /// The retry budget.
     pub retries: RetryBudget,
-    /// When reads ask another replica.
+    /// The hedging delays and budget.
     pub hedging: Hedging,
     /// Buckets whose batched gets currently send one message per key.
     pub batch_backoff: BatchBackoff,
@@ -140,21 +140,21 @@ pub struct Core {
     pub proposer: Proposer,
     /// The strong keys on which it takes turns with other clients.
     pub hot_keys: HotKeys,
-    /// How often some things were done.
+    /// Event counters.
     pub counts: Counts,
-    /// One read at level `one` in this many looks at the other owners afterwards; 0: none does.
+    /// Read repair chance: one in this many reads at `one` checks the other replicas; 0: none.
     pub check_one_in: u32,
-    /// Whether reads try replicas now and then that they do not ask otherwise.
+    /// Whether reads occasionally probe replicas that they do not otherwise ask.
     pub tries_others: bool,
-    /// So many operations that follow one another ask the same of equal owners: what is sent at the
-    /// same time goes in one request then.
+    /// This many consecutive operations break ties between replicas the same way, so that
+    /// concurrent ones can share a request.
     pub in_a_row: u64,
-    /// A rule that is broken on purpose, so that tests can show that they would notice.
+    /// An injected bug, for tests to show that they detect it.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
 }
 
-/// Checks that there can be such a key.
+/// Validates a key's length.
 ///
 /// # Errors
 /// `InvalidInput`.
@@ -169,13 +169,14 @@ pub fn check_key(key: &[u8]) -> Result<()> {
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
-/// One read at level `one` in this many is checked against the other owners in the background.
+/// The default of [`Core::check_one_in`].
 const CHECK_ONE_IN: u32 = 10;
-/// What programs set [`Core::in_a_row`] to: about as many as a busy client begins at the same time.
+/// The production value of [`Core::in_a_row`]: about as many operations as a busy client starts at
+/// once.
 pub const IN_A_ROW: u64 = 32;
 
 impl Core {
-    /// A core that has this view. `incarnation` must be drawn at random for it alone.
+    /// Creates the state of a client. `incarnation` must be random and unique to it.
     pub fn new(incarnation: Incarnation, view: Arc<View>, home: Home) -> Self {
         let mut core = Self {
             incarnation,
@@ -203,12 +204,12 @@ impl Core {
         core
     }
 
-    /// The newest view it has.
+    /// The current view.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// Where it is.
+    /// The client's zone and region.
     pub fn home(&self) -> &Home {
         &self.home
     }
@@ -218,7 +219,7 @@ impl Core {
         self.buckets.contains_key(name)
     }
 
-    /// Takes a view if it is newer than the one it has. Says whether it was.
+    /// Installs a view if it is newer and of the same cluster. Returns whether it did.
     pub fn install(&mut self, view: Arc<View>) -> bool {
         let newer = view.ordinal() > self.view.ordinal() && view.cluster == self.view.cluster;
         if newer {
@@ -227,7 +228,7 @@ impl Core {
         newer
     }
 
-    /// Takes the first view of a client that was made before it had reached its cluster.
+    /// Installs the first view of a client that was created before it reached its cluster.
     pub fn install_first(&mut self, view: Arc<View>) {
         self.index(view);
     }
@@ -285,10 +286,10 @@ impl Core {
         self.peers.note_failure(node);
     }
 
-    /// Begins an operation: checks it, numbers it, and finds where it goes.
+    /// Validates an operation, assigns its id and hashes its key.
     ///
     /// # Errors
-    /// `InvalidInput`: the key, the bucket or the timeout cannot be.
+    /// `InvalidInput` for an invalid key, bucket or timeout.
     pub fn begin(&mut self, now: Now, side: Side, call: Call<'_>) -> Result<OpContext> {
         let Call {
             bucket,
@@ -305,10 +306,10 @@ impl Core {
         })
     }
 
-    /// Begins a page of a scan, which is of no key.
+    /// Begins a page of a scan, which has no key.
     ///
     /// # Errors
-    /// `InvalidInput`: the bucket or the timeout cannot be.
+    /// `InvalidInput` for an invalid bucket or timeout.
     pub fn begin_scan(
         &mut self,
         now: Now,
@@ -319,10 +320,10 @@ impl Core {
         self.begin_in(now, Side::Read, bucket, (level, timeout_ms))
     }
 
-    /// Begins reads of so many keys: see [`OpContext::of_key`].
+    /// Begins a batch of reads, reserving an id for each key. See [`OpContext::of_key`].
     ///
     /// # Errors
-    /// `InvalidInput`: the bucket or the timeout cannot be.
+    /// `InvalidInput` for an invalid bucket or timeout.
     pub fn begin_reads(
         &mut self,
         now: Now,
@@ -394,8 +395,8 @@ impl Core {
         })
     }
 
-    /// Whether an operation of this class is begun, or owners that count have so much to do, or so
-    /// much waits for them, that it would be done too late.
+    /// Admission control: rejects an operation if the replicas that its quorum needs are too busy
+    /// to meet its deadline.
     ///
     /// # Errors
     /// `Overloaded`.
@@ -465,8 +466,8 @@ impl Core {
         self.clock.mint(hash, self.sequence, now)
     }
 
-    /// A stamp for a write of this key by a session that has seen this of it, maybe in another
-    /// process whose clock was ahead of this one.
+    /// A timestamp above `seen`, the session's version of the key. That version may come from a
+    /// process whose clock was ahead.
     pub fn mint_after(&mut self, start: &OpContext, seen: Option<&Known>, now: Now) -> Stamp {
         if let Some(Known::Version(version)) = seen {
             self.clock.observe(start.hash, version.stamp, now);
@@ -482,7 +483,7 @@ impl Core {
         }
     }
 
-    /// How far a server is: 0 in the client's zone, 1 in its region, 2 elsewhere.
+    /// A node's distance: 0 in the client's zone, 1 in its region, 2 elsewhere.
     pub fn distance(&self, node: NodeId) -> u8 {
         self.distances.get(&node).copied().unwrap_or(2)
     }
@@ -511,17 +512,17 @@ impl Core {
         enough.or(times.max()).unwrap_or(0)
     }
 
-    /// Sorts the owners of an operation that needs this quorum, the one to ask first at the front.
+    /// Sorts replicas for a read, best first.
     ///
-    /// While a partition has two lists, owners in both come before others of their region, or of
-    /// others, that answer: each counts in both, and has what was there before. One that is only
-    /// to own the key may lack it still: then it would have to be brought what it was asked for.
-    /// That is a second round trip, for which nobody waits for an owner that is much slower.
+    /// In a joint configuration, replicas in both sets come first among those that are equally
+    /// reachable and equally local. They count in both quorums and have the data, whereas an
+    /// incoming replica may need read repair. A much slower replica loses this preference, because
+    /// the repair costs only one more round trip.
     pub fn rank(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
         self.rank_for(Side::Read, (op, quorum), owners, now);
     }
 
-    /// The same for what they are to write.
+    /// As [`Core::rank`], for a write.
     pub fn rank_writers(&self, op: &OpId, quorum: &Quorum, owners: &mut Nodes, now: Now) {
         self.rank_for(Side::Write, (op, quorum), owners, now);
     }
@@ -550,8 +551,8 @@ impl Core {
         }
     }
 
-    /// An owner that a read does not ask and is to try, if it is time for that; not one that is
-    /// farther than those that are asked: how quick that is changes nothing.
+    /// A replica that the read does not ask and that is due for a probe. Replicas farther than
+    /// those asked are skipped, because their latency cannot change the ranking.
     pub fn take_try(
         &mut self,
         owners: impl Iterator<Item = NodeId>,
@@ -568,7 +569,7 @@ impl Core {
         found
     }
 
-    /// Whether this read at level `one` looks at the other owners afterwards.
+    /// Whether this read at level `one` checks the other replicas in the background.
     pub fn samples(&self, op: &OpId) -> bool {
         self.check_one_in > 0 && mix(op, 1).is_multiple_of(u64::from(self.check_one_in))
     }

@@ -57,80 +57,78 @@ use std::sync::Arc;
 /// An action that a coordinator requests. The driver performs it and reports the result.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<T> {
-    /// Send this and call `handle_answer` or `handle_failure` with the same node and attempt.
+    /// Send this message, and call `handle_response` with the same node and attempt.
     Send(Outgoing),
-    /// The answer to this message is of no use any more: it need not be sent, or worked on.
+    /// The reply to this message is no longer needed, so the request may be dropped.
     Cancel(NodeId, Attempt),
     /// Get a view of at least this epoch and call `handle_view`.
     NeedView(u64),
-    /// The operation's result, once. The coordinator may go on in the background.
+    /// The result, emitted once. The coordinator may continue in the background.
     Complete(Result<T>),
 }
 
 /// One message to one node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outgoing {
-    /// To whom.
+    /// The recipient.
     pub node: NodeId,
-    /// Names this message in the calls that answer it.
+    /// Matches the response to this message.
     pub attempt: Attempt,
-    /// The epoch since when the owners are those that they were chosen as: a server that has it
-    /// answers, whatever changed elsewhere later.
+    /// The epoch that last changed the key's replicas. A node that has this epoch accepts the
+    /// message even if later epochs changed other partitions.
     pub epoch: u64,
-    /// The epoch of the view that the owners were chosen by. Only messages of the same one may
-    /// share a request, which names the newest `epoch` of them.
+    /// The epoch of the view used for routing. Messages can share a request only if this is equal.
+    /// The request then carries their highest `epoch`.
     pub view: u64,
-    /// The number of the bucket. A server that has not heard of it yet looks for newer epochs.
+    /// The bucket's number. A node that does not know it looks for newer epochs.
     pub bucket: u32,
     /// How long the sender waits, in milliseconds.
     pub budget_ms: u32,
-    /// What is asked.
+    /// The request.
     pub operation: Operation,
 }
 
 /// Identifies one message of an operation, so that a response can be matched to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Attempt {
-    /// Counts the views the operation was started under.
+    /// Incremented whenever the operation restarts its requests, as in a new phase or view.
     pub round: u16,
-    /// The operation among those that go together, 0 of one by itself.
+    /// The operation's index in its batch; 0 outside a batch.
     pub part: u16,
-    /// Counts its messages.
+    /// The message's sequence number.
     pub number: u32,
 }
 
-/// What a coordinator's call gives back. On the heap, since an effect is large, and a list of them
-/// is handed on several times.
+/// The effects of one call. Heap-allocated, because effects are large and the list is moved often.
 pub type Effects<T> = Vec<Effect<T>>;
 
-/// Something for each of many servers. Each operation looks up a dozen, and nobody outside chooses
-/// their ids.
+/// A map keyed by node. The fast hasher is safe because node ids are not untrusted input.
 pub type ByNode<T> = HashMap<NodeId, T, foldhash::fast::RandomState>;
 
 /// The reason why a message got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendFailure {
-    /// It never left: the server could not be reached.
+    /// The message was never sent, because the node was unreachable.
     NotSent(String),
-    /// It may have arrived: the connection broke, or no answer came in time.
+    /// The message may have arrived: the connection broke, or the reply timed out.
     Unanswered(String),
-    /// The server refused the whole request unread: this kind of error, when to come back.
+    /// The node rejected the whole request, with an optional retry delay in milliseconds.
     Rejected(Error, Option<u32>),
 }
 
-/// The two ways a message ends.
+/// A reply, or the reason why there was none.
 pub type Response = std::result::Result<Answer, SendFailure>;
 
 /// An operation as a state machine. The driver calls `start`, performs the effects, and passes in
 /// responses, views and timer events until [`Coordinator::is_finished`] is true.
 pub trait Coordinator {
-    /// What it gives when it succeeds.
+    /// The result of a successful operation.
     type Done;
 
     /// Sends the first messages.
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done>;
 
-    /// Takes what became of a message. `epoch`: the server's, if it answered.
+    /// Handles a reply or a send failure. `epoch` is the node's, if it replied.
     fn handle_response(
         &mut self,
         core: &mut Core,
@@ -140,35 +138,34 @@ pub trait Coordinator {
         response: Response,
     ) -> Effects<Self::Done>;
 
-    /// The answer to this message has begun to come, and is this long.
+    /// Reports that a reply of this size has started to arrive.
     fn handle_arrival(&mut self, _now: Now, _from: (NodeId, Attempt), _bytes: usize) {}
 
-    /// Starts over if this view is newer than its own.
+    /// Handles a new view, restarting the operation if necessary.
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Self::Done>;
 
-    /// Takes the passing of time.
+    /// Handles expired timers.
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done>;
 
     /// When to call `handle_timer` next, in monotonic milliseconds; `None` when there is nothing
     /// to wait for.
     fn next_wake_ms(&self) -> Option<u64>;
 
-    /// Whether nothing is left to do, in the background either.
+    /// Whether all work is done, including background work.
     fn is_finished(&self) -> bool;
 
-    /// Whether no answer is outstanding: if it is not finished, time alone brings it further.
+    /// Whether no reply is outstanding, so that only a timer can make progress.
     fn is_idle(&self) -> bool;
 
-    /// Whether the answer to this message is of any use.
+    /// Whether the reply to this message is still needed.
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool;
 
-    /// The client is about to close: what is left to do in the background is done at once, or not
-    /// at all.
+    /// The client is closing: background work must be done now or dropped.
     fn hurry(&mut self, _core: &mut Core, _now: Now) -> Effects<Self::Done> {
         Effects::new()
     }
 
-    /// The caller has gone: nothing more is sent. Gives the questions under way, whose answers are
-    /// of no use any more; what else was sent was sent.
+    /// Stops sending, because the caller has gone. Returns the outstanding reads, which can be
+    /// cancelled. Writes already sent are not recalled.
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)>;
 }

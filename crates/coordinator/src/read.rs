@@ -46,16 +46,16 @@ pub use lww::LwwReplies;
 use replies::{Asked, Replies};
 use std::sync::Arc;
 
-/// An owner that has not answered for so long is left to answer late, and another one asked,
-/// whatever the budget for hedges says: it may have stopped. One that is far has longer.
+/// After this long without a reply, a replica may be down, and another is asked regardless of the
+/// hedging budget. Distant replicas get longer.
 pub const SLOW_MS: u64 = 100;
 
 /// The result of a successful read in an `lww` bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadDone {
-    /// The newest head seen: a value's or a tombstone's, expired or not.
+    /// The newest record header seen, even of a tombstone or an expired value.
     pub head: Option<Head>,
-    /// The value, if there is one that is not expired and it was asked for.
+    /// The value, if it is live and was requested.
     pub value: Option<Bytes>,
     /// Whether the key has a value that is not expired.
     pub live: bool,
@@ -78,33 +78,33 @@ pub struct Reading<S> {
     start: OpContext,
     head_only: bool,
     phase: Phase,
-    /// The owners of the key, and those that are to be.
+    /// The key's replicas, including incoming ones during a rebalance.
     owned: Nodes,
-    /// Owners, and at level `available` fallbacks, in the order to ask them.
+    /// Replicas, and at level `available` fallbacks, in the order to ask them.
     order: Nodes,
-    /// How many fallbacks were asked for; fewer than that: there are no more.
+    /// The number of fallbacks requested from the view. Getting fewer means that there are no more.
     fallbacks_wanted: usize,
     quorum: Quorum,
-    /// The nodes in `order`, as they stand in the present phase.
+    /// The state of each node in the current phase.
     owners: Owners,
     seen: S,
     /// Nodes that were asked for the whole record.
     asked_whole: Nodes,
-    /// Who can send what is lacking of the newest record.
+    /// Nodes from which the newest record can be fetched.
     sources: Vec<NodeId>,
-    /// Nodes whose answers were damaged: they count for nothing.
+    /// Nodes that are excluded after a corrupt reply or a failed fetch or pull.
     barred: Vec<NodeId>,
-    /// Once owners have shown different things.
+    /// Set once the replies have disagreed.
     repair: Option<Box<Repair>>,
-    /// What a session has seen of the key.
+    /// The oldest state that the session allows.
     floor: Option<Box<Known>>,
     /// A replica to ask first.
     included: Option<NodeId>,
-    /// The level's owners have answered and shown less than the session has seen: all are asked.
+    /// The quorum's replies were older than `floor`, so all replicas are asked.
     widened: bool,
-    /// How long to wait before another replica is asked; `None`: it is not hedged.
+    /// The hedging delay; `None`: no hedging.
     hedge_after_ms: Option<u64>,
-    /// A message whose answer nobody waits for.
+    /// A latency probe, which the read does not wait for.
     trial: Option<(NodeId, Attempt)>,
     /// See [`Reading::without_false_misses`].
     may_miss: bool,
@@ -114,11 +114,11 @@ pub struct Reading<S> {
 /// The replicas that read repair sends the newest record to.
 #[derive(Debug)]
 struct Repair {
-    /// Owners that hold it.
+    /// Nodes that hold the record.
     holders: Nodes,
-    /// Owners that showed an older one: each is sent the newest, also when the read is over.
+    /// Replicas that returned an older record. All are repaired, even after the read has returned.
     stale: Nodes,
-    /// How many must hold it before the read is over.
+    /// The quorum that must hold the record before the read returns.
     hold: Quorum,
     /// Whether the replicas pull it, because the client may not write.
     pulls: bool,
@@ -128,8 +128,7 @@ impl<S: Replies> Reading<S> {
     /// A get, or an exists if `head_only`.
     ///
     /// # Errors
-    /// `InvalidInput` if the level asks for more owners than there are, or the bucket is of another
-    /// mode; nothing was sent.
+    /// `InvalidInput` if the level needs more replicas than exist, or the bucket has another mode.
     pub fn new(start: OpContext, head_only: bool) -> Result<Self> {
         start.expect(S::MODE, "this read")?;
         let owners = start.owners();
@@ -159,8 +158,7 @@ impl<S: Replies> Reading<S> {
         })
     }
 
-    /// The same, of a session that has seen this of the key: if fewer owners than all do not show
-    /// as much, more are asked.
+    /// Requires a result no older than `floor`, asking more replicas if necessary.
     #[must_use]
     pub fn at_least(mut self, floor: Known) -> Self {
         self.seen.must_show(&floor);
@@ -175,7 +173,7 @@ impl<S: Replies> Reading<S> {
         self
     }
 
-    /// Takes an answer that is not a refusal.
+    /// Handles a reply that is not a refusal.
     fn take(&mut self, core: &Core, now: Now, node: NodeId, answer: Answer) {
         match (self.phase, answer) {
             (Phase::Repair, Answer::Written(_)) => {
@@ -201,7 +199,7 @@ impl<S: Replies> Reading<S> {
                 }
             }
             (Phase::Repair | Phase::Over, other) => {
-                // What it showed before still stands: others are brought it.
+                // Its earlier reply still counts, and other replicas are repaired instead.
                 let why = format!(
                     "node {node} sent an unexpected response to a repair: {}",
                     other.name()
@@ -212,22 +210,21 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Counts an owner for nothing: what it sent is damaged, or is no answer.
+    /// Excludes a replica after a corrupt or unexpected reply.
     fn lose(&mut self, node: NodeId, why: String) {
         let error = Error::new(ErrorKind::Unavailable, why);
         self.owners.lose(node, error);
         self.bar(node);
     }
 
-    /// An owner did not do what was asked. One that was to send the newest record and will not may
-    /// as well not have shown it.
+    /// Handles a failed request. A replica whose fetch has finally failed is excluded.
     fn failed(&mut self, node: NodeId) {
         if self.phase == Phase::Fetch && self.owners.is(node, |state| state == OwnerState::Lost) {
             self.bar(node);
         }
     }
 
-    /// What an owner showed is forgotten, and the owner not asked again.
+    /// Discards a replica's reply, and does not ask it again.
     fn bar(&mut self, node: NodeId) {
         self.barred.push(node);
         self.seen.forget(node);
@@ -236,8 +233,8 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// An owner that was to send the newest record sent another one, or none: what is known now
-    /// is judged anew, with more owners if need be.
+    /// Returns to the ask phase after a fetch, keeping the replies. The fetch may have returned
+    /// another record or none, so more replicas may be needed.
     fn ask_again(&mut self) {
         self.phase = Phase::Ask;
         self.owners.restart(self.order.iter().copied());
@@ -245,7 +242,7 @@ impl<S: Replies> Reading<S> {
             let state = match (self.seen.has(*node), self.barred.contains(node)) {
                 (true, _) => OwnerState::Done,
                 (false, true) => OwnerState::Lost,
-                // What is done in the background asks everyone once.
+                // A background check asks each replica only once.
                 (false, false) if self.completed => OwnerState::Lost,
                 (false, false) => OwnerState::Idle,
             };
@@ -271,7 +268,7 @@ impl<S: Replies> Reading<S> {
                 Phase::Ask | Phase::Fetch | Phase::Repair => {
                     self.extend_fallbacks(core);
                     self.send_more(now, effects);
-                    // A look at all owners goes on with those that answered.
+                    // A background check proceeds with the replies that it has.
                     let checked = self.completed && self.phase == Phase::Ask;
                     if !(checked && self.is_stuck()) {
                         break;
@@ -293,7 +290,7 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Enough owners have answered: what do they say?
+    /// Decides, once enough replicas have replied, whether to fetch, repair or complete.
     fn judge(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let holders = self.seen.holders();
         let agree = holders.len() == self.seen.nodes().len();
@@ -303,7 +300,6 @@ impl<S: Replies> Reading<S> {
         let over = self.seen.is_gone() && !live;
         let shown = self.completed || self.head_only || !live;
         if !record && !over && (repairs || !shown) {
-            // Later answers to the question itself are no longer needed.
             self.cancel_questions(effects);
             self.phase = Phase::Fetch;
             self.sources = self.seen.sources().into_vec();
@@ -327,13 +323,12 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Messages that ask for something and have no answer yet.
+    /// The read requests in flight.
     fn questions(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
         let asks = matches!(self.phase, Phase::Ask | Phase::Fetch);
         self.owners.outstanding().filter(move |_| asks)
     }
 
-    /// Messages whose answers are not needed any more need not be worked on.
     fn cancel_questions(&mut self, effects: &mut Effects<S::Done>) {
         let questions = self.questions();
         effects.extend(questions.map(|(node, attempt)| Effect::Cancel(node, attempt)));
@@ -358,8 +353,8 @@ impl<S: Replies> Reading<S> {
         self.phase = Phase::Ask;
     }
 
-    /// Writes the newest record to every owner that showed an older one, and to as many others as
-    /// must hold it before the read is over.
+    /// Writes the newest record to every stale replica, and to as many others as the repair quorum
+    /// needs.
     fn begin_repair(&mut self, core: &Core, holders: Nodes) {
         self.phase = Phase::Repair;
         let mut hold = hold(&self.start, &self.quorum);
@@ -384,20 +379,20 @@ impl<S: Replies> Reading<S> {
         }));
     }
 
-    /// Whether so many owners hold the newest record that later reads must see it.
+    /// Whether enough replicas hold the newest record for later reads to see it.
     fn is_held(&self) -> bool {
         let holds = |repair: &Repair| repair.hold.is_met(|node| repair.holders.contains(&node));
         self.repair.as_deref().is_some_and(holds)
     }
 
-    /// Whether an owner that showed an older record has not settled yet.
+    /// Whether the repair of a stale replica is still pending.
     fn is_repairing(&self) -> bool {
         let open = |state| !matches!(state, OwnerState::Done | OwnerState::Lost);
         let mut stale = self.repair.iter().flat_map(|repair| &repair.stale);
         stale.any(|node| self.owners.is(*node, open))
     }
 
-    /// Forgets all answers, and asks the replicas again that are not barred.
+    /// Discards all replies, and asks the replicas that are not excluded again.
     fn start_over(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         self.phase = Phase::Ask;
         self.seen = S::default();
@@ -459,7 +454,7 @@ impl<S: Replies> Reading<S> {
         effects.push(Effect::Send(send));
     }
 
-    /// Tries an owner that nobody asks otherwise. This read does not wait for it.
+    /// Probes a replica that reads do not otherwise ask. The read does not wait for the reply.
     fn try_another(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let is_asked = |node| !self.owners.is(node, |state| state == OwnerState::Idle);
         let Some(node) = core.take_try(self.owned.iter().copied(), is_asked, now) else {
@@ -503,7 +498,7 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Whether the phase can no longer reach its end: nothing is outstanding and nobody is left.
+    /// Whether the phase cannot finish, because no request is in flight or awaiting a retry.
     fn is_stuck(&self) -> bool {
         self.phase != Phase::Over && !self.owners.any_in_flight() && !self.owners.any_waiting()
     }
@@ -516,7 +511,7 @@ impl<S: Replies> Coordinator for Reading<S> {
         if self.is_finished() {
             return None;
         }
-        // Once nobody is left to be asked instead, slowness changes nothing.
+        // Slowness matters only while there is another node to ask.
         let idle = self
             .owners
             .iter()
@@ -604,7 +599,7 @@ impl<S: Replies> Coordinator for Reading<S> {
             return effects;
         }
         if self.completed {
-            // Checking in the background is not worth a second start.
+            // Background work is not worth a restart.
             self.cancel_questions(&mut effects);
             self.phase = Phase::Over;
             return effects;
@@ -666,11 +661,11 @@ impl<S: Replies> Coordinator for Reading<S> {
 const TOO_FEW: &str = "too few replicas responded to the read";
 const NOT_AS_MUCH: &str = "no reachable node has the version that this session has read or written \
                            (if it is permanently lost, delete the key)";
-/// The same while those that have it may still answer.
+/// As `NOT_AS_MUCH`, but at the deadline.
 const NOT_AS_MUCH_YET: &str = "no node returned the version that this session has read or written";
 
-/// How many must hold what a read returns: so many that every later read at its level meets one,
-/// and at `quorum` a majority, which also lasts when the owners change. `one` and `available`
+/// The quorum that must hold a read's result, so that it overlaps every later read at the same
+/// level. At `quorum` it is a majority, which also survives a rebalance. `one` and `available`
 /// promise nothing to later reads.
 fn hold(start: &OpContext, quorum: &Quorum) -> Quorum {
     match start.level {

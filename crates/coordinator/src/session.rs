@@ -23,51 +23,50 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Most keys that a session remembers where it can forget none. Operations that are under way when
-/// there are so many may each add one.
+/// The hard limit on keys when none can be evicted. Each operation already in flight may add one
+/// more.
 pub const KEYS_MAX: usize = 2 * SESSION_KEYS_MAX;
-/// Keys that are settled at a time while there are too many.
+/// The batch size for settling keys, which means reading them at a majority to allow eviction.
 const SETTLED_AT_ONCE: usize = 16;
-/// How long nobody begins to settle keys after none could be: a majority may be away for long.
+/// The pause after settling fails, because a majority may be down for a long time.
 const SETTLE_AGAIN_MS: u64 = 1_000;
-/// Most overwritten operations of one key that are remembered. They are in every context that the
-/// session is given, and servers take no context with any number of them.
+/// The most overwritten operations remembered per key. They go into every context that the session
+/// returns, and nodes limit their number.
 const PAST_SEEN_MAX: usize = 8 * PAST_MAX;
-/// By how much a token grows that says that something was forgotten. There is always room for it,
-/// or whoever goes on from a full token, and can forget nothing of it, could not hand it on.
+/// The space reserved in a token for the `overflowed` flag. Without it, a process that resumes from
+/// a full token and can evict nothing might be unable to export the session.
 const OVERFLOWED_BYTES: usize = 12;
 
 /// The newest state that a session has read or written for each key, in eviction order.
 #[derive(Clone, Debug, Default)]
 pub struct Session {
     entries: BTreeMap<KeyHash, Entry>,
-    /// Keys by their ranks.
+    /// Keys in eviction order.
     order: BTreeMap<Rank, KeyHash>,
     uses: u64,
-    /// The last use of all that was forgotten.
+    /// The highest `used` of any evicted entry.
     forgotten: u64,
     overflowed: bool,
-    /// The time by which things were told to have expired.
+    /// The latest time by which expiry has been judged.
     reached: Stamp,
-    /// Somebody settles keys while there are too many.
+    /// A caller is settling excess keys.
     is_settling: bool,
-    /// Nobody begins to before this, in monotonic milliseconds.
+    /// The earliest time to start settling again, in monotonic milliseconds.
     settle_from_ms: u64,
 }
 
-/// Whether a key must be remembered, and when it was last used: what may be forgotten comes first,
-/// the oldest at the front.
+/// (unsettled, last use), so that evictable keys sort first, least recently used at the front.
 type Rank = (bool, u64);
 
 #[derive(Clone, Debug)]
 struct Entry {
     known: Known,
-    /// A majority of the owners holds it.
+    /// A majority of the replicas holds `known`.
     settled: bool,
     used: u64,
-    /// The number of its bucket, if it was told.
+    /// The bucket's number, if known.
     bucket: Option<u32>,
-    /// The key, if this process has used it: only then it can be read.
+    /// The key, if this process has used it. Without it the entry cannot be settled.
     key: Option<Bytes>,
 }
 
@@ -82,7 +81,7 @@ impl Entry {
 pub enum By {
     /// A read.
     Read,
-    /// A read of what any one owner of a strong bucket has.
+    /// A read from any one replica of a strong bucket.
     StaleRead,
     /// A write.
     Write,
@@ -91,19 +90,19 @@ pub enum By {
 /// A key that cannot be evicted until a read has ensured that a majority holds its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unsettled {
-    /// Where it lies.
+    /// The key's hash.
     pub hash: KeyHash,
     /// The number of its bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// What was seen of it.
+    /// The state that the session has seen.
     pub known: Known,
 }
 
-/// Whether an operation leaves what it is about with a majority of the owners. A read of more than
-/// a majority writes back to fewer: as many as later reads at its level must meet. In a strong
-/// bucket the level says nothing: every operation is one of a majority, unless it is stale.
+/// Whether an operation leaves its version on a majority of the replicas. A read above `quorum` may
+/// not: it repairs only enough replicas to overlap later reads at its level. Strong buckets ignore
+/// the level, and use a majority for all but stale reads.
 pub fn is_settled(by: By, mode: Mode, level: Level, owners: usize) -> bool {
     match (by, mode, level) {
         (By::StaleRead, ..) => false,
@@ -116,7 +115,7 @@ pub fn is_settled(by: By, mode: Mode, level: Level, owners: usize) -> bool {
     }
 }
 
-/// This level, or `quorum` if it asks fewer of so many owners than a majority.
+/// Raises a read level to `quorum` if it needs less than a majority of the replicas.
 pub fn of_majority(level: Level, owners: usize) -> Level {
     match level {
         Level::Quorum | Level::All | Level::EachQuorum => level,
@@ -127,12 +126,11 @@ pub fn of_majority(level: Level, owners: usize) -> Level {
     }
 }
 
-/// The bucket of this number, and the level at which its keys are read so that a majority has them.
-/// `None`: the bucket was deleted, and nobody reads its keys again.
+/// The bucket's name and the read level that settles its keys. `None`: the bucket was deleted.
 pub fn settling(view: &View, number: u32) -> Option<(&str, Option<Level>)> {
     let bucket = view.bucket(number)?;
     let level = match bucket.mode {
-        // It takes none.
+        // Strong reads take no level.
         Mode::Strong => None,
         Mode::Lww | Mode::Siblings => Some(Level::Quorum),
     };
@@ -140,7 +138,7 @@ pub fn settling(view: &View, number: u32) -> Option<(&str, Option<Level>)> {
 }
 
 impl Session {
-    /// Goes on from what a token says.
+    /// Resumes a session from its token.
     pub fn from_token(token: Token) -> Self {
         let mut session = Self {
             overflowed: token.overflowed,
@@ -161,16 +159,16 @@ impl Session {
         session
     }
 
-    /// What a read of this key must show at least.
+    /// The oldest state that a read of this key may return.
     pub fn floor(&self, hash: KeyHash) -> Option<&Known> {
         self.entries.get(&hash).map(|entry| &entry.known)
     }
 
-    /// Moves a client's clock past all that was seen, as far as one key may move it for others: so
-    /// that what had expired there has expired here.
+    /// Advances a client's clock to the session's timestamps, within the limit on how far one key
+    /// may move it. Values that the session saw expire then stay expired.
     pub fn tell(&self, clock: &mut ClientClock, now: Now) {
         clock.reach(self.reached, now);
-        // A stamp from far ahead is left alone, and must not keep lower ones from being told.
+        // Pass each timestamp: the clock ignores one that is far ahead, but must see the others.
         for entry in self.entries.values() {
             if let Known::Version(version) = &entry.known {
                 clock.reach(version.stamp, now);
@@ -178,18 +176,18 @@ impl Session {
         }
     }
 
-    /// Notes the time that the client's clock has reached, before the session is handed on.
+    /// Records the client's clock before the session is exported.
     pub fn reach(&mut self, reached_ms: u64) {
         self.reached = self.reached.max(Stamp::at(reached_ms));
     }
 
-    /// Whether a read of this key may ask fewer owners than a majority: it was not forgotten, so
-    /// what they show can be compared with what was seen.
+    /// Whether this key may be read from less than a majority, because its entry cannot have been
+    /// evicted.
     pub fn may_ask_few(&self, hash: KeyHash) -> bool {
         !self.overflowed || self.entries.contains_key(&hash)
     }
 
-    /// The level at which a key is read that would be read at this one; `owners`: of the key.
+    /// The effective read level for a key with this many replicas.
     pub fn level(&self, hash: KeyHash, level: Level, owners: usize) -> Level {
         match self.may_ask_few(hash) {
             true => level,
@@ -197,9 +195,8 @@ impl Session {
         }
     }
 
-    /// What was seen of the keys of a bucket from one position to another: where each lies, the key
-    /// itself if this process has used it, and what was seen. A key of which nothing was there yet
-    /// is left out.
+    /// The hash, key (if known) and state of a bucket's entries in an inclusive hash range. Empty
+    /// `siblings` records are skipped.
     pub fn seen(
         &self,
         bucket: u32,
@@ -216,18 +213,18 @@ impl Session {
             .map(|(hash, entry)| (*hash, entry.key.as_ref(), &entry.known))
     }
 
-    /// How often it has noted something, for [`Session::has_forgotten_since`].
+    /// The use counter, for [`Session::has_forgotten_since`].
     pub fn uses(&self) -> u64 {
         self.uses
     }
 
-    /// Whether it has forgotten something that it had noted after so many uses: what was read
-    /// before may show less, and nothing is left to compare it with.
+    /// Whether an entry used after `uses` has been evicted. A read that began earlier may then be
+    /// stale without the session being able to tell.
     pub fn has_forgotten_since(&self, uses: u64) -> bool {
         self.forgotten > uses
     }
 
-    /// Notes what was seen or written. `settled`: a majority of the owners holds it.
+    /// Records a state that was read or written. `settled`: a majority of the replicas holds it.
     pub fn observe(&mut self, hash: KeyHash, known: Known, settled: bool) {
         self.uses += 1;
         let used = self.uses;
@@ -244,7 +241,7 @@ impl Session {
                 let (joined, newer) = join(before.known, known.clone());
                 let settled = match before.settled {
                     true => settled || !newer,
-                    // What came may be older than a write that one owner alone has.
+                    // The new state may be older than a write that only one replica has.
                     false => settled && !join(known, joined.clone()).1,
                 };
                 Entry {
@@ -260,7 +257,7 @@ impl Session {
         self.entries.insert(hash, entry);
     }
 
-    /// Notes where a key is that is known. It is copied: it may be a part of something long.
+    /// Sets an entry's bucket and key. The key is copied so that it does not pin a large buffer.
     pub fn place(&mut self, hash: KeyHash, bucket: u32, key: &[u8]) {
         if let Some(entry) = self.entries.get_mut(&hash) {
             entry.bucket = Some(bucket);
@@ -270,9 +267,8 @@ impl Session {
         }
     }
 
-    /// Notes what a page of a scan has shown of a key, which a majority of the owners holds: this
-    /// version, or that there is no value if its owners tell none. It takes the place of no other
-    /// key: without room for it, it is forgotten at once.
+    /// Records a version that a scan found on a majority; `None` if the key was absent and had no
+    /// version. Never evicts another key: an entry that does not fit counts as evicted at once.
     pub fn pass(&mut self, hash: KeyHash, version: Option<Version>) {
         let room = self.entries.len() < SESSION_KEYS_MAX || self.entries.contains_key(&hash);
         match version.filter(|_| room) {
@@ -281,7 +277,7 @@ impl Session {
         }
     }
 
-    /// Notes that a majority holds what was seen, unless more was seen since.
+    /// Marks a key as held by a majority, unless its state has changed since.
     pub fn settle(&mut self, settled: &Unsettled) {
         let entry = self.entries.get_mut(&settled.hash);
         if let Some(entry) = entry.filter(|entry| entry.known == settled.known) {
@@ -291,23 +287,24 @@ impl Session {
         }
     }
 
-    /// Forgets a key that nobody will read again.
+    /// Removes a key that will not be read again.
     pub fn remove(&mut self, hash: KeyHash) {
         if let Some(entry) = self.entries.remove(&hash) {
             self.order.remove(&entry.rank());
         }
     }
 
-    /// Whether the caller is to settle keys, all that [`Session::next_to_settle`] gives at a time
-    /// and until that is nothing: there are too many that must be remembered, nobody else is at it,
-    /// and it has not been given up just now.
+    /// Whether the caller must now call [`Session::next_to_settle`] until it returns nothing. That
+    /// is so if there are too many unsettled keys, no other caller is settling, and settling has
+    /// not just failed.
     pub fn begins_to_settle(&mut self, now_ms: u64) -> bool {
         let begins = self.is_crowded() && !self.is_settling && now_ms >= self.settle_from_ms;
         self.is_settling |= begins;
         begins
     }
 
-    /// What is settled next by the one who does so; nothing: there is room again, and it is done.
+    /// The next batch of keys to settle. Empty once the session is within its size, which ends
+    /// settling.
     pub fn next_to_settle(&mut self) -> Vec<Unsettled> {
         let next = match self.is_crowded() {
             true => self.oldest(SETTLED_AT_ONCE),
@@ -317,14 +314,13 @@ impl Session {
         next
     }
 
-    /// Notes that the one who settles keys has given up.
+    /// Ends settling after a failure, and delays the next attempt.
     pub fn settling_failed(&mut self, now_ms: u64) {
         self.is_settling = false;
         self.settle_from_ms = now_ms + SETTLE_AGAIN_MS;
     }
 
-    /// Forgets the oldest keys that may be, as far as there are too many. If there are still too
-    /// many, gives the oldest that can be settled.
+    /// Evicts excess keys. If too many remain, returns the oldest that can be settled.
     pub fn crowded(&mut self) -> Option<Unsettled> {
         match self.is_crowded() {
             true => self.oldest(1).pop(),
@@ -332,8 +328,7 @@ impl Session {
         }
     }
 
-    /// Forgets the oldest keys that may be, as far as there are too many. Says whether there still
-    /// are.
+    /// Evicts excess settled keys, oldest first. Returns whether too many remain.
     fn is_crowded(&mut self) -> bool {
         while self.entries.len() > SESSION_KEYS_MAX {
             if !self.forget_settled() {
@@ -343,8 +338,7 @@ impl Session {
         false
     }
 
-    /// What is to be settled before an operation on this key, since there is no room for another
-    /// one.
+    /// The key to settle before an operation on `hash`, if the session is full.
     pub fn full(&mut self, hash: KeyHash) -> Option<Unsettled> {
         if !self.is_full(hash) {
             return None;
@@ -357,7 +351,7 @@ impl Session {
         self.entries.len() >= KEYS_MAX && !self.entries.contains_key(&hash)
     }
 
-    /// Counts a key as the last used.
+    /// Marks a key as most recently used.
     fn renew(&mut self, hash: KeyHash) {
         if let Some(entry) = self.entries.get_mut(&hash) {
             self.uses += 1;
@@ -367,8 +361,8 @@ impl Session {
         }
     }
 
-    /// The oldest keys that this process can read, where none may be forgotten. They count as used:
-    /// who asks next is given others, also where a majority of their owners does not answer.
+    /// The oldest entries whose keys are known; called when none can be evicted. They are marked as
+    /// used, so that the next call returns others even if these have no quorum.
     fn oldest(&mut self, most: usize) -> Vec<Unsettled> {
         let known = self.order.values().filter_map(|hash| {
             let entry = self.entries.get(hash)?;
@@ -386,11 +380,10 @@ impl Session {
         oldest
     }
 
-    /// The bytes to hand to another process.
+    /// Encodes the session for another process.
     ///
     /// # Errors
-    /// If all that may be forgotten was and they are still too many: the oldest keys that can be
-    /// settled, some at a time.
+    /// If the token is too large even after eviction, returns a batch of the oldest keys to settle.
     pub fn token(&mut self, cluster: ClusterId) -> Result<Bytes, Vec<Unsettled>> {
         loop {
             let mut entries: Vec<_> = self.entries.iter().collect();
@@ -414,7 +407,7 @@ impl Session {
             if bytes.len() + room <= TOKEN_BYTES_MAX {
                 return Ok(bytes);
             }
-            // A sixteenth at a time: encoding all of it for each would take long.
+            // Evict a sixteenth at a time, because encoding after each eviction would be slow.
             let many = self.entries.len() / 16 + 1;
             let forgotten = (0..many).take_while(|_| self.forget_settled()).count();
             if forgotten == 0 {
@@ -423,7 +416,7 @@ impl Session {
         }
     }
 
-    /// Forgets the oldest key that a majority has. Says whether there was one.
+    /// Evicts the oldest settled key. Returns whether there was one.
     fn forget_settled(&mut self) -> bool {
         let oldest = self.order.first_key_value();
         let Some((&(_, used), &hash)) = oldest.filter(|((is_kept, _), _)| !is_kept) else {
@@ -436,7 +429,7 @@ impl Session {
     }
 }
 
-/// Both together, and whether that is more than the first.
+/// Merges two states. Also returns whether the result is newer than `before`.
 pub fn join(before: Known, known: Known) -> (Known, bool) {
     match (before, known) {
         (Known::Version(before), Known::Version(known)) => {
@@ -448,13 +441,13 @@ pub fn join(before: Known, known: Known) -> (Known, bool) {
         (Known::Siblings(before), Known::Siblings(known)) => {
             let mut joined = before.merge(&known).bare();
             if joined.past().len() > PAST_SEEN_MAX {
-                // Down to as many as owners remember, the latest ones; none goes for its age.
+                // Trim to the replicas' limit. Time 0 disables trimming by client time.
                 joined.forget_past(0);
             }
             let newer = !joined.agrees(&before);
             (Known::Siblings(joined), newer)
         }
-        // The bucket was made anew in another mode: what was seen of the old one is of no use.
+        // The bucket was recreated in another mode, so the old state is irrelevant.
         (_, known) => (known, true),
     }
 }

@@ -67,33 +67,31 @@ use queue::Place;
 use round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use votes::Votes;
 
-/// How long an owner is waited for once another round came first.
+/// How long to wait for a replica once the round has been preempted.
 const OUTBID_MS: u64 = 20;
-/// The same for an answer that may decide a write's outcome. Clients that take turns fill the key's
-/// log so fast that a later read might not.
+/// As `OUTBID_MS`, for a reply that may decide a write's outcome. Queued clients fill the key's log
+/// so fast that a later read might be too late.
 const DECIDING_MS: u64 = 200;
-/// An owner that has not answered a step of a round for so long may have stopped, and so may a
-/// client that has begun one and gone no further.
+/// After this long without progress in a round, a replica or a competing client may be down.
 const STOPPED_MS: u64 = 500;
 
 /// The request that a [`StrongOperation`] carries out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
-    /// Read it.
+    /// Read the key.
     Read {
-        /// Whether there is a value, and not which.
+        /// Check existence without returning the value.
         head_only: bool,
-        /// What any one owner has, be it agreed on or not.
+        /// Return any one replica's state, committed or not.
         stale: bool,
     },
-    /// Change it.
+    /// Change the key.
     Write(Change),
-    /// Find out what became of a write, and see to it that it is not applied any more.
+    /// Determine a write's outcome, and prevent it from being applied later.
     Resolve(op_id::OpId),
 }
 
 impl Task {
-    /// Who must answer.
     fn quorum(&self, start: &OpContext) -> Result<Quorum> {
         match self {
             Self::Read { stale: true, .. } => {
@@ -121,7 +119,7 @@ enum Phase {
 pub struct StrongOperation {
     start: OpContext,
     task: Task,
-    /// What its session has seen of the key.
+    /// The version that the session has seen.
     floor: Option<Ballot>,
     /// A replica to ask first.
     included: Option<NodeId>,
@@ -147,33 +145,32 @@ pub struct StrongOperation {
     order: Nodes,
     owners: Owners,
     votes: Votes,
-    /// The round.
+    /// The current round's ballot.
     ballot: Ballot,
     proposal: Option<Proposal>,
-    /// Owners that accepted the proposal.
+    /// Replicas that accepted the proposal.
     accepted: Nodes,
-    /// The highest ballot that anybody has promised.
+    /// The highest promise seen.
     highest: Ballot,
     /// The rounds in which the change may have been accepted.
     tried: Option<Tried>,
-    /// Whether a message that carried the change may have been accepted in an earlier round, or in
-    /// this one.
+    /// Whether a replica may have accepted the change, in this round or an earlier one.
     exposed: bool,
-    /// Whether another round came before this one, which has so no quorum any more.
+    /// Whether the current round was preempted.
     outbid: bool,
-    /// Rounds that were outbid.
+    /// The number of preempted rounds.
     lost_rounds: u32,
     /// When the round began, by the monotonic clock.
     began_ms: u64,
     /// The measured round trip of its quorum if that spans regions, which lengthens its timers.
     far_ms: u64,
-    /// How long the last one took that was outbid.
+    /// The duration of the last preempted round.
     round_ms: u64,
-    /// Whether a look has shown, since that one, that its fate is open.
+    /// Whether a read since that round left its outcome undecided.
     is_open: bool,
-    /// Looks of a read that showed others at work.
+    /// The number of times that a read found another round in progress.
     open_looks: u32,
-    /// The round that the last of them found begun.
+    /// The round that the last such read found in its prepare phase.
     begun: Option<Ballot>,
     completed: bool,
 }
@@ -285,7 +282,7 @@ impl StrongOperation {
         matches!(self.task, Task::Read { stale: true, .. })
     }
 
-    /// Whether what is looked for is in the log.
+    /// Whether the replies must include the key's operation log.
     fn wants_log(&self) -> bool {
         self.phase == Phase::Prepare || self.phase == Phase::Look && !self.is_read()
     }
@@ -304,8 +301,8 @@ impl StrongOperation {
         self.is_read() && !head_only(&self.task)
     }
 
-    /// Begins anew: a read by a look, a write by a round. A write that may have been accepted looks
-    /// first whether it was: that needs no turn, and too many others may come before its turn does.
+    /// Starts or restarts the operation. A write that may have been accepted reads its outcome
+    /// first: waiting for its own round could let other writes push it out of the log.
     fn begin(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         if self.is_update && self.is_read() && self.join_queue(core, now, effects) {
             return;
@@ -317,7 +314,7 @@ impl StrongOperation {
         }
     }
 
-    /// A round of this operation, by a reserved ballot if there is one.
+    /// Starts a round, under a reserved ballot if there is one.
     fn begin_round(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         self.leave();
         self.cancel_looks(effects);
@@ -361,7 +358,7 @@ impl StrongOperation {
         self.ask_promises(core, now, effects);
     }
 
-    /// A turn of this operation, in the round of this ballot.
+    /// The inputs of this operation's change under `ballot`.
     fn turn(&self, core: &Core, now: Now, ballot: Ballot) -> Turn {
         let op = match &self.task {
             Task::Resolve(op) => op.op(),
@@ -387,7 +384,7 @@ impl StrongOperation {
         effects.push(Effect::Send(send));
     }
 
-    /// What the phase asks of an owner.
+    /// The current phase's request to a replica.
     fn operation(&self, node: NodeId) -> Option<Operation> {
         let (bucket, key) = self.slot();
         match self.phase {
@@ -422,7 +419,7 @@ impl StrongOperation {
         }
     }
 
-    /// Takes what an owner shows: the answer to a look, or a promise.
+    /// Verifies and records a promise or the reply to a read.
     fn take_promise(&mut self, node: NodeId, promise: Promise) {
         let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
         let is_promise = self.phase == Phase::Prepare;
@@ -444,8 +441,7 @@ impl StrongOperation {
         self.votes.note(node, promise);
     }
 
-    /// Nothing is outstanding and nobody is left: somebody else's round gets time to end, or the
-    /// operation fails.
+    /// Backs off or fails if the phase can no longer finish.
     fn give_up_if_stuck(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         if self.completed || self.phase == Phase::Over {
             return;
@@ -460,9 +456,9 @@ impl StrongOperation {
                 OwnerState::Done | OwnerState::Idle | OwnerState::Lost => false,
             })
         };
-        // Once somebody else's round came first, this one does not wait for who may be away. Nor
-        // does it where others can stand in for them in another round. If they cannot, that one
-        // would wait for the same owners, and their disks would have more to do.
+        // A preempted round does not wait for replicas that may be down. Nor does a round whose
+        // retry could use other replicas. Otherwise a retry would wait for the same replicas, and
+        // only add to their disk load.
         let hurries = self.outbid || self.needs_holders() && self.quorum.is_possible(silent);
         let lost = |node| {
             let is_lost = self.owners.is(node, |state| state == OwnerState::Lost);
@@ -476,23 +472,23 @@ impl StrongOperation {
         if possible {
             return;
         }
-        // If all refuse what was proposed, nothing of it can have been accepted.
+        // Wait: if every replica refuses, the change is known not to be accepted.
         let refusing = self.carries() && self.accepted.is_empty();
         if refusing && self.order.iter().any(|node| prompt(*node)) {
             return;
         }
-        // Who does not send the value may not be needed by the next round.
+        // The next round may not need the replica that failed to send the value.
         if hurries || self.phase == Phase::Fetch {
             return self.give_way(core, now, effects);
         }
-        // An owner that still may answer may yet turn `unknown` into `not_applied`.
+        // An outstanding reply may still turn `unknown` into `not_applied`.
         if !self.owners.any_in_flight() || self.is_key_refused(core) {
             let error = self.owners.failure(TOO_FEW);
             self.fail(error, effects);
         }
     }
 
-    /// What is outstanding of this phase may still have effects that nobody will hear of.
+    /// Abandons the phase. Accepts that are still in flight may take effect unobserved.
     fn leave(&mut self) {
         let open = self.carries() && self.owners.any_in_flight();
         self.exposed |= open && !self.completed;
@@ -502,7 +498,7 @@ impl StrongOperation {
         }
     }
 
-    /// Messages that only look and have no answer yet.
+    /// The read requests in flight.
     fn looks(&self) -> impl Iterator<Item = (NodeId, Attempt)> + '_ {
         let looks = matches!(self.phase, Phase::Look | Phase::Fetch);
         self.owners.outstanding().filter(move |_| looks)
@@ -528,7 +524,7 @@ impl StrongOperation {
         }
     }
 
-    /// Goes on as far as what is known allows.
+    /// Advances the current phase as far as the replies allow.
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         match self.phase {
             Phase::Look => self.judge_look(core, now, effects),
@@ -569,7 +565,7 @@ impl StrongOperation {
                 if let Some(proposal) = &mut self.proposal {
                     proposal.note_lacking(node, owners);
                 }
-                // It has accepted something else meanwhile, so there is another round to be heard.
+                // It has accepted another state meanwhile, so a competing round exists.
                 self.outbid = true;
                 self.send(node, now, effects);
             }
@@ -585,7 +581,7 @@ impl StrongOperation {
     }
 }
 
-/// A majority of all owners.
+/// A majority of all replicas.
 pub(super) fn quorum(start: &OpContext) -> Result<Quorum> {
     start.quorum_at(Level::Quorum, Side::Write, &start.owners())
 }

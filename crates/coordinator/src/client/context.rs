@@ -22,15 +22,15 @@ use std::sync::Arc;
 /// The validated inputs of an operation: view, bucket, key, id, level and deadline.
 #[derive(Clone, Debug)]
 pub struct OpContext {
-    /// The view that the owners are read off.
+    /// The view used for routing.
     pub view: Arc<View>,
-    /// Place of the bucket among the view's.
+    /// The bucket's index in the view.
     pub(super) place: usize,
     /// The key.
     pub key: Bytes,
-    /// Where it lies.
+    /// The key's position on the ring.
     pub hash: KeyHash,
-    /// The operation, for life.
+    /// The operation's id, which is the same in every retry.
     pub op: OpId,
     /// The index in the view's table of the region that local levels use: the client's, or the
     /// bucket's first home region if the client is in none of them.
@@ -60,11 +60,11 @@ pub struct OpContext {
 impl OpContext {
     /// The bucket, as of its view.
     pub fn bucket(&self) -> &Bucket {
-        // Place and view are set together, by `begin` and `move_to`, and a view never changes.
+        // `begin` and `move_to` set the index and the view together, and views are immutable.
         &self.view.buckets[self.place]
     }
 
-    /// The owners under its view.
+    /// The key's replicas in this view.
     pub fn owners(&self) -> ReplicaSet {
         ReplicaSet::of(&self.view, self.bucket(), self.hash)
     }
@@ -77,7 +77,7 @@ impl OpContext {
             .filter(|local| local.count() < owners.count())
     }
 
-    /// What the level asks of these owners.
+    /// The quorum of these replicas at the operation's level.
     ///
     /// # Errors
     /// As [`OpContext::quorum_at`].
@@ -85,11 +85,11 @@ impl OpContext {
         self.quorum_at(self.level, side, owners)
     }
 
-    /// What this level asks of these owners.
+    /// The quorum of these replicas at `level`.
     ///
     /// # Errors
-    /// `InvalidInput` if that is none or there are not so many, `Unavailable` if the client's
-    /// region has none yet.
+    /// `InvalidInput` if the level needs no replica, too many, or a region that the client lacks.
+    /// `Unavailable` if the client's region has no replicas yet.
     pub fn quorum_at(&self, level: Level, side: Side, owners: &ReplicaSet) -> Result<Quorum> {
         if let (Level::Explicit { read: 0, .. }, Side::Read)
         | (Level::Explicit { write: 0, .. }, Side::Write) = (level, side)
@@ -122,7 +122,7 @@ impl OpContext {
         Error::new(ErrorKind::InvalidInput, why)
     }
 
-    /// A message of this operation to a server.
+    /// Addresses a message of this operation to a node.
     pub fn send(&self, node: NodeId, attempt: Attempt, now: Now, operation: Operation) -> Outgoing {
         Outgoing {
             node,
@@ -155,7 +155,7 @@ impl OpContext {
         self.is_admitted = first.is_admitted;
     }
 
-    /// Why an operation ends whose bucket is in the view no more.
+    /// The error for a bucket that is no longer in the view.
     pub fn bucket_deleted(&self) -> Error {
         let why = format!("bucket `{}` was deleted", self.bucket().name);
         Error::new(ErrorKind::InvalidInput, why)
@@ -170,7 +170,7 @@ impl OpContext {
         }
     }
 
-    /// Checks that its bucket has this mode. `what`: the operation, for people.
+    /// Checks the bucket's mode. `what` names the operation in the error message.
     ///
     /// # Errors
     /// `InvalidInput`.
@@ -199,19 +199,19 @@ impl OpContext {
         }
     }
 
-    /// The epoch that set the lists of the key's partition.
+    /// The epoch that set the preference lists of the key's partition.
     pub fn lists_epoch(&self) -> u64 {
         self.lists_epoch_at(self.hash)
     }
 
-    /// The same of a key that lies here.
+    /// As [`OpContext::lists_epoch`], for another hash.
     pub fn lists_epoch_at(&self, hash: KeyHash) -> u64 {
         let table = &self.view.table;
         let number = table.lists_epoch(hash.partition(table.partitions));
         ordinal(self.view.tip.generation, number)
     }
 
-    /// Of what [`Core::begin_reads`] began, the read of the key at this place.
+    /// The context of the key at this index in a batch from [`Core::begin_reads`].
     #[must_use]
     pub fn of_key(&self, place: usize, key: Bytes, hash: KeyHash) -> Self {
         let op = OpId {
@@ -226,17 +226,17 @@ impl OpContext {
         }
     }
 
-    /// Moves to a newer view in which the key has the very same owners, set by the same epoch, if
-    /// it is such a one: then the operation goes on, and all that was answered still counts.
+    /// Moves to a newer view if the key's replicas and their epoch are unchanged, so that earlier
+    /// replies still count. Returns whether it moved.
     pub fn goes_on_under(&mut self, view: &Arc<View>, home: &Home) -> bool {
         let bucket = view.bucket(self.bucket().number);
         let same = bucket.is_some_and(|b| ReplicaSet::of(view, b, self.hash) == self.owners());
-        // Epochs of an earlier generation may have been lost, and their numbers been used again.
+        // A forced reconfiguration may have lost epochs and reused their numbers.
         let generation = |view: &View| view.tip.generation;
         same && generation(view) == generation(&self.view) && self.move_to(view, home)
     }
 
-    /// Moves to a newer view. `false` if the bucket is not there any more.
+    /// Moves to a newer view. Returns `false` if the bucket was deleted.
     pub fn move_to(&mut self, view: &Arc<View>, home: &Home) -> bool {
         let number = self.bucket().number;
         let Some(place) = view.buckets.iter().position(|b| b.number == number) else {

@@ -9,7 +9,7 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use annulet_ring::quorum::Side;
 use std::borrow::Cow;
 
-/// Whether a rule is broken on purpose.
+/// Whether this fault is enabled.
 macro_rules! breaks {
     ($core:expr, $fault:ident) => {{
         #[cfg(feature = "faults")]
@@ -27,64 +27,63 @@ macro_rules! breaks {
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Reads do not write back what they saw.
+    /// Read repair is off.
     RepairOff,
-    /// Reads return before what they saw is written back.
+    /// Reads return before read repair is acknowledged.
     RepairNotAwaited,
-    /// What reads saw is written back to as many owners as a write at their level needs.
+    /// Read repair waits for the write quorum of the read's level.
     RepairOfWrites,
-    /// Expired values are shown.
+    /// Expired values are returned.
     ExpiryIgnored,
-    /// Acknowledgements are counted, not the owners that gave them.
+    /// Duplicate acknowledgements count towards a quorum.
     DuplicateCounted,
     /// Acknowledgements of two epochs make one quorum.
     EpochsMixed,
-    /// Reads of joint partitions count the lists as they are alone.
+    /// Reads in a joint configuration use only the old replica set.
     CurrentListsRead,
-    /// Reads of joint partitions count the lists to be alone.
+    /// Reads in a joint configuration use only the new replica set.
     NextListsRead,
-    /// Where one owner's word is enough for a read, it is that of one of the lists to be, which
-    /// may have copied nothing yet.
+    /// Single-replica reads use the new replica set, which may have no data yet.
     NewcomerAlone,
-    /// Writes and rounds of joint partitions count the lists as they are alone.
+    /// Writes and Paxos rounds in a joint configuration use only the old replica set.
     CurrentListsWritten,
-    /// A write whose messages were not answered is said not to be applied.
+    /// An unanswered write is reported as not applied.
     OutcomeGuessed,
-    /// What owners send is not checked.
+    /// Checksums in replies are not verified.
     ChecksumIgnored,
-    /// Who keeps a record for an owner counts like an owner, at every level.
+    /// Hints count as acknowledgements at every level.
     HintsCounted,
-    /// A value is shown with whatever head is the newest.
+    /// A value is returned with the newest header, even if that is another record's.
     DigestTrusted,
-    /// Of keys that are read together, the first owner's record is shown whatever the others have.
+    /// A batched read returns the first replica's record without comparing headers.
     HeadsNotCompared,
-    /// A page of a scan is taken to be whole beyond where an answer was cut off.
+    /// A scan page extends past the point where a reply was truncated.
     CutIgnored,
-    /// Reads of a session show what its level's owners have, be it older than what was seen.
+    /// Reads ignore the session's floor.
     SessionIgnored,
-    /// A put that another owner is asked to mint has another op id there.
+    /// A `siblings` put gets a new op id when it is retried at another replica.
     OpIdForgotten,
-    /// Owners are sent the value of a put alone, not the record that was minted with it.
+    /// Only a put's own value is replicated, not the record that its coordinator returned.
     DotAlone,
-    /// The minter is told that all owners have its record once a quorum has it.
+    /// Background replication is called off once a quorum has the record.
     SpreadEarly,
-    /// A put gives a context although other values stand beside its own.
+    /// A put returns a context although it has concurrent siblings.
     SiblingsHidden,
-    /// A read of a strong bucket is answered whatever its owners promised since.
+    /// A strong read ignores later promises.
     PromisesIgnored,
-    /// A promise below a ballot that was reserved is taken for the reservation.
+    /// A promise below a reserved ballot is mistaken for the reservation.
     ReservationStretched,
     /// A reserved ballot is used before its quorum has reserved it.
     ReservedEarly,
-    /// A condition is judged although the operation may have been applied.
+    /// A condition is evaluated although the operation may already have been applied.
     ConditionFirst,
-    /// An expired value is answered as absent and left as it is.
+    /// An expired value is reported as absent without committing the expiry.
     ExpiryUnsettled,
-    /// A read of a strong bucket shows what it found without settling it.
+    /// A strong read returns a state without waiting for it to commit.
     ReadUnsettled,
-    /// One acceptance makes a round.
+    /// One acceptance commits a round.
     OneAccepts,
-    /// A proposal that an owner did not answer counts as refused.
+    /// An unanswered proposal counts as refused.
     ProposalForgotten,
     /// Every write of a bundle receives the reply that was meant for the first.
     BundleReplyShared,
@@ -93,7 +92,7 @@ pub enum Fault {
 }
 
 impl OpContext {
-    /// The lists that a quorum is counted of.
+    /// The replica set from which a quorum is counted.
     pub(crate) fn counted<'a>(
         &self,
         level: Level,
@@ -175,7 +174,7 @@ impl Core {
     pub(crate) fn forgets_op_ids(&self) -> bool {
         breaks!(self, OpIdForgotten)
     }
-    /// What is sent on of a record that was minted.
+    /// The part of the coordinating replica's record that is sent to the others.
     pub(crate) fn sent_on<'a>(&self, record: &'a Siblings, op: &OpId) -> Cow<'a, Siblings> {
         #[cfg(feature = "faults")]
         if breaks!(self, DotAlone) {

@@ -20,11 +20,11 @@ use std::sync::Arc;
 /// The result of a successful touch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TouchDone {
-    /// The version that was touched; `None`: there is no value that has not expired.
+    /// The version that was touched; `None`: the key has no live value.
     pub touched: Option<Version>,
-    /// A newer version that an owner held already: its expiry stays as it is.
+    /// A newer version that a replica already held. Its expiry is unchanged.
     pub superseded: Option<Version>,
-    /// What the read has found, live or not.
+    /// The version that the read found, live or not.
     pub seen: Option<Version>,
 }
 
@@ -34,19 +34,19 @@ pub type TouchOperation = Sequence<Touching>;
 /// The [`Link`] from the read of a touch to its write.
 #[derive(Debug)]
 pub struct Touching {
-    /// For the second part.
+    /// The context of the write phase.
     start: OpContext,
     /// When the value is to expire, in milliseconds since the Unix epoch; `None`: never.
     expires_at_ms: Option<u64>,
-    /// What the first part has found.
+    /// The version that the read found.
     seen: Option<Version>,
 }
 
 impl Sequence<Touching> {
-    /// A touch. `reading`, `writing`: what its two parts begin with, one operation.
+    /// A touch. `reading` and `writing` are the contexts of the operation's two phases.
     ///
     /// # Errors
-    /// `InvalidInput` if a level asks for more owners than there are; nothing was sent.
+    /// `InvalidInput` if a level needs more replicas than exist.
     pub fn touch(
         reading: OpContext,
         writing: OpContext,
@@ -64,15 +64,14 @@ impl Sequence<Touching> {
         Ok(Self::new(link, read))
     }
 
-    /// The same, of a session that has seen this of the key: its read shows no less, or asks more
-    /// owners.
+    /// Requires the read to find a state no older than `floor`, the session's.
     #[must_use]
     pub fn at_least(mut self, floor: Known) -> Self {
         self.first = self.first.at_least(floor);
         self
     }
 
-    /// The expiry that is to be set, once it is known for which version.
+    /// The new expiry, once the read has found the version.
     pub fn expiry(&self) -> Option<Expiry> {
         self.second.as_ref().and_then(WriteOperation::expiry)
     }

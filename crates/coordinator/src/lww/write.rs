@@ -42,23 +42,23 @@ use restamp::Restamps;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// How long an owner has before a record is kept for it elsewhere, once the write is done. A long
-/// value may travel for longer.
+/// How long a successful write waits for a replica before storing a hint, plus transfer time.
 const KEEP_AFTER_MS: u64 = 500;
-/// The same if some are in other regions, where connecting takes three long round trips.
+/// As `KEEP_AFTER_MS`, with replicas in other regions, where connecting takes three long round
+/// trips.
 const FAR_KEEP_AFTER_MS: u64 = 1_000;
-/// How long the owners have at level `available` before fallbacks are asked.
+/// How long a write at level `available` waits for the replicas before it uses fallbacks.
 const FALL_BACK_AFTER_MS: u64 = 50;
 
 /// The result of a successful write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteDone {
-    /// The version written; of concurrent values none.
+    /// The version written; the default in a `siblings` bucket.
     pub version: Version,
-    /// A newer version that an owner held already: this write is not what readers see.
+    /// A newer version that a replica already held, which readers see in place of this write.
     pub superseded: Option<Version>,
-    /// How many owners have it so far. None at level `available` where none could be reached: it is
-    /// kept for them. None after a touch: the value was evicted first.
+    /// The number of replicas that have acknowledged so far. It is 0 if a write at `available`
+    /// stored only hints, or if a touch found its value evicted.
     pub owners: usize,
 }
 
@@ -70,19 +70,19 @@ pub struct WriteOperation {
     owners: Owners,
     holders: Fallbacks,
     quorum: Quorum,
-    /// Each owner that took it; with a duplicate only if a test's fault counts those.
+    /// The replicas that acknowledged. Only an injected fault adds duplicates.
     taken: SmallVec<[NodeId; 5]>,
     superseded: Option<Version>,
-    /// Whether a message may have been applied although nothing says so.
+    /// Whether a message may have been applied without an acknowledgement.
     uncertain: bool,
     completed: bool,
-    /// A server that minted it keeps it for the owners.
+    /// A fallback assigned the dot and holds the record as a hint.
     kept: bool,
-    /// An owner that minted it, and under which dot.
+    /// The dot, if a replica assigned it.
     minted: Option<Dot>,
-    /// The message that tells it that every owner has the record.
+    /// The message in flight that tells that replica that all replicas have the record.
     telling: Option<(NodeId, Attempt)>,
-    /// Nobody will be there to try again later.
+    /// The client is closing, so there will be no later retry.
     hurried: bool,
     restamps: Restamps,
     /// `None` if the write is sent to every region.
@@ -92,12 +92,10 @@ pub struct WriteOperation {
 }
 
 impl WriteOperation {
-    /// A put of `value`, or a delete if that is `None`. `expires_at_ms`: the time from which it is
-    /// no longer readable.
+    /// A put of `value`, or a delete if that is `None`. The value expires at `expires_at_ms`.
     ///
     /// # Errors
-    /// `InvalidInput` if the value is too long or the level asks for more owners than there are;
-    /// nothing was sent.
+    /// `InvalidInput` if the value is too long or the level needs more replicas than exist.
     pub fn new(
         start: OpContext,
         origin: Origin,
@@ -118,8 +116,7 @@ impl WriteOperation {
         Self::of(start, Change::Record(record), 0)
     }
 
-    /// A touch of the record of this head, which a read has shown: it is to expire as `expiry`
-    /// says. Its messages are named from `round` on.
+    /// A touch that sets `expiry` on the record of `head`. Attempts are numbered from `round`.
     ///
     /// # Errors
     /// As those of [`WriteOperation::new`].
@@ -131,7 +128,8 @@ impl WriteOperation {
         Self::of(start, Change::touch(head), round)
     }
 
-    /// A merge of this sealed record into that of every owner, with messages named from `round` on.
+    /// A merge of a checksummed `siblings` record into every replica. Attempts are numbered from
+    /// `round`.
     ///
     /// # Errors
     /// As those of [`WriteOperation::new`].
@@ -139,9 +137,9 @@ impl WriteOperation {
         Self::of(start, Change::Merge(record), round)
     }
 
-    /// Starts a merge of a record that `minter` has stored already: an owner, or a server that
-    /// keeps it for the owners, and then nobody waits for the rest. `minted`: its dot, which it is
-    /// told of once every owner has the record.
+    /// Replaces `start` for a record that `minter` has already stored. If `minter` is a fallback,
+    /// the write is already complete and replicates in the background. Otherwise it is told once
+    /// every replica has the dot `minted`.
     pub(crate) fn send_on(
         &mut self,
         core: &mut Core,
@@ -163,7 +161,7 @@ impl WriteOperation {
         effects
     }
 
-    /// The expiry that owners are to have.
+    /// The expiry that is being written.
     pub(super) fn expiry(&self) -> Option<Expiry> {
         self.change.head().and_then(|head| head.expiry)
     }
@@ -225,7 +223,7 @@ impl WriteOperation {
         effects.push(Effect::Send(send));
     }
 
-    /// Sees to it that owners which could not be reached get the record from somebody else.
+    /// Stores hints for the replicas that are unavailable.
     fn leave_hints(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
         let failed = self.completed && !self.is_taken();
         let early = self.is_available() || core.counts_hints();
@@ -262,13 +260,13 @@ impl WriteOperation {
         now: Now,
         effects: &mut Effects<WriteDone>,
     ) {
-        // While nobody has the record, each holder may come to hold the only copy, and this client
-        // may be gone then: it hands the record to everyone who has not got it.
+        // Until some node has the record, any fallback may end up with the only copy, and this
+        // client may exit. Each hint therefore names all replicas.
         let alone = self.is_alone();
         let others = self.owners.iter().map(|other| other.node);
         let others = others.filter(|other| alone && *other != owner && *other != holder);
         let owners = std::iter::once(owner).chain(others).collect();
-        // What an owner has taken needs no further check of its stamp.
+        // Once a replica has accepted the timestamp, it needs no further check.
         let source = match self.taken.is_empty() {
             true => Source::FirstHand,
             false => Source::Repair,
@@ -281,7 +279,7 @@ impl WriteOperation {
         }
     }
 
-    /// Takes what became of a message to a holder.
+    /// Handles the response to a hint.
     fn take_from_holder(&mut self, core: &mut Core, now: Now, holder: NodeId, response: Response) {
         match response {
             Ok(Answer::Written(_)) => self.holders.holds(holder),
@@ -310,24 +308,24 @@ impl WriteOperation {
         self.start.level == Level::Available
     }
 
-    /// Whether anybody has taken the record, so that it will be everywhere in the end.
+    /// Whether any node has stored the record, so that it will eventually reach all replicas.
     fn is_taken(&self) -> bool {
         !self.taken.is_empty() || self.holders.any_holds() || self.kept
     }
 
-    /// Whether nobody is known to have the record at `available`, where anybody will do.
+    /// Whether this is a write at `available` that no node is known to have stored.
     fn is_alone(&self) -> bool {
         self.is_available() && !self.is_taken()
     }
 
-    /// After how long an owner that has not answered is held to be away.
+    /// How long to wait before treating a silent replica as down.
     fn patience_ms(&self) -> u64 {
         let most = match self.is_available() {
             _ if self.has_far_owners && self.is_taken() && !self.hurried => FAR_KEEP_AFTER_MS,
             true if !(self.has_far_owners && self.is_taken()) => FALL_BACK_AFTER_MS,
             true | false => KEEP_AFTER_MS,
         };
-        // Who closes the client does not wait for long.
+        // A closing client does not allow for transfer time.
         let travel_ms = match self.hurried {
             true => 0,
             false => travel_ms(self.change.value_bytes()),
@@ -349,8 +347,8 @@ impl WriteOperation {
         }
     }
 
-    /// Tells the minter that every owner has its record, so that it need not ask them. Nothing
-    /// depends on it.
+    /// Tells the replica that assigned the dot that all replicas have the record, so that it can
+    /// skip background replication. This is only an optimisation.
     fn confirm(&mut self, core: &Core, now: Now, effects: &mut Effects<WriteDone>) {
         let done = |owner: &Owner| owner.state == OwnerState::Done;
         let early = core.confirms_early() && self.completed;
@@ -408,7 +406,7 @@ impl WriteOperation {
             return effects.push(Effect::Complete(Ok(WriteDone::default())));
         }
         let lost = |node| self.owners.is(node, |state| state == OwnerState::Lost);
-        // An owner that still may answer may yet turn `unknown` into `not_applied`.
+        // An outstanding reply may still turn `unknown` into `not_applied`.
         let waits = self.owners.any_in_flight() || self.holders.any_asked();
         if !self.quorum.is_possible(lost) && !waits {
             let error = self.owners.failure(TOO_FEW);
@@ -422,8 +420,8 @@ impl WriteOperation {
         self.fail(error, effects);
     }
 
-    /// Ends the operation, in the background too: what was said of the outcome must stay true, so
-    /// nothing more is sent.
+    /// Stops the operation and its background work. Sending more could falsify the reported
+    /// outcome.
     fn fail(&mut self, error: Error, effects: &mut Effects<WriteDone>) {
         let applied = self.uncertain || self.is_taken();
         self.owners.restart([]);
@@ -449,7 +447,7 @@ pub(crate) fn may_have_arrived(failure: &SendFailure) -> bool {
     match failure {
         SendFailure::NotSent(_) => false,
         SendFailure::Unanswered(_) => true,
-        // A fault of the server's own may have come after the work.
+        // An internal error may have occurred after the request was applied.
         SendFailure::Rejected(error, _) => error.kind() == ErrorKind::Internal,
     }
 }
@@ -570,10 +568,10 @@ impl Coordinator for WriteOperation {
         self.uncertain |= self.is_taken() || self.owners.any_in_flight();
         self.uncertain |= self.holders.any_asked();
         self.holders = Fallbacks::default();
-        // Of other owners the minter asks by itself.
+        // The replica that assigned the dot checks the new replica set itself.
         (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
         self.change.restart();
-        // The replies that make one quorum are of one epoch.
+        // All acknowledgements of a quorum must come from one epoch.
         if !core.mixes_epochs() {
             self.taken.clear();
         }

@@ -16,9 +16,9 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use annulet_protocol::message::{Answer, Read};
 
-/// Longest value that every owner sends; of a longer one a single owner does.
+/// The largest value that every replica returns. Only one replica returns a larger value.
 pub(crate) const DIGEST_BYTES: u32 = 4_096;
-/// Fallbacks that are read off the view at first; four times as many when they are used up.
+/// The initial number of fallback candidates. It quadruples whenever they run out.
 const FALLBACKS: usize = 8;
 
 impl<S: Replies> Reading<S> {
@@ -47,7 +47,7 @@ impl<S: Replies> Reading<S> {
         (owner_answered || by_others) && answered >= missing.min(open)
     }
 
-    /// Whether somebody may still show what it has copied who is only to own the key.
+    /// Whether an incoming replica may still reply with data that it has already received.
     fn awaits_owner_to_be(&self) -> bool {
         let may_answer = |state| {
             use OwnerState::{Idle, InFlight};
@@ -57,12 +57,12 @@ impl<S: Replies> Reading<S> {
         owned.any(|node| self.owners.is(*node, may_answer))
     }
 
-    /// Whether the level's owners have answered, and none has shown what the session has seen.
+    /// Whether the replies are older than the session allows, so that all replicas must be asked.
     pub(super) fn widens(&self) -> bool {
         !self.widened && !self.completed && !self.seen.meets_floor()
     }
 
-    /// Whether what was shown is at least what the session has seen.
+    /// Whether a widened read has reached the session's floor. Always true of other reads.
     pub(super) fn is_enough(&self) -> bool {
         !self.widened || self.completed || self.seen.meets_floor()
     }
@@ -89,7 +89,7 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// The question to this node.
+    /// Builds the read request for this node.
     pub(super) fn question(&mut self, node: NodeId) -> Read {
         let bucket = self.start.bucket().number;
         let read = Read {
@@ -138,7 +138,7 @@ impl<S: Replies> Reading<S> {
         }
     }
 
-    /// Reads more fallbacks off the view, where more owners are missing than there are fallbacks.
+    /// Adds fallback candidates if more replicas are missing than there are usable fallbacks.
     pub(super) fn extend_fallbacks(&mut self, core: &Core) {
         let beyond = self.is_available() || self.widened;
         if !beyond || self.phase != Phase::Ask || self.completed {
@@ -146,12 +146,12 @@ impl<S: Replies> Reading<S> {
         }
         let lost = |state| state == OwnerState::Lost;
         let settled = |state| matches!(state, OwnerState::Done | OwnerState::Lost);
-        // What a session has written may be kept by servers that are no owners.
+        // A session's write may exist only as a hint on a fallback.
         let beyond = self.widened && self.owned.iter().all(|node| self.owners.is(*node, settled));
         let needed = if beyond { FALLBACKS } else { self.missing() };
         let usable = self.fallbacks().filter(|node| !self.owners.is(*node, lost));
         let known = self.fallbacks().count();
-        // The list ends where there are fewer than were asked for.
+        // The view returned fewer than requested, so there are no more.
         let exhausted = known < self.fallbacks_wanted.min(self.start.view.members.len());
         if usable.count() >= needed || exhausted {
             return;
@@ -167,13 +167,13 @@ impl<S: Replies> Reading<S> {
         self.order.extend(more);
     }
 
-    /// Another replica is asked for each that takes longer than most do.
+    /// Asks another replica in place of each that has exceeded the hedging delay.
     pub(super) fn hedge(&mut self, core: &mut Core, now: Now) {
         if self.next_hedge_ms().is_none_or(|at_ms| at_ms > now.mono_ms) {
             return;
         }
         let idle = |node: &NodeId| self.owners.is(*node, |state| state == OwnerState::Idle);
-        // Who does not count towards the quorum is no replacement.
+        // Only a replica that counts towards the quorum is a substitute.
         let counted = |node: &&NodeId| self.quorum.wants(**node, |_| false);
         let another = self.order.iter().filter(counted).any(idle);
         if another && core.hedging.spend(now.mono_ms) {
@@ -183,7 +183,7 @@ impl<S: Replies> Reading<S> {
                 self.owners.set_aside(|since_ms| late(since_ms, delay_ms));
             }
         }
-        // Once is enough: what takes longer still is another matter.
+        // Hedge only once. Longer delays are handled by `SLOW_MS`.
         self.hedge_after_ms = None;
     }
 
@@ -195,14 +195,14 @@ impl<S: Replies> Reading<S> {
         Some(first_ms + delay_ms)
     }
 
-    /// How long those asked first usually take.
+    /// Sets the hedging delay from the usual latency of the replicas asked first.
     pub(super) fn learn_delay(&mut self, core: &Core) {
         let most = self.owners.learn_patience(core, &self.start);
         let farthest = self.owners.farthest(core);
         self.hedge_after_ms = core.hedging.delay_ms(farthest, most);
     }
 
-    /// Whether a node has answered, or still may in good time.
+    /// Whether a node has replied, or is in flight and not slow.
     pub(super) fn counts(&self, node: NodeId) -> bool {
         self.owners.is(node, |state| match state {
             OwnerState::Done => true,
@@ -211,7 +211,7 @@ impl<S: Replies> Reading<S> {
         })
     }
 
-    /// Owners that do not answer.
+    /// The number of replicas that have failed or are slow.
     fn missing(&self) -> usize {
         let owned = self.owned.iter();
         owned.filter(|node| self.is_missing(**node)).count()
@@ -225,7 +225,7 @@ impl<S: Replies> Reading<S> {
         })
     }
 
-    /// Whether none of those answers that own the key now.
+    /// Whether none of the current replicas responds.
     fn lacks_owners(&self) -> bool {
         !self.quorum.is_possible(|node| self.is_missing(node))
     }

@@ -11,8 +11,8 @@ use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
 
 impl<S: Replies> Reading<S> {
-    /// In place of its start: the owners were put in this order, and these were asked, each at this
-    /// monotonic millisecond. Any of them may answer with the head alone.
+    /// Replaces `start` when the batch has already ranked the replicas and asked some, at the given
+    /// monotonic times. Any of them may reply with only the record header.
     pub(crate) fn having_asked(
         mut self,
         core: &Core,
@@ -28,7 +28,7 @@ impl<S: Replies> Reading<S> {
         self
     }
 
-    /// What it names the message by that went to this one of those that were asked.
+    /// The attempt id of the `nth` request that the batch sent.
     pub(crate) fn asked_attempt(nth: usize) -> Attempt {
         Attempt {
             number: nth as u32 + 1,
@@ -51,7 +51,7 @@ impl<S: Replies> Reading<S> {
         effects
     }
 
-    /// In place of its start: the key has its result, and its owners are to be made to agree.
+    /// Replaces `start` when the key already has its result: runs only the background read repair.
     pub(crate) fn check(&mut self, core: &mut Core, now: Now) -> Effects<S::Done> {
         let mut effects = Effects::new();
         self.completed = true;

@@ -16,15 +16,15 @@ use std::cmp::Ordering;
 /// The record header that each replica returned, and the newest whole record received.
 #[derive(Debug, Default)]
 pub struct LwwReplies {
-    /// What each owner showed; `None`: nothing stored.
+    /// The header from each replica; `None`: it has no record.
     heads: Vec<(NodeId, Option<Head>)>,
-    /// The freshest record that an owner sent.
+    /// The newest whole record received.
     record: Option<Record>,
-    /// The freshest head whose owner has the value no more.
+    /// The newest header whose replica has dropped the expired value.
     gone: Option<Box<Head>>,
-    /// What the reader has seen before.
+    /// The version that the session has seen.
     must_show: Option<Box<Version>>,
-    /// What was at or below this may have been deleted and forgotten.
+    /// The highest purge floor reported.
     floor: Stamp,
     /// A version that a replica still had when it was asked after that floor was known.
     confirmed: Option<Box<Version>>,
@@ -41,7 +41,7 @@ impl LwwReplies {
         }
     }
 
-    /// Notes that an owner has the value of this head no more, since it expired long ago.
+    /// Records that a replica has dropped this header's expired value.
     fn note_gone(&mut self, head: Head) {
         let gone = self.gone.as_ref();
         if gone.is_none_or(|gone| head.freshness(gone) == Ordering::Greater) {
@@ -49,7 +49,7 @@ impl LwwReplies {
         }
     }
 
-    /// The freshest head that an owner showed.
+    /// The newest header returned.
     fn newest(&self) -> Option<Head> {
         let heads = self.heads.iter().filter_map(|(_, head)| *head);
         heads.max_by(Head::freshness)
@@ -72,7 +72,7 @@ impl LwwReplies {
         seen.is_some_and(|seen| head.version < *seen && seen.stamp <= self.floor)
     }
 
-    /// The record of the freshest head, if an owner sent it.
+    /// The record of the newest header, if a replica sent it.
     fn record(&self) -> Option<&Record> {
         let newest = self.newest();
         let record = self.record.as_ref();
@@ -169,7 +169,7 @@ impl Replies for LwwReplies {
         self.newest().is_none()
     }
 
-    /// Who showed the freshest head, or nothing if nobody showed anything stored.
+    /// The nodes that returned the newest header, or all nodes if none has a record.
     fn holders(&self) -> Nodes {
         let newest = self.newest();
         let holding = self
@@ -201,11 +201,11 @@ impl Replies for LwwReplies {
         self.newest().is_some_and(|head| lives(core, now, &head))
     }
 
-    /// The newest record, or its head alone where nobody has its value any more.
+    /// Writes the newest record, or only its header if the expired value was dropped.
     fn repair(&self, start: &OpContext) -> Operation {
         let record = self.record().cloned();
         let Some(head) = self.newest() else {
-            // Where nobody showed anything there is nothing to bring.
+            // No replica has a record, so there is nothing to repair.
             return Operation::Unknown;
         };
         Operation::Write(Write {

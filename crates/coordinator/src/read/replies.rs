@@ -11,69 +11,69 @@ use std::fmt::Debug;
 /// The context of the request that a reply answers.
 #[derive(Clone, Copy)]
 pub struct Asked<'a> {
-    /// What the client knows.
+    /// The client's state.
     pub core: &'a Core,
-    /// When.
+    /// The current time.
     pub now: Now,
     /// The read.
     pub start: &'a OpContext,
-    /// The node was asked for all of it, however long.
+    /// The node was asked for the whole record, with no size limit.
     pub whole: bool,
-    /// It was asked since it had shown what the reader lacks.
+    /// The request belonged to the fetch phase.
     pub fetched: bool,
 }
 
 /// The replies that a read has received so far. Implemented for `lww` and for `siblings`.
 pub trait Replies: Debug + Default {
-    /// The mode of such buckets.
+    /// The bucket mode that this type handles.
     const MODE: Mode;
 
-    /// What a read that is done says.
+    /// The result of the read.
     type Done;
 
-    /// Takes a node's answer, in place of what it showed before.
+    /// Records a node's reply, replacing its earlier one.
     ///
     /// # Errors
-    /// Says why the answer counts for nothing.
+    /// The reason why the reply is unusable.
     fn take(&mut self, asked: Asked<'_>, node: NodeId, answer: Answer) -> Result<(), String>;
 
-    /// What the reader has seen before: it must not be shown less.
+    /// Sets the session's floor: the oldest state that the read may return.
     fn must_show(&mut self, floor: &Known);
 
-    /// Whether what was shown is at least what the reader has seen before.
+    /// Whether the replies are at least as new as the session's floor.
     fn meets_floor(&self) -> bool;
 
-    /// Forgets what a node showed.
+    /// Discards a node's reply.
     fn forget(&mut self, node: NodeId);
 
-    /// Whether a node has shown anything.
+    /// Whether a node has replied.
     fn has(&self, node: NodeId) -> bool;
 
-    /// Who has shown anything.
+    /// The nodes that have replied.
     fn nodes(&self) -> Nodes;
 
-    /// Whether nobody has shown anything stored.
+    /// Whether no reply has a record.
     fn is_absent(&self) -> bool;
 
-    /// Who showed all that anybody did.
+    /// The nodes that are up to date with the merged result.
     fn holders(&self) -> Nodes;
 
-    /// Who can send what the reader lacks of it.
+    /// The nodes from which the missing values can be fetched.
     fn sources(&self) -> Nodes;
 
-    /// Nodes whose records together contain all that was shown, for a replica to pull from.
+    /// Nodes whose records together contain the merged result, for a replica to pull from.
     fn origins(&self) -> Nodes;
 
-    /// Whether the reader has all of it, values too.
+    /// Whether the client has the whole result, including values.
     fn is_whole(&self, core: &Core) -> bool;
 
-    /// Whether nobody has its value any more, since it expired long ago.
+    /// Whether the newest value has expired and been dropped.
     fn is_gone(&self) -> bool;
 
     /// Whether there is a value that has not expired.
     fn is_live(&self, core: &Core, now: Now) -> bool;
 
-    /// What brings it to an owner.
+    /// The read repair message.
     fn repair(&self, start: &OpContext) -> Operation;
 
     /// The result. `with_value`: values are asked for.

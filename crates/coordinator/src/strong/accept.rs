@@ -61,7 +61,7 @@ impl StrongOperation {
         }
     }
 
-    /// Takes an acceptance; with a quorum of them the round is over, and what it found is true.
+    /// Records an acceptance. A quorum of them commits the round.
     pub(super) fn take_acceptance(
         &mut self,
         core: &mut Core,
@@ -96,14 +96,14 @@ impl StrongOperation {
         self.complete(result, effects);
     }
 
-    /// Whether the round that is under way may make the change.
+    /// Whether the current round's accepts carry the change.
     pub(super) fn carries(&self) -> bool {
         let carries = self.proposal.as_ref().is_some_and(|p| p.carries);
         self.phase == Phase::Accept && carries
     }
 
-    /// Whether what is proposed leaves a value as it is that is not known here: then only those
-    /// owners can accept it that hold the value.
+    /// Whether the proposal keeps a value that the client does not have, so that only replicas
+    /// holding the value can accept it.
     pub(super) fn needs_holders(&self) -> bool {
         let is_unknown = self.proposal.as_ref().is_some_and(|p| p.value.is_none());
         self.phase == Phase::Accept && is_unknown

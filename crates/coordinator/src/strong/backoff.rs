@@ -9,14 +9,14 @@ use annulet_protocol::ballot::Ballot;
 use annulet_protocol::clock::Stamp;
 use annulet_protocol::ids::OpId;
 
-/// How far ahead of the clock a write goes for each of its rounds that was outbid.
+/// How far a write's ballot leads the clock for each preempted round.
 const LEAD_MS: u64 = 10;
-/// The rounds for which it does: it stays far below [`STOPPED_MS`].
+/// The most rounds that add to the lead, which keeps it far below [`STOPPED_MS`].
 const LEADS: u32 = 4;
 
 impl StrongOperation {
-    /// What a write that was outbid goes above, the higher the more often it was. Ballots come from
-    /// the clock, so whoever comes last would always take the place of those who wait longest.
+    /// The ballot that a preempted write must exceed, which rises with each preemption. Ballots
+    /// come from the clock, so newer writes would otherwise starve older ones.
     pub(super) fn lead(&self, now_ms: u64) -> Ballot {
         if self.is_read() || self.lost_rounds == 0 || self.combined.is_some() {
             return Ballot::default();
@@ -28,7 +28,7 @@ impl StrongOperation {
         }
     }
 
-    /// The round was outbid: whoever outbid it gets time to end.
+    /// Backs off so that the preempting round can finish.
     pub(super) fn give_way(
         &mut self,
         core: &mut Core,
@@ -43,7 +43,7 @@ impl StrongOperation {
         self.lost_rounds = self.lost_rounds.saturating_add(1);
         self.round_ms = now.mono_ms.saturating_sub(self.began_ms).min(STOPPED_MS);
         if self.is_read() {
-            // It looks next, which disturbs nobody.
+            // Its next step is a read, which preempts nothing.
             return self.pause(now, 1);
         }
         if self.outbid && self.join_queue(core, now, effects) {
@@ -55,11 +55,11 @@ impl StrongOperation {
             return self.wait_for_turn(core, now);
         }
         if self.lost_rounds > LEADS {
-            // Those before it do not let it through, so there are many.
+            // It still loses at the maximum lead, so contention is high.
             core.proposer.note_round(&slot, true);
         }
-        // A write that may have been accepted must know before too many others come after it, so it
-        // goes before those that may simply wait. So does the holder of a lock.
+        // A write that may have been accepted must learn its outcome before the log drops it, so it
+        // backs off least. So does the holder of a lock.
         let is_urgent = self.queue_until_ms == Some(0) && self.lost_rounds <= LEADS;
         let tries = match self.exposed || is_urgent {
             true => 1,
@@ -68,9 +68,9 @@ impl StrongOperation {
         self.pause(now, tries);
     }
 
-    /// Lets somebody else's round end: for longer, the more `tries` there were.
+    /// Pauses for a backoff that grows with `tries`.
     pub(super) fn pause(&mut self, now: Now, tries: u32) {
-        // Another number than that of the owners' waits, and another in each round.
+        // Use different jitter in each round, and from the replicas' retries.
         let op = OpId {
             sequence: self.start.op.sequence ^ u64::from(self.lost_rounds) << 32,
             ..self.start.op
@@ -80,16 +80,16 @@ impl StrongOperation {
         self.owners.restart([]);
     }
 
-    /// Another round is needed to learn what became of the last one. Somebody else's gets the time
-    /// that it takes first, by how long that one did: far from the owners, two that came back at
-    /// once would outbid each other for ever.
+    /// Starts a round to decide the previous one's outcome, after a random wait that scales with
+    /// that round's duration. Two distant clients that retried at once would preempt each other
+    /// indefinitely.
     pub(super) fn begin_again(
         &mut self,
         core: &mut Core,
         now: Now,
         effects: &mut Effects<StrongDone>,
     ) {
-        /// Rounds that are waited for at most.
+        /// The longest wait, in round durations.
         const ROUNDS: u32 = 4;
         let most_ms = self.round_ms * u64::from(self.lost_rounds.min(ROUNDS));
         let wait_ms = mix(&self.start.op, self.lost_rounds) % (most_ms + 1);

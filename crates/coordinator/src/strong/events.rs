@@ -99,7 +99,7 @@ impl Coordinator for StrongOperation {
         self.cancel_looks(&mut effects);
         self.stop_waiting(&mut effects);
         if self.completed {
-            // The others learn of it by a later round.
+            // The remaining replicas catch up in a later round.
             self.phase = Phase::Over;
             return effects;
         }
@@ -218,7 +218,7 @@ impl StrongOperation {
             Phase::Accept if self.outbid && is_patient && self.carries() && !self.exposed => {
                 DECIDING_MS + self.far_ms
             }
-            // It is waited for to see whether it refuses as well.
+            // Wait briefly to see whether the remaining replicas refuse too.
             Phase::Prepare | Phase::Accept if self.outbid => OUTBID_MS + self.far_ms,
             _ => STOPPED_MS + self.far_ms,
         }

@@ -11,7 +11,7 @@ use annulet_protocol::register::message::Promise;
 use annulet_ring::placement::replicas::Nodes;
 
 impl StrongOperation {
-    /// Asks those who showed that they accepted it, one at a time.
+    /// Asks the replicas that accepted the value, one at a time.
     pub(super) fn begin_fetch(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         if self.is_over_limit() {
             return self.fail(Error::over_read_limit(), effects);
@@ -38,7 +38,7 @@ impl StrongOperation {
         }
     }
 
-    /// Takes what an owner sent: the value, if it still shows the same ballot.
+    /// Handles a fetch reply. The value counts only if the replica still has the same ballot.
     pub(super) fn take_value(&mut self, node: NodeId, promise: Promise) {
         let (bucket, key) = (self.start.bucket().number, &self.start.key[..]);
         let wanted = self.votes.accepted();
@@ -56,7 +56,7 @@ impl StrongOperation {
                 self.votes.note_value(value);
             }
             None => {
-                // It has gone on to another round.
+                // The replica has accepted a later round.
                 self.outbid = true;
                 let why =
                     format!("contention on the key: another write replaced it on node {node}");
@@ -66,7 +66,7 @@ impl StrongOperation {
         }
     }
 
-    /// Goes on with the value, or to the next who may have it.
+    /// Continues with the fetched value, or asks the next replica.
     pub(super) fn fetch_further(
         &mut self,
         core: &mut Core,

@@ -13,19 +13,19 @@ use bytes::Bytes;
 /// The result of a successful operation in a strong bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrongDone {
-    /// What is there, or was put there; `None`: nobody has written the key.
+    /// The header that was read or written; `None`: the key was never written.
     pub head: Option<Head>,
-    /// The value, if a read found one that is not expired and was to give it.
+    /// The value, if it is live and was requested.
     pub value: Option<Bytes>,
     /// Whether the key has a value that is not expired.
     pub live: bool,
-    /// Whether it is what any one owner has, be it agreed on or not.
+    /// Whether this is one replica's state, which may be uncommitted.
     pub stale: bool,
-    /// The version that a write made, or a touch found; `None`: a touch found none.
+    /// The version that a write created or a touch found; `None`: a touch found no value.
     pub written: Option<Ballot>,
-    /// Whether others have written the key since it was touched. The version is theirs then.
+    /// Whether the key was written after the touch. `head` is then that later write's.
     pub superseded: bool,
-    /// What became of the write that was asked about.
+    /// The result of a resolve.
     pub resolved: Option<Resolved<Ballot>>,
     /// The result of each member of a combined increment.
     pub counts: Vec<Result<Count>>,
@@ -78,7 +78,7 @@ impl StrongDone {
 }
 
 impl StrongOperation {
-    /// What a completed round says.
+    /// The result of a committed round.
     pub(super) fn outcome(&self, proposal: &Proposal, now_ms: u64) -> Result<StrongDone> {
         let head = proposal.register.head;
         let live = head.is_live(now_ms);
@@ -122,7 +122,7 @@ impl StrongOperation {
                 })
             }
             (Task::Write(Change::Touch { .. }), Verdict::Applied(version)) => {
-                // A touch leaves the version as it is, so a later one is of somebody else.
+                // A touch keeps the version, so a later version is another write's.
                 let touched = proposal.register.log.find(&self.start.op);
                 let superseded = touched.is_some_and(|touched| head.version > touched.at);
                 Ok(StrongDone {
@@ -181,8 +181,8 @@ impl StrongOperation {
         contention()
     }
 
-    /// An error with the outcome that is certain: `not_applied` only if no message that carried the
-    /// change may have been accepted.
+    /// Adds a write's outcome to an error: `not_applied` only if no replica can have accepted the
+    /// change.
     pub(super) fn failed(&self, error: Error) -> Error {
         match (&self.task, self.exposed) {
             (Task::Read { .. } | Task::Resolve(_), _) => error,

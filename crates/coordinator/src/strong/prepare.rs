@@ -18,7 +18,7 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::{Change, Condition};
 use annulet_ring::placement::replicas::Nodes;
 
-/// How long a promise is waited for before another owner is asked as well.
+/// How long to wait for a promise before also asking another replica.
 pub(super) const PROMPT_MS: u64 = 20;
 
 impl StrongOperation {
@@ -78,7 +78,7 @@ impl StrongOperation {
         if blocks { full } else { Nodes::new() }
     }
 
-    /// Some owners were asked for a promise: what follows from what they accepted?
+    /// Proposes once a quorum has promised, and otherwise asks more replicas.
     pub(super) fn judge_promises(
         &mut self,
         core: &mut Core,
@@ -105,7 +105,7 @@ impl StrongOperation {
         self.give_up_if_stuck(core, now, effects);
     }
 
-    /// When a promise takes so long that another owner is asked as well, if there is one.
+    /// When to ask another replica because a promise is late, if one is left.
     pub(super) fn late_ms(&self) -> Option<u64> {
         let more =
             self.phase == Phase::Prepare && self.order.iter().any(|n| self.is_idle_owner(*n));
@@ -113,7 +113,7 @@ impl StrongOperation {
         first_ms.map(|ms| ms + PROMPT_MS)
     }
 
-    /// Whether a node has answered, or is about to.
+    /// Whether a node has replied, or is in flight and not slow.
     pub(super) fn counts(&self, node: NodeId) -> bool {
         self.owners.is(node, |state| match state {
             OwnerState::Done => true,

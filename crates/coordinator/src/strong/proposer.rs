@@ -12,23 +12,22 @@ use annulet_protocol::register::Register;
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 
-/// What may be remembered of keys, in bytes: of some 40,000 that were written once or twice.
+/// The cache's size limit: about 40,000 keys that were written once or twice.
 const BYTES_MAX: usize = 16 << 20;
-/// What a key takes at least, with its places in a map and a queue.
+/// The overhead per key, including its map and queue entries.
 const KEY_BYTES: usize = 160;
 
 /// A ballot that a quorum promised when it accepted a register. With it, the next change of that
 /// register takes one round trip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
-    /// The epoch that had set the owner lists under which it was reserved. Under later lists it
-    /// counts for nothing.
+    /// The epoch of the preference lists at the time. A change of the lists voids the reservation.
     pub epoch: u64,
     /// The round that was accepted.
     pub ballot: Ballot,
-    /// The ballot.
+    /// The reserved ballot.
     pub next: Ballot,
-    /// What was accepted. What is proposed under the reserved ballot must follow it.
+    /// The accepted register, on which the next proposal must build.
     pub register: Register,
     /// Its value, if that is known and is a counter.
     pub counter: Option<i64>,
@@ -41,7 +40,7 @@ impl Reservation {
         now_ms.saturating_sub(Stamp(self.next.number).millis()) < grace_ms / 2
     }
 
-    /// About what it takes.
+    /// The approximate memory use.
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.register.log.bytes().len()
     }
@@ -51,16 +50,16 @@ impl Reservation {
 #[derive(Clone, Debug, Default)]
 struct Known {
     reservation: Option<Reservation>,
-    /// The highest number that was proposed under, or is reserved.
+    /// The highest ballot number used or reserved.
     last: u64,
-    /// How many clients seem to be at work there, as a power of two.
+    /// The contention level: log2 of the estimated number of competing clients.
     crowd: u32,
 }
 
-/// Most that is believed of a crowd.
+/// The highest contention level.
 const CROWD_MAX: u32 = 6;
 
-/// Owners take no ballot that lies further ahead of their clocks (a year), unless they have
+/// Replicas refuse a ballot more than a year ahead of their clocks, unless they have already
 /// promised one as far ahead.
 const AHEAD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 
@@ -76,12 +75,12 @@ pub struct Proposer {
     known: HashMap<Slot, Known>,
     /// The keys of `known`, the oldest first.
     order: VecDeque<Slot>,
-    /// About what all of it takes.
+    /// The approximate memory use of the cache.
     bytes: usize,
 }
 
 impl Proposer {
-    /// One that has proposed nothing yet.
+    /// A proposer with an empty cache.
     pub fn new(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
@@ -92,11 +91,11 @@ impl Proposer {
         }
     }
 
-    /// A new ballot, above one that was seen and above all that were minted for the key. One seen
-    /// far ahead moves the ballots of this key alone, not those of others.
+    /// A new ballot, higher than `above` and all that were issued for the key. An `above` that is
+    /// far ahead affects only this key.
     pub fn mint(&mut self, slot: &Slot, above: Ballot, now_ms: u64) -> Ballot {
-        // What came from a clock that was years ahead must not lead all that follows once that is
-        // set right: owners would take none of it for as long as this client lives.
+        // Discard numbers from a clock that was years ahead and has been corrected. Replicas would
+        // otherwise refuse all of this client's later ballots.
         let most = Stamp::at(now_ms.saturating_add(AHEAD_MS_MAX)).0;
         let sound = |last: u64| if last > most { 0 } else { last };
         self.last = Stamp::at(now_ms).0.max(sound(self.last).saturating_add(1));
@@ -106,7 +105,7 @@ impl Proposer {
             true => known.last,
             false => sound(known.last),
         };
-        // Two rounds that saw the same ballot must not go under one: each would refuse the other.
+        // Two rounds that saw the same ballot must get different ones, or they would conflict.
         known.last = least.max(last.saturating_add(1));
         Ballot {
             number: known.last,
@@ -122,15 +121,13 @@ impl Proposer {
         self.forget_oldest();
     }
 
-    /// Takes the ballot that is reserved for a key under the lists of this epoch; it can be used
-    /// once.
+    /// Removes a key's reservation, and returns it if it belongs to this epoch.
     pub fn take(&mut self, slot: &Slot, epoch: u64) -> Option<Reservation> {
         let reservation = self.replace(slot, None)?;
         (reservation.epoch == epoch).then_some(reservation)
     }
 
-    /// Notes what the owners of a key showed: a reserved ballot that they have gone beyond is of no
-    /// use any more.
+    /// Drops a key's reservation if the replicas have moved past it.
     pub fn observe(&mut self, slot: &Slot, accepted: Ballot, promised: Ballot) {
         let reserved = self.known.get(slot).and_then(|k| k.reservation.as_ref());
         if reserved.is_some_and(|r| accepted > r.ballot || promised > r.next) {
@@ -138,7 +135,7 @@ impl Proposer {
         }
     }
 
-    /// Puts a reservation in the place of the one that is remembered of a known key.
+    /// Replaces a cached key's reservation, and returns the old one.
     fn replace(&mut self, slot: &Slot, with: Option<Reservation>) -> Option<Reservation> {
         let reservation = &mut self.known.get_mut(slot)?.reservation;
         self.bytes += with.as_ref().map_or(0, Reservation::bytes);
@@ -147,8 +144,8 @@ impl Proposer {
         before
     }
 
-    /// Notes that a round was outbid, or that one came to its end: who is often outbid waits longer
-    /// at once when it happens again, so that as many try as can be served.
+    /// Raises the key's contention level after a preemption, or lowers it after a success. Backoff
+    /// starts from this level, which keeps the attempt rate near what the key can serve.
     pub fn note_round(&mut self, slot: &Slot, outbid: bool) {
         let crowd = &mut self.known(slot).crowd;
         *crowd = match outbid {
@@ -167,12 +164,12 @@ impl Proposer {
         self.known(slot).crowd = 0;
     }
 
-    /// How many clients seem to be at work on a key, as a power of two.
+    /// The key's contention level: log2 of the estimated number of competing clients.
     pub fn crowd(&self, slot: &Slot) -> u32 {
         self.known.get(slot).map_or(0, |known| known.crowd)
     }
 
-    /// Keeps within the bound: a new key takes room, and so does each further entry of a log.
+    /// Evicts the oldest keys until the cache is below [`BYTES_MAX`].
     fn forget_oldest(&mut self) {
         while self.bytes >= BYTES_MAX
             && let Some(oldest) = self.order.pop_front()
@@ -186,7 +183,7 @@ impl Proposer {
     fn known(&mut self, slot: &Slot) -> &mut Known {
         if !self.known.contains_key(slot) {
             self.forget_oldest();
-            // The key may be a part of something long.
+            // Copy the key so that it does not pin a large buffer.
             let own = (slot.0, Bytes::copy_from_slice(&slot.1));
             self.order.push_back(own.clone());
             self.known.insert(own, Known::default());

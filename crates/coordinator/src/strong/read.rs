@@ -11,12 +11,11 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::register::Head;
 use annulet_protocol::session::Known;
 
-/// Looks that find others at work before a round settles what is there.
+/// How often a read finds a round in progress before it runs its own.
 const LOOKS: u32 = 3;
 
 impl StrongOperation {
-    /// The same for a session that has seen this of the key: what any one owner has is not enough
-    /// if it is older.
+    /// Makes a stale read use a quorum if its reply is older than `floor`, the session's.
     #[must_use]
     pub fn at_least(mut self, floor: &Known) -> Self {
         if let Known::Register(version) = floor {
@@ -34,14 +33,14 @@ impl StrongOperation {
 
     pub(super) fn begin_look(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         self.phase = Phase::Look;
-        // An earlier round is over: nobody is given up for it, and nothing of it is proposed again.
+        // Discard the previous round's state, so that it does not affect this phase.
         (self.outbid, self.proposal) = (false, None);
         self.votes.clear();
         self.owners.restart(self.order.iter().copied());
         self.look_further(now, effects);
     }
 
-    /// Asks as many owners as a quorum still needs.
+    /// Asks as many replicas as the quorum still needs.
     pub(super) fn look_further(&mut self, now: Now, effects: &mut Effects<StrongDone>) {
         for node in self.order.clone() {
             let idle = self.owners.is(node, |state| state == OwnerState::Idle);
@@ -52,14 +51,14 @@ impl StrongOperation {
     }
 
     fn wants_look(&self, node: NodeId) -> bool {
-        // Once a quorum has answered and does not agree, another one may complete one that does.
+        // If a quorum has replied and disagrees, another replica may complete a clean one.
         let answered = self.quorum.is_met(|node| self.votes.has(node));
         // A write needs its outcome before the log forgets it, so it uses the fastest replicas.
         let is_urgent = self.exposed && self.may_queue;
         answered || is_urgent || self.quorum.wants(node, |node| self.counts(node))
     }
 
-    /// Whether enough owners may still show one register, with those that can be asked.
+    /// Whether a clean quorum is still possible with the replicas that have not replied.
     fn may_become_clean(&self, core: &Core) -> bool {
         self.quorum.is_possible(|node| match self.votes.has(node) {
             true => !self.votes.is_clean(core, node),
@@ -74,7 +73,7 @@ impl StrongOperation {
         })
     }
 
-    /// Enough owners have answered a look: what do they say?
+    /// Evaluates the replies to a read once a quorum has replied.
     pub(super) fn judge_look(
         &mut self,
         core: &mut Core,
@@ -97,9 +96,9 @@ impl StrongOperation {
         self.give_up_if_stuck(core, now, effects);
     }
 
-    /// Others are at work: they get a moment to end, and then a round settles what is there. That
-    /// takes the place of theirs, so one that has just begun is waited for. Its client may be far
-    /// from the owners, and could not write a key that others near them read all the time.
+    /// Waits for a competing round, and after several waits runs a round to commit the state. That
+    /// preempts the other round, so one that has just begun gets more time. Otherwise frequent
+    /// reads near the replicas could starve a distant writer.
     fn look_again(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         self.note_contention(now.mono_ms);
         if self.is_update && self.join_queue(core, now, effects) {
@@ -121,14 +120,14 @@ impl StrongOperation {
         }
     }
 
-    /// What is agreed on says what became of a write that may have been accepted: it is in the log,
-    /// or it came to nothing, and is as if it had not been tried. What is not clean says nothing.
+    /// Decides the outcome of a write that may have been accepted. A clean quorum can show that it
+    /// is in the log, or that it had no effect and can start afresh. Other replies prove nothing.
     fn judge_fate(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let was_exposed = self.exposed;
         if self.votes.are_clean(core, &self.quorum) {
             let at = (self.start.bucket().number, &self.start.key[..]);
             let basis = Basis::of(&self.votes, at);
-            // Nothing is proposed, so this is no round of anybody's.
+            // Nothing is proposed, so no ballot is needed.
             let turn = self.turn(core, now, Ballot::default());
             if basis.register.log.find(&turn.op).is_some() {
                 let found = Proposal::new(core, at, &basis, (&turn, &self.change));
@@ -153,7 +152,7 @@ impl StrongOperation {
         }
     }
 
-    /// Answers a read by what the owners showed, unless its time is over.
+    /// Completes a read from the replies, unless it first needs a quorum, a round or a fetch.
     pub(super) fn show(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let head = self.votes.highest().map(|shown| shown.head);
         let stale = self.is_stale_read();
@@ -168,7 +167,7 @@ impl StrongOperation {
                 Ok(quorum) => self.quorum = quorum,
                 Err(error) => return self.fail(error, effects),
             }
-            // What this owner showed is one of the answers that a quorum needs.
+            // This replica's reply counts towards the quorum.
             return self.judge_look(core, now, effects);
         }
         if !stale && self.must_settle(core, now, head.as_ref()) {
@@ -191,15 +190,15 @@ impl StrongOperation {
         self.phase = Phase::Over;
     }
 
-    /// Whether a read has found a value whose time is over, be it that it ended while the value was
-    /// fetched or a round was under way: it is absent for good before anybody is told so.
+    /// Whether the value has expired, possibly during a fetch or a round. The expiry must be
+    /// committed before the key is reported as absent.
     pub(super) fn must_settle(&self, core: &Core, now: Now, head: Option<&Head>) -> bool {
         let now_ms = core.clock.reached_ms(now);
         core.settles_expiry() && head.is_some_and(|head| head.is_expired(now_ms))
     }
 
-    /// Of a long value one owner sends the whole, the others its head. Nobody sends it while a
-    /// round is waited for: it would come with each look.
+    /// The value size limit for the next request. Only one replica sends a large value. None does
+    /// while the read waits for a competing round, because each retry would transfer it again.
     pub(super) fn value_bytes_max(&self) -> Option<u32> {
         let asked = |owner: &Owner| match owner.state {
             OwnerState::Done | OwnerState::InFlight { .. } => true,

@@ -17,26 +17,26 @@ use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::Quorum;
 use bytes::Bytes;
 
-/// Values longer than this are not sent to owners that hold them.
+/// Longer values are not sent to replicas that already hold them.
 pub const SHIPPED_BYTES_MAX: usize = 4_096;
 
 /// The accepted state that a round applies its change to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Basis {
-    /// The ballot under which it was accepted; zero: nothing was.
+    /// The ballot under which it was accepted; zero if none.
     pub ballot: Ballot,
     /// The register.
     pub register: Register,
-    /// Who is known to hold it; `None`: whoever accepted it, a quorum.
+    /// The replicas known to hold it; `None`: an unspecified quorum.
     pub holders: Option<Nodes>,
-    /// Its value, where that is known.
+    /// Its value, if known.
     pub value: Option<Bytes>,
     /// The counter that a reservation remembers in place of the value.
     reserved_counter: Option<i64>,
 }
 
 impl Basis {
-    /// What a quorum of promises shows: the register of the highest ballot.
+    /// The register with the highest ballot in a quorum of promises.
     pub fn of(votes: &Votes, (bucket, key): (u32, &[u8])) -> Self {
         let register = votes.highest().and_then(|shown| shown.register());
         Self {
@@ -48,7 +48,7 @@ impl Basis {
         }
     }
 
-    /// What a reserved ballot goes on from.
+    /// The basis of a round under a reserved ballot.
     pub fn reserved(reservation: &Reservation) -> Self {
         Self {
             ballot: reservation.ballot,
@@ -65,7 +65,7 @@ impl Basis {
         value.and_then(parse_counter).or(self.reserved_counter)
     }
 
-    /// The value: there is none to know of a tombstone.
+    /// The value, if known. A tombstone's is empty.
     fn known(&self) -> Option<Bytes> {
         match self.register.head.kind {
             Kind::Tombstone => Some(Bytes::new()),
@@ -84,10 +84,9 @@ pub struct Tried {
 }
 
 impl Tried {
-    /// Whether none of these rounds came to anything or ever will, by what was agreed on in a later
-    /// one: it follows all that was agreed on before, and all that comes after follows it. What was
-    /// merely proposed later proves nothing: a quorum that has not seen it may go on from what one
-    /// owner accepted of these rounds.
+    /// Whether these rounds had no effect and never will, given the `register` committed at
+    /// `ballot`. It must be committed, not just proposed: a quorum that missed a proposal could
+    /// still build on one replica's acceptance of these rounds.
     pub fn came_to_nothing(&self, op: &OpId, ballot: Ballot, register: &Register) -> bool {
         let absent = register.log.find(op).is_none();
         ballot > self.last && absent && register.log.is_complete_since(self.first)
@@ -97,24 +96,24 @@ impl Tried {
 /// The new register state that a round asks the replicas to accept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// The round.
+    /// The round's ballot.
     pub ballot: Ballot,
     /// The ballot that it reserves.
     pub next: Ballot,
     /// The register.
     pub register: Register,
-    /// The value; `None`: the one that those hold who accepted the basis.
+    /// The value; `None`: the basis's value, which the client does not have.
     pub value: Option<Bytes>,
-    /// The ballot of the basis, where its value stays.
+    /// The basis's ballot and holders, if its value is unchanged.
     kept: Option<(Ballot, Option<Nodes>)>,
-    /// What it says of the operation, once it is accepted.
+    /// The operation's outcome if this proposal commits.
     pub verdict: Verdict,
-    /// Whether it is by this proposal that the operation takes effect.
+    /// Whether this proposal applies the operation's change.
     pub carries: bool,
 }
 
 impl Proposal {
-    /// What a round makes of its basis.
+    /// Applies `change` to the basis.
     pub fn new(
         core: &Core,
         at: (u32, &[u8]),
@@ -148,7 +147,7 @@ impl Proposal {
         }
     }
 
-    /// Whether enough owners can be asked to accept it without its value being known here.
+    /// Whether a quorum can accept it without a fetch of the value.
     pub fn can_be_accepted(&self, quorum: &Quorum) -> bool {
         self.value.is_some() || quorum.is_met(|node| self.is_held_by(node))
     }
@@ -158,7 +157,7 @@ impl Proposal {
         self.value.get_or_insert(value);
     }
 
-    /// Notes that an owner does not hold the value after all.
+    /// Records that a replica does not hold the value after all.
     pub fn note_lacking(&mut self, node: NodeId, owners: impl Iterator<Item = NodeId>) {
         if let Some((_, holders)) = &mut self.kept {
             let held = holders.take().unwrap_or_else(|| owners.collect());
@@ -171,7 +170,7 @@ impl Proposal {
         holders.is_some_and(|holders| holders.as_ref().is_none_or(|h| h.contains(&node)))
     }
 
-    /// What an owner is asked to accept. `None`: it would need the value, and that is not known.
+    /// The accept request for a replica. `None`: it needs the value, which the client lacks.
     pub fn message(&self, (bucket, key): (u32, &Bytes), node: NodeId) -> Option<Accept> {
         let accept = |value, held| Accept {
             bucket,
@@ -195,7 +194,7 @@ impl Proposal {
         }
     }
 
-    /// What the next change of this client may go on from, once a quorum has accepted this.
+    /// The reservation that the client holds once a quorum has accepted this.
     pub fn reservation(&self, epoch: u64) -> Reservation {
         Reservation {
             epoch,

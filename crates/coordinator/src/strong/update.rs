@@ -15,11 +15,10 @@ pub struct Update {
 /// Whether an update is finished or must be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<T> {
-    /// It is over.
+    /// The update has finished.
     Done(T),
-    /// Somebody came between: read again, and at once. A failed condition is found by a round of
-    /// one's own, which leaves the next ballot to who made it: whoever goes on needs one round
-    /// trip, and the others two.
+    /// Another write intervened: read again without backoff. The failed round reserved the next
+    /// ballot for this client, so its retry needs one round trip where others need two.
     Again,
 }
 
@@ -33,15 +32,15 @@ impl Update {
         }
     }
 
-    /// Milliseconds left for the next part.
+    /// The milliseconds left until the deadline.
     ///
     /// # Errors
-    /// `Timeout` if none is; nothing of the update was applied.
+    /// `Timeout`, with outcome `NotApplied`, if none are left.
     pub fn budget_ms(&self, now_ms: u64) -> Result<u64> {
         match self.deadline_ms.saturating_sub(now_ms) {
             0 => {
                 let why = match self.tries {
-                    // Whoever makes the new value may take long.
+                    // The caller's function may be slow.
                     0 => String::from("the update timed out before it had a new value"),
                     tries => contention(tries),
                 };
@@ -57,7 +56,7 @@ impl Update {
         self.seen = version;
     }
 
-    /// When the new value may be written.
+    /// The condition for writing the new value.
     pub fn condition(&self) -> Condition {
         match self.seen {
             Some(version) => Condition::Version(version),
@@ -65,10 +64,10 @@ impl Update {
         }
     }
 
-    /// What to do after the new value was to be written.
+    /// Decides the next step from the result of the write.
     ///
     /// # Errors
-    /// Any but a failed condition.
+    /// Any error except a failed condition.
     pub fn after<T>(&mut self, result: Result<T>) -> Result<Step<T>> {
         match result {
             Ok(done) => Ok(Step::Done(done)),

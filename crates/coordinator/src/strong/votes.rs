@@ -15,35 +15,35 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// Notes what an owner shows, in place of what it showed before.
+    /// Records a replica's reply, replacing its earlier one.
     pub fn note(&mut self, node: NodeId, promise: Promise) {
         self.forget(node);
         self.list.push((node, promise));
     }
 
-    /// Forgets what an owner showed.
+    /// Discards a replica's reply.
     pub fn forget(&mut self, node: NodeId) {
         self.list.retain(|(seen, _)| *seen != node);
     }
 
-    /// Forgets all.
+    /// Discards all replies.
     pub fn clear(&mut self) {
         self.list.clear();
     }
 
-    /// Whether an owner has shown anything.
+    /// Whether a replica has replied.
     pub fn has(&self, node: NodeId) -> bool {
         self.list.iter().any(|(seen, _)| *seen == node)
     }
 
-    /// What was accepted under the highest ballot. A round goes on from it: if anything was agreed
-    /// on before, this is it or follows it.
+    /// The state accepted under the highest ballot. Given a quorum, it is the last committed state
+    /// or a successor of it.
     pub fn highest(&self) -> Option<&Shown> {
         let shown = self.list.iter().filter_map(|(_, p)| p.accepted.as_ref());
         shown.max_by_key(|shown| shown.ballot)
     }
 
-    /// The highest ballot under which anything was accepted; zero: nothing was.
+    /// The highest accepted ballot; zero if none.
     pub fn accepted(&self) -> Ballot {
         self.highest().map(|shown| shown.ballot).unwrap_or_default()
     }
@@ -54,21 +54,21 @@ impl Votes {
         promised.max().unwrap_or_default()
     }
 
-    /// The round that has begun beyond what is the newest, if there is one: an owner has promised
-    /// it, and none shows what it proposes. A ballot that was reserved is no such round.
+    /// A competing round in its prepare phase: the highest promise, if it is above every accepted
+    /// ballot and is not a reservation.
     pub fn begun(&self) -> Option<Ballot> {
         let promised = Some(self.promised()).filter(|promised| *promised > self.accepted());
         promised.filter(|_| promised != self.next())
     }
 
-    /// Who accepted what was accepted under the highest ballot.
+    /// The replicas that accepted the highest ballot.
     pub fn holders(&self) -> Nodes {
         let highest = self.accepted();
         let holding = self.list.iter().filter(|(_, p)| accepted(p) == highest);
         holding.map(|(node, _)| *node).collect()
     }
 
-    /// The value that was accepted under the highest ballot, if an owner sent it.
+    /// The value accepted under the highest ballot, if a replica sent it.
     pub fn value(&self) -> Option<&Bytes> {
         let highest = self.accepted();
         let shown = self.list.iter().filter_map(|(_, p)| p.accepted.as_ref());
@@ -76,7 +76,7 @@ impl Votes {
         values.find_map(|shown| shown.value.as_ref())
     }
 
-    /// Notes the value that was accepted under the highest ballot, fetched by itself.
+    /// Records that value after a separate fetch.
     pub fn note_value(&mut self, value: Bytes) {
         let highest = self.accepted();
         let shown = self
@@ -88,14 +88,14 @@ impl Votes {
         }
     }
 
-    /// Whether a quorum accepted what is the newest, and none of it has promised another round to
-    /// go on: then it is agreed on, and nothing else can be yet that the reader should know of.
+    /// Whether a quorum has accepted the highest ballot and promised no later round. That state is
+    /// then committed, and no newer one can have been.
     pub fn are_clean(&self, core: &Core, quorum: &Quorum) -> bool {
         quorum.is_met(|node| self.is_clean(core, node))
     }
 
-    /// Whether an owner accepted what is the newest and promised nothing beyond it. The ballot that
-    /// was reserved with it is no other round: its proposer goes on from this very register.
+    /// Whether a replica has accepted the highest ballot and promised no later round. The ballot
+    /// reserved with it does not count, because its proposer builds on this same register.
     pub fn is_clean(&self, core: &Core, node: NodeId) -> bool {
         let highest = self.accepted();
         let shown = self.list.iter().find(|(seen, _)| *seen == node);
@@ -112,7 +112,7 @@ impl Votes {
         })
     }
 
-    /// The ballot reserved with what is the newest, as far as anybody shows it.
+    /// The ballot reserved with the newest state, if any reply has one.
     fn next(&self) -> Option<Ballot> {
         let highest = self.accepted();
         let shown = self.list.iter().filter_map(|(_, p)| p.accepted.as_ref());

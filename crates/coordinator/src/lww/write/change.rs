@@ -21,31 +21,31 @@ use bytes::Bytes;
     reason = "there is one to an operation, and it is not moved"
 )]
 pub(super) enum Change {
-    /// A record of this client's own.
+    /// A put or delete.
     Record(Record),
-    /// An expiry.
+    /// A new expiry.
     Touch(TouchState),
-    /// Concurrent values that an owner has minted, or what was seen of them, to be deleted; sealed.
+    /// A checksummed `siblings` record: values with their dots, or the context of a delete.
     Merge(Bytes),
 }
 
 /// The progress of a touch, including the fetch of the record for replicas that lack its version.
 #[derive(Debug)]
 pub(super) struct TouchState {
-    /// The head that owners are to have.
+    /// The header with the new expiry.
     head: Head,
-    /// The record with that head, once an owner sent it.
+    /// The record with that header, once fetched.
     record: Option<Record>,
-    /// Owners that lack the version.
+    /// Replicas that lack the version.
     lacking: Nodes,
-    /// Who was asked for the record.
+    /// The replica from which the record is being fetched.
     asked: Option<NodeId>,
-    /// Who was asked and did not send it.
+    /// Replicas from which the fetch failed.
     silent: Nodes,
 }
 
 impl Change {
-    /// A touch that gives owners this head, whose version they should have.
+    /// A touch that writes this header to the replicas that have its version.
     pub(super) fn touch(head: Head) -> Self {
         Self::Touch(TouchState {
             head,
@@ -56,7 +56,7 @@ impl Change {
         })
     }
 
-    /// The head that owners are to have; concurrent values have none.
+    /// The header being written; `None` for `siblings`.
     pub(super) fn head(&self) -> Option<Head> {
         match self {
             Self::Record(record) => Some(record.head),
@@ -65,7 +65,7 @@ impl Change {
         }
     }
 
-    /// What makes another server keep it for these owners; `None`: it is not kept.
+    /// The message that stores a hint for these replicas; `None` for a touch.
     pub(super) fn hint(
         &self,
         start: &OpContext,
@@ -93,12 +93,12 @@ impl Change {
         }
     }
 
-    /// What its messages wait with.
+    /// The admission class.
     pub(super) fn class(&self) -> Class {
         Class::of_value(self.value_bytes())
     }
 
-    /// How long what it brings is, besides the key.
+    /// The payload size, without the key.
     pub(super) fn value_bytes(&self) -> usize {
         match self {
             Self::Record(record) => record.value.len(),
@@ -107,7 +107,7 @@ impl Change {
         }
     }
 
-    /// What to send to an owner.
+    /// The message for this replica.
     pub(super) fn operation(&self, start: &OpContext, node: NodeId) -> Operation {
         let (bucket, key) = (start.bucket().number, start.key.clone());
         let write = |source, record: &Record| {
@@ -132,8 +132,8 @@ impl Change {
             }),
             Self::Touch(touch) => match (&touch.record, touch.head.expiry) {
                 _ if touch.asked == Some(node) => Operation::Read(Read::new(bucket, key)),
-                // The stamp of the version was checked when it was written, that of the expiry by
-                // the owners that have the version.
+                // A repair write suffices: the version's timestamp was checked when it was written,
+                // and the expiry's by the replicas that have the version.
                 (Some(record), _) if touch.lacking.contains(&node) => write(Source::Repair, record),
                 (_, Some(expiry)) => Operation::Touch(Touch {
                     bucket,
@@ -142,7 +142,7 @@ impl Change {
                     expiry,
                     forward: false,
                 }),
-                // A touch always sets one; without it there is nothing to tell.
+                // Unreachable: a touch always has an expiry.
                 (_, None) => Operation::Unknown,
             },
         }
@@ -166,7 +166,7 @@ impl Change {
         self.restart();
     }
 
-    /// The owners changed: what was found out about them is forgotten.
+    /// Resets a touch's progress after a change of replicas or timestamp.
     pub(super) fn restart(&mut self) {
         if let Self::Touch(touch) = self {
             // It is fetched again, because it may have been deleted and purged meanwhile.
@@ -179,7 +179,7 @@ impl Change {
 }
 
 impl WriteOperation {
-    /// Whether this owner was asked for the record that is touched.
+    /// Whether the touched record is being fetched from this replica.
     pub(super) fn is_asked(&self, node: NodeId) -> bool {
         matches!(&self.change, Change::Touch(touch) if touch.asked == Some(node))
     }
@@ -195,14 +195,14 @@ impl WriteOperation {
             && self.quorum.is_met(|node| touch.lacking.contains(&node))
     }
 
-    /// Takes what an owner sent that was asked for the record.
+    /// Handles the response to a touch's fetch.
     pub(super) fn take_record(&mut self, node: NodeId, response: Response) {
         let (bucket, key) = (self.start.bucket().number, &self.start.key);
         let Change::Touch(touch) = &mut self.change else {
             return;
         };
         touch.asked = None;
-        // It has taken the touch before it was asked.
+        // It acknowledged the touch before the fetch.
         self.owners.set(node, OwnerState::Done);
         match response {
             Ok(Answer::Found(record))
@@ -218,7 +218,7 @@ impl WriteOperation {
         }
     }
 
-    /// Notes that an owner lacks the version that is touched. It is asked again with the record.
+    /// Marks a replica as lacking the touched version, so that it is sent the whole record.
     pub(super) fn note_lacking(&mut self, node: NodeId) {
         if let Change::Touch(touch) = &mut self.change
             && !touch.lacking.contains(&node)
@@ -228,7 +228,7 @@ impl WriteOperation {
         self.owners.set(node, OwnerState::Idle);
     }
 
-    /// Brings the record to those that lack it, or asks somebody who has it.
+    /// Sends the touched record to the replicas that lack it, fetching it first if necessary.
     pub(super) fn bring(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
         let Change::Touch(touch) = &mut self.change else {
             return;

@@ -17,16 +17,16 @@ use annulet_protocol::ids::NodeId;
 use annulet_ring::placement::replicas::Nodes;
 use smallvec::SmallVec;
 
-/// Fallbacks that are read off the view at first; four times as many when they are used up.
+/// The initial number of fallback candidates. It quadruples whenever they run out.
 const FIRST: usize = 8;
-/// As many are read off the view at most where those that have no room are passed over: few others
-/// have some then.
+/// The candidate limit for a record that is already stored. If this many are full, most others are
+/// too.
 const KNOWN_MAX: usize = 4 * FIRST;
 
 /// The kind of record that a hint carries, which determines the fallbacks to try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offered {
-    /// A record that nobody is known to have taken.
+    /// A record that no node is known to have stored.
     Alone,
     /// A delete, or a context.
     Delete,
@@ -38,9 +38,10 @@ pub(super) enum Offered {
 #[derive(Debug, Default)]
 pub(super) struct Fallbacks {
     candidates: Vec<Candidate>,
-    /// How many candidates were asked for; fewer than that: there are no more.
+    /// The number of candidates requested from the view. Getting fewer means that there are no
+    /// more.
     wanted: usize,
-    /// Owners for which a record is kept.
+    /// Replicas for which a hint is stored.
     covered: Nodes,
 }
 
@@ -54,40 +55,40 @@ struct Candidate {
 enum CandidateState {
     /// Not asked yet.
     Fresh,
-    /// Asked for this owner.
+    /// A hint for this replica is in flight.
     Asked(Attempt, NodeId),
-    /// Keeps the record.
+    /// Has stored a hint.
     Holds,
-    /// Has no room for it.
+    /// Refused for lack of disk space.
     Full,
-    /// Does not, for another reason.
+    /// Failed for another reason.
     Failed,
 }
 
 impl Fallbacks {
-    /// Whether a record is kept for this owner, or somebody was asked to.
+    /// Whether a hint for this replica is stored or in flight.
     pub(super) fn covers(&self, owner: NodeId) -> bool {
         let asked = |c: &Candidate| matches!(c.state, CandidateState::Asked(_, o) if o == owner);
         self.covered.contains(&owner) || self.candidates.iter().any(asked)
     }
 
-    /// Whether a record is kept for this owner.
+    /// Whether a hint for this replica is stored.
     pub(super) fn holds_for(&self, owner: NodeId) -> bool {
         self.covered.contains(&owner)
     }
 
-    /// Whether anybody keeps the record.
+    /// Whether any hint is stored.
     pub(super) fn any_holds(&self) -> bool {
         !self.covered.is_empty()
     }
 
-    /// Whether an answer is outstanding.
+    /// Whether any hint is in flight.
     pub(super) fn any_asked(&self) -> bool {
         let asked = |c: &Candidate| matches!(c.state, CandidateState::Asked(..));
         self.candidates.iter().any(asked)
     }
 
-    /// Whether this is the answer that somebody was asked for.
+    /// Whether this attempt is a hint in flight.
     pub(super) fn expects(&self, node: NodeId, attempt: Attempt) -> bool {
         let expects = |c: &Candidate| {
             c.node == node && matches!(c.state, CandidateState::Asked(a, _) if a == attempt)
@@ -95,8 +96,8 @@ impl Fallbacks {
         self.candidates.iter().any(expects)
     }
 
-    /// Whom to ask to keep the record for this owner. `None`: there is nobody left, or all who are
-    /// left were asked for another owner and have not answered yet.
+    /// Chooses the node to store a hint for this replica. `None`: no candidate is left, or all are
+    /// busy with hints for other replicas.
     pub(super) fn choose(
         &mut self,
         core: &Core,
@@ -105,7 +106,7 @@ impl Fallbacks {
         (owner, record): (NodeId, Offered),
     ) -> Option<NodeId> {
         let any = record == Offered::Alone;
-        // Who has no room for a value may take a delete, but few do.
+        // A full node may still accept a delete, so refusing one counts as a failure.
         let has_failed = |c: &&Candidate| match c.state {
             CandidateState::Failed => true,
             CandidateState::Full => record == Offered::Delete,
@@ -115,7 +116,7 @@ impl Fallbacks {
         let is_full = |node| record == Offered::Value && core.peers.is_full(node, now.mono_ms);
         loop {
             let fit = |c: &&Candidate| {
-                // One of the other owners will do if it has the record itself.
+                // Another replica qualifies if it has stored the record itself.
                 let free = !owners.has(c.node) || owners.is_done(c.node);
                 c.node != owner && free && !is_full(c.node)
             };
@@ -136,7 +137,7 @@ impl Fallbacks {
         }
     }
 
-    /// Who was not asked yet to keep the record for somebody, of owners that have it themselves.
+    /// The first of these replicas that has not yet been asked to store a hint.
     fn other_owner(&mut self, mut others: impl Iterator<Item = NodeId>) -> Option<NodeId> {
         let place = |node| self.candidates.iter().position(|c| c.node == node);
         let is_fresh = |at: usize| self.candidates[at].state == CandidateState::Fresh;
@@ -150,7 +151,7 @@ impl Fallbacks {
         Some(other)
     }
 
-    /// Reads more candidates off the view. `false`: there are no more.
+    /// Adds candidates from the view. Returns `false` if there are no more.
     fn extend(&mut self, core: &Core, start: &OpContext) -> bool {
         let known = self.candidates.len();
         if known < self.wanted {
@@ -161,7 +162,7 @@ impl Fallbacks {
         let found = start
             .owners()
             .fallbacks(&start.view, start.hash, home, self.wanted);
-        // Without those that did not answer lately, as long as there are others.
+        // Nodes that recently failed come last.
         let mut more: Vec<_> = found.into_iter().skip(known).collect();
         more.sort_by_key(|node| core.peers.is_away(*node));
         self.candidates
@@ -172,12 +173,12 @@ impl Fallbacks {
         self.candidates.len() > known
     }
 
-    /// Notes that a holder was asked to keep the record for an owner.
+    /// Records that `holder` was sent a hint for a replica.
     pub(super) fn asked(&mut self, holder: NodeId, attempt: Attempt, owner: NodeId) {
         self.set(holder, CandidateState::Asked(attempt, owner));
     }
 
-    /// A holder keeps the record.
+    /// Records that the node stored the hint.
     pub(super) fn holds(&mut self, holder: NodeId) {
         let asked = self.candidates.iter().find(|c| c.node == holder);
         if let Some(CandidateState::Asked(_, owner)) = asked.map(|c| &c.state) {
@@ -186,12 +187,12 @@ impl Fallbacks {
         self.set(holder, CandidateState::Holds);
     }
 
-    /// A holder has no room for the record.
+    /// Records that the node has no space for the hint.
     pub(super) fn is_full(&mut self, holder: NodeId) {
         self.set(holder, CandidateState::Full);
     }
 
-    /// A holder does not keep the record.
+    /// Records that the node did not store the hint.
     pub(super) fn failed(&mut self, holder: NodeId) {
         self.set(holder, CandidateState::Failed);
     }
@@ -203,5 +204,5 @@ impl Fallbacks {
     }
 }
 
-/// Owners that a record is to be kept for.
+/// Replicas that need a hint.
 pub(super) type Missing = SmallVec<[NodeId; 3]>;
