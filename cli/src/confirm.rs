@@ -1,4 +1,4 @@
-//! Asking the person at the terminal before something is lost for good.
+//! Confirmation prompts for irreversible commands.
 
 use crate::failure::Failure;
 use crate::output;
@@ -14,7 +14,7 @@ pub(crate) fn confirm_deletion(bucket: &str, what: &str) -> Result<(), Failure> 
     Err(Failure::usage(why).advise("type the bucket name at the prompt, or pass --yes"))
 }
 
-/// Whether they type this word.
+/// Prompts for `word`, and returns whether the user typed it.
 pub(crate) fn confirmed(word: &str) -> Result<bool, Failure> {
     let failed = |error| {
         Failure::failed(format!(

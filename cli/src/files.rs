@@ -1,4 +1,4 @@
-//! Writing files so that nobody else reads a key, and nothing is overwritten by mistake.
+//! File helpers that keep private keys private and never overwrite a file by accident.
 
 use crate::failure::Failure;
 use std::fs::OpenOptions;
@@ -15,7 +15,7 @@ pub(crate) enum Access {
     Public,
 }
 
-/// Writes a new file. One that is there already is replaced only with `force`.
+/// Writes a new file. An existing one is replaced only with `force`.
 pub(crate) fn write_new(
     path: &Path,
     contents: &str,
@@ -32,22 +32,22 @@ pub(crate) fn write_new(
     })
 }
 
-/// Writes a file whole or not at all: one that was there stays until the new one is on disk. Of a
-/// link the file is replaced that it leads to.
+/// Replaces a file atomically, after syncing the new contents. A symbolic link is kept, and its
+/// target is replaced.
 pub(crate) fn replace(path: &Path, contents: &[u8], access: Access) -> std::io::Result<()> {
     let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     if path.metadata().is_ok_and(|old| !old.is_file()) {
-        // Nothing may take the place of `/dev/null`.
+        // A special file such as `/dev/null` must not be replaced.
         return std::fs::write(path, contents);
     }
-    // Beside it, under the first name that is free. That is for the folder to say: processes of two
-    // containers may have the same id, and share it.
+    // Take the first free temporary name. A process id would not be unique, because containers can
+    // share a directory.
     let mut number = 0u64;
     let new = loop {
         let mut new = path.clone().into_os_string();
         new.push(format!(".{number}.new"));
         match create(Path::new(&new), contents, access) {
-            // Somebody writes it, or has died over it.
+            // Another process is writing this file, or crashed while writing it.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
             created => break created.map(|()| new)?,
         }
@@ -57,7 +57,7 @@ pub(crate) fn replace(path: &Path, contents: &[u8], access: Access) -> std::io::
     })
 }
 
-/// Writes a file that is not there yet. Where that fails, nothing is left of it.
+/// Creates and syncs a new file, and removes it if that fails.
 fn create(path: &Path, contents: &[u8], access: Access) -> std::io::Result<()> {
     let mode = match access {
         Access::Private => 0o600,
@@ -70,12 +70,12 @@ fn create(path: &Path, contents: &[u8], access: Access) -> std::io::Result<()> {
         .open(path)?;
     let written = file.write_all(contents).and_then(|()| file.sync_all());
     written.inspect_err(|_| {
-        // A part of it would be in the way of the next try.
+        // A partial file would block the next attempt.
         std::fs::remove_file(path).ok();
     })
 }
 
-/// Fails if one of these is there already, before any of them is written.
+/// Fails if any of the paths exists. Call this before writing the first of them.
 pub(crate) fn refuse_existing(paths: &[&Path]) -> Result<(), Failure> {
     match paths.iter().find(|path| path.exists()) {
         Some(path) => Err(already_there(path)),
@@ -83,12 +83,12 @@ pub(crate) fn refuse_existing(paths: &[&Path]) -> Result<(), Failure> {
     }
 }
 
-/// A folder, made with its parents if it is not there.
+/// Creates a directory and its parents, if they are missing.
 pub(crate) fn ensure_folder(path: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(path).map_err(|error| Failure::unwritable(path, &error))
 }
 
-/// A text file as a whole. The files read this way are short; a long one is a mistake.
+/// Reads a small text file. Anything beyond [`TEXT_BYTES_MAX`] is ignored.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let mut text = String::new();
     std::fs::File::open(path)
@@ -97,7 +97,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// What is said where something would be overwritten.
+/// The error for a file that would be overwritten.
 pub(crate) fn already_there(path: &Path) -> Failure {
     Failure::usage(format!("{} already exists", path.display()))
         .advise("choose another directory or name, or overwrite it with --force")

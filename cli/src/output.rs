@@ -51,7 +51,7 @@ fn is_reader_gone() -> bool {
 /// One line of text.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
-    // Flushed at once: whoever waits for a line, like the parent of a server, must get it.
+    // Flushed at once, because a parent process may be waiting for the line.
     let written = writeln!(out, "{text}")
         .and_then(|()| out.flush())
         .map_err(|error| Failure::output(&error));
@@ -76,7 +76,7 @@ pub(crate) fn json(object: &impl Serialize) -> Result<(), Failure> {
     line(&text)
 }
 
-/// A remark for the person at the terminal, on standard error; if that is gone, nobody is there.
+/// Prints a note on standard error, and ignores write errors.
 pub(crate) fn note(text: &str) {
     writeln!(std::io::stderr().lock(), "{text}").ok();
 }
@@ -93,7 +93,7 @@ pub(crate) fn failure(failure: &Failure, json: bool) {
     }
 }
 
-/// Rows as columns that stand below each other; the first row is the heading.
+/// Prints rows in aligned columns. The first row is the heading.
 pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns)
@@ -112,8 +112,8 @@ pub(crate) fn table(rows: &[Vec<String>]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A value or key for a person: text as it is, with line breaks and whatever else moves a
-/// terminal's cursor or changes its colours escaped; else how long it is.
+/// Makes a key or value safe for a terminal by escaping control characters and backslashes. Data
+/// that is not UTF-8 is shown as its length.
 pub(crate) fn readable(bytes: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return format!("<{} bytes that are not text>", bytes.len());
@@ -129,7 +129,7 @@ pub(crate) fn readable(bytes: &[u8]) -> String {
     readable
 }
 
-/// A key in the middle of a sentence: the beginning of it if it is long.
+/// Like [`readable`], but truncates a long key.
 pub(crate) fn brief(key: &[u8]) -> String {
     let readable = readable(key);
     match readable.char_indices().nth(BRIEF_CHARACTERS) {
@@ -138,7 +138,8 @@ pub(crate) fn brief(key: &[u8]) -> String {
     }
 }
 
-/// A key as JSON: the text, or where it is none its bytes as base64. One of the two is null.
+/// The JSON fields `key` and `key_base64`. The second is used if the key is not UTF-8, and the
+/// unused one is null.
 pub(crate) fn key_json(key: &[u8]) -> (Value, Value) {
     match std::str::from_utf8(key) {
         Ok(text) => (text.into(), Value::Null),

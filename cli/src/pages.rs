@@ -1,22 +1,20 @@
-//! Everything in a bucket, page after page. A page that could not be read is asked for again a few
-//! times.
+//! Scans a bucket page by page, with a few retries after transient errors.
 
 use crate::connect::Session;
 use crate::failure::Failure;
 use crate::patience::{self, PAUSES};
 use annulet::{Bucket, Scan, ScanOptions, ScanPage};
 
-/// The pages of a bucket.
 pub(crate) struct Pages {
     bucket: Bucket,
     options: ScanOptions,
     scan: Scan,
-    /// Entries that are still wanted; `None`: all there are.
+    /// The number of entries still wanted; `None` for no limit.
     left: Option<u64>,
 }
 
 impl Pages {
-    /// The pages that `options` ask for, with at most `limit` entries together.
+    /// Scans the session's bucket, returning at most `limit` entries in total.
     pub(crate) fn new(
         session: &Session,
         options: ScanOptions,
@@ -40,15 +38,15 @@ impl Pages {
         })
     }
 
-    /// The next page; `None` after the last one. `say` is told why it takes longer. Dropping the
-    /// future loses nothing, and after an error the page can be asked for again.
+    /// The next page, or `None` after the last. `say` reports retries. This is cancel-safe, and can
+    /// be called again after an error.
     pub(crate) async fn next(&mut self, say: impl Fn(&str)) -> Result<Option<ScanPage>, Failure> {
         if self.left == Some(0) {
             return Ok(None);
         }
         let fitting = fitting(self.options.page_entries, self.left);
         if fitting != self.options.page_entries {
-            // Another scan, so that the cursor of its page is that of the last entry wanted.
+            // Restart with a smaller page, so that its cursor follows the last wanted entry.
             self.options.page_entries = fitting;
             self.scan = self.bucket.scan(self.options.clone())?;
         }

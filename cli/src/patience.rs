@@ -1,9 +1,8 @@
-//! How long a command that does much goes on trying before it gives up.
+//! The retry schedule of bulk commands.
 
 use std::time::Duration;
 
-/// Pauses between the tries of what may succeed later: long enough for a server to restart, short
-/// enough for a person to wait.
+/// The pauses between attempts: long enough for a node to restart, short enough for a user to wait.
 pub(crate) const PAUSES: [Duration; 4] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
@@ -11,7 +10,7 @@ pub(crate) const PAUSES: [Duration; 4] = [
     Duration::from_secs(5),
 ];
 
-/// What is said before a pause.
+/// The note that announces a retry.
 pub(crate) fn again(what: &str, why: &annulet::Error, pause: Duration) -> String {
     let pause = humantime::format_duration(pause);
     format!("note: {why}; retrying {what} in {pause}")

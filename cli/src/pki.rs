@@ -1,6 +1,6 @@
-//! The cluster's certificate authority, and the certificates it issues. A certificate carries its
-//! holder's role as a URI name: `annulet://CLUSTER/peer|admin|client/NAME`, or
-//! `annulet://CLUSTER/scoped/NAME?SCOPE` if it is limited to some buckets.
+//! The cluster's CA and the certificates that it issues. A certificate carries its holder's role as
+//! a URI name: `annulet://CLUSTER/peer|admin|client/NAME`, or `annulet://CLUSTER/scoped/NAME?SCOPE`
+//! if it is limited to some buckets.
 
 use crate::clock;
 use crate::failure::Failure;
@@ -19,19 +19,19 @@ use x509_parser::pem::Pem;
 /// What the holder of a certificate may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A server: talks to clients and to the other servers.
+    /// A node, which talks to clients and to other nodes.
     Peer,
-    /// Changes the ring and the buckets, and what a client may.
+    /// Changes membership and buckets, and has a client's permissions.
     Admin,
     /// Reads and writes data.
     Client,
 }
 
-/// What a certificate is to say.
+/// The parameters of a new certificate.
 pub(crate) struct Request<'a> {
     pub(crate) role: Role,
     pub(crate) name: &'a str,
-    /// Host names and addresses that a server is reached by.
+    /// The host names and IP addresses of a node.
     pub(crate) hosts: &'a [String],
     pub(crate) days: u32,
 }
@@ -42,16 +42,16 @@ pub(crate) struct Issued {
     pub(crate) key: String,
 }
 
-/// A cluster's certificate authority, in hand with its key.
+/// A cluster's CA, with its private key.
 pub(crate) struct Authority {
     cluster: ClusterId,
     issuer: Issuer<'static, KeyPair>,
-    /// It cannot vouch for anyone beyond its own last second.
+    /// The CA's expiry since the Unix epoch. No certificate that it issues expires later.
     valid_until: Duration,
 }
 
 impl Authority {
-    /// A new authority for a cluster.
+    /// Creates a self-signed CA.
     pub(crate) fn create(cluster: ClusterId, days: u32) -> Result<(Self, Issued), Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)?;
         let mut params = CertificateParams::default();
@@ -73,7 +73,7 @@ impl Authority {
         Ok((authority, issued))
     }
 
-    /// The authority of this certificate and key.
+    /// Loads a CA from its certificate and key, both as PEM.
     pub(crate) fn load(certificate: &str, key: &str) -> Result<Self, Failure> {
         let not_ours = |why: &str| {
             Failure::usage(format!("not a valid Annulet CA: {why}"))
@@ -97,12 +97,12 @@ impl Authority {
         self.cluster
     }
 
-    /// A new certificate with a key of its own.
+    /// Issues a certificate with a new key.
     pub(crate) fn issue(&self, request: &Request<'_>) -> Result<Issued, Failure> {
         self.issue_within(request, None)
     }
 
-    /// The same, limited to the buckets of a scope if there is one.
+    /// Like [`Self::issue`], but limited to the buckets of `scope`, if there is one.
     pub(crate) fn issue_within(
         &self,
         request: &Request<'_>,
@@ -129,7 +129,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = match role {
-            // A server is a client of the other servers.
+            // A node is also a TLS client of other nodes.
             Role::Peer => vec![
                 ExtendedKeyUsagePurpose::ServerAuth,
                 ExtendedKeyUsagePurpose::ClientAuth,
@@ -170,7 +170,7 @@ pub(crate) fn is_scoped(certificate: &str) -> bool {
     scoped().unwrap_or(false)
 }
 
-/// The cluster that an authority's certificate names, and when it ends.
+/// The cluster id and the expiry in a CA's certificate.
 fn read_authority(pem: &Pem) -> Option<(ClusterId, Duration)> {
     let certificate = pem.parse_x509().ok()?;
     let names = certificate.subject_alternative_name().ok()??;
@@ -189,10 +189,10 @@ fn read_authority(pem: &Pem) -> Option<(ClusterId, Duration)> {
     Some((cluster, Duration::from_secs(end)))
 }
 
-/// Sets the first and last second of validity, and says the last one.
+/// Sets the validity period, and returns its end.
 fn date(params: &mut CertificateParams, days: u32, not_beyond: Option<Duration>) -> Duration {
     let now = clock::since_epoch();
-    // The holders' clocks may be behind this one's.
+    // Backdated to allow for clock skew.
     let start = now.saturating_sub(CLOCK_ALLOWANCE);
     let end = now + DAY * days;
     let end = not_beyond.map_or(end, |limit| end.min(limit));
@@ -226,7 +226,7 @@ fn host_name(host: &str) -> Result<SanType, Failure> {
     host.try_into().map(SanType::DnsName).map_err(unmade)
 }
 
-/// A name is part of a URI and of file names.
+/// The name is used in a URI and in file names.
 fn check_name(name: &str) -> Result<(), Failure> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
@@ -245,5 +245,5 @@ fn unmade(error: rcgen::Error) -> Failure {
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const CLOCK_ALLOWANCE: Duration = Duration::from_secs(60 * 60);
-/// What X.509 allows for a common name.
+/// The X.509 limit for a common name.
 const NAME_BYTES_MAX: usize = 64;

@@ -1,21 +1,21 @@
-//! How far a long command is, for a person at a terminal.
+//! The progress bar of long-running commands.
 
 use crate::{clock, output};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::Instant;
 
-/// A bar on standard error; nothing where that is no terminal, or a program reads the output.
+/// A bar on standard error. It is hidden with `--json`, or if standard error is not a terminal.
 pub(crate) struct Progress {
     bar: ProgressBar,
-    /// What is counted, in the plural.
+    /// The plural noun for the counted items.
     what: &'static str,
     started: Instant,
     json: bool,
 }
 
 impl Progress {
-    /// A bar of so many units, whatever they are; without a length it only shows a count.
+    /// `length` can have any unit. Without one, only a spinner and the count are shown.
     pub(crate) fn start(what: &'static str, length: Option<u64>, json: bool) -> Self {
         let bar = if json || !std::io::stderr().is_terminal() {
             ProgressBar::hidden()
@@ -23,7 +23,7 @@ impl Progress {
             ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr())
         };
         let template = match length {
-            // How many there are is not known before the end: the bar goes by something else.
+            // The total count may be unknown, so the bar has its own unit, such as bytes.
             Some(_) => "{bar:30} {percent:>3} %  {msg}  {eta} left",
             None => "{spinner} {msg}",
         };
@@ -38,7 +38,7 @@ impl Progress {
         }
     }
 
-    /// So many are done since the start, which is this position of the bar.
+    /// Sets the number of items processed so far, and the bar's position.
     pub(crate) fn done(&self, count: u64, position: u64) {
         let seconds = (clock::now() - self.started).as_secs_f64().max(0.001);
         self.bar.set_position(position);
@@ -48,7 +48,7 @@ impl Progress {
             .set_message(format!("{count} {what}, {rate:.0} per second"));
     }
 
-    /// Says something above the bar. A program finds it in the summary.
+    /// Prints a note above the bar. With `--json`, it prints nothing.
     pub(crate) fn say(&self, text: &str) {
         if !self.json {
             self.bar.suspend(|| output::note(text));

@@ -1,4 +1,4 @@
-//! The only place of this program that asks the system for randomness.
+//! The CLI's only source of system randomness.
 #![expect(
     clippy::disallowed_methods,
     reason = "ids and seeds come from the system; everything else is given its generator"

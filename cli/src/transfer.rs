@@ -15,7 +15,7 @@ use clap::ValueEnum;
 use std::io::IsTerminal;
 use std::path::Path;
 
-/// How keys and values are kept outside of a cluster.
+/// The file formats of `import` and `export`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// Comma-separated values with a header row
@@ -27,7 +27,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// The format of a file whose name ends so.
+    /// The format that the file's extension implies.
     pub(crate) fn of_name(path: &Path) -> Option<Self> {
         let extension = path.extension().and_then(|extension| extension.to_str());
         match extension.unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -67,5 +67,5 @@ fn is_over_quota(error: &annulet::Error) -> bool {
     error.message().contains(QUOTA_REACHED)
 }
 
-/// Most problems that are told one by one: what is broken all over need not say so a million times.
+/// The most problems that are reported individually. The rest are only counted.
 pub(crate) const PROBLEMS_SHOWN: usize = 100;

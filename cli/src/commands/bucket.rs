@@ -1,4 +1,4 @@
-//! `annulet bucket`: the namespaces and their policy.
+//! `annulet bucket`: creates, changes, deletes and shows buckets.
 
 mod report;
 
@@ -243,7 +243,7 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
     if find(client, name).await?.is_none() {
         return missing(name, common);
     }
-    // A script has nobody to ask, and means it.
+    // Scripts get no prompt.
     if !yes && !common.json && std::io::stdin().is_terminal() {
         confirm_deletion(name, &format!("bucket {name} and all its data"))?;
     }
@@ -255,7 +255,7 @@ async fn delete(client: &Client, name: &str, yes: bool, common: &Common) -> Resu
     Ok(Exit::Done)
 }
 
-/// The bucket of this name, by the newest view.
+/// Looks up a bucket in the newest view.
 async fn find(client: &Client, name: &str) -> Result<Option<Bucket>, Failure> {
     client.newest_view().await?;
     Ok(client.find_bucket(name).await?)
@@ -273,7 +273,7 @@ fn missing(name: &str, common: &Common) -> Result<Exit, Failure> {
     Ok(Exit::NotFound)
 }
 
-/// Why a change was not made, with what helps for buckets.
+/// Adds advice to the error of a bucket change.
 fn refused(error: annulet::Error) -> Failure {
     let advice = match error.kind() {
         ErrorKind::Conflict => "run `annulet bucket list` to see the existing buckets",

@@ -1,4 +1,4 @@
-//! `annulet cert`: the cluster's authority and the certificates it issues, as files.
+//! `annulet cert`: creates the cluster's CA, and issues and revokes certificates.
 
 mod profile;
 mod revoke;
@@ -104,7 +104,7 @@ pub(crate) struct ClientArgs {
     write: Vec<String>,
 }
 
-/// What a certificate is issued for, beyond the flags that all have.
+/// The role-specific parameters of a certificate.
 struct Holder<'a> {
     role: Role,
     hosts: &'a [String],
@@ -245,7 +245,7 @@ fn leaf(args: &LeafArgs, holder: &Holder<'_>, common: &Common) -> Result<Exit, F
     )
 }
 
-/// The authority whose files are in this folder.
+/// Loads `ca.pem` and `ca.key` from a directory.
 pub(crate) fn load_authority(dir: &Path) -> Result<Authority, Failure> {
     let read = |name: &str, to_do: &str| {
         files::read_text(&dir.join(name)).map_err(|failure| failure.advise(to_do))
@@ -260,7 +260,7 @@ pub(crate) struct Pair {
     pub(crate) key: PathBuf,
 }
 
-/// Writes NAME.pem and NAME.key, the key for its owner only.
+/// Writes NAME.pem and NAME.key. Only the file's owner can read the key.
 pub(crate) fn write_pair(
     dir: &Path,
     name: &str,
@@ -323,13 +323,13 @@ fn report(
 
 const DIR: &str = "certs";
 const INIT_DIR: &str = "cluster/certs";
-/// Not to replace it: that cannot be undone.
+/// Advises against `--force`, because replacing a CA cannot be undone.
 const AUTHORITY_THERE: &str = "use the existing CA, or choose another --dir; with --force its key \
     is lost, and it can issue no more certificates for its cluster";
 const KEEP_SCOPE: &str =
     "repeat --read and --write to renew it, or move the file away to issue one without limits";
 const NO_AUTHORITY: &str =
     "create the CA first with `annulet cert ca`, or set --dir to its directory";
-/// Servers and clients have the certificate alone.
+/// Nodes and clients have the CA's certificate, but not its key.
 const NO_KEY: &str = "issue certificates on the machine that has the CA's key, or set --dir to the \
     directory with ca.key";

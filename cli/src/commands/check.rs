@@ -1,5 +1,4 @@
-//! `annulet check`: a load whose history is recorded, and whether a linearizable store can have
-//! given it.
+//! `annulet check`: runs a workload, records its history, and checks that it is linearizable.
 
 mod load;
 
@@ -92,10 +91,10 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
         seed: args.seed.unwrap_or(drawn),
     };
     let sessions = load.connect(common, &args.target).await?;
-    // Not before: until something is asked there is nothing to keep.
+    // Caught only now: there is no history to save before the first operation.
     let mut signals = StopSignals::catch()?;
     let (history, signal) = load.run(&sessions, &mut signals).await;
-    // Of a load that has asked nothing there is no history: the last one stays.
+    // An empty history does not overwrite an earlier one.
     let destination = destination.filter(|_| !history.is_empty());
     let path = destination.as_ref().map(|destination| destination.path);
     let kept = destination.map_or(Ok(()), |destination| destination.keep(&history));
@@ -113,7 +112,7 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
         kept?;
         return report_kept(&history, common);
     }
-    // On another thread, since it may take long: signals are heard meanwhile.
+    // The check can take long, so it runs on another thread while this one handles signals.
     let common = common.clone();
     let told = tokio::task::spawn_blocking(move || report(&history, &common));
     let cut_short = |error| Failure::failed(format!("the history checker failed: {error}"));
@@ -121,11 +120,11 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
         signal = signals.next() => Err(stopped(signal, path)),
         told = told => told.map_err(cut_short)?,
     };
-    // What was found is told although the history is lost.
+    // The result is printed even if the history could not be saved.
     kept.and(exit)
 }
 
-/// What is said of a check that a signal ended. `path`: where its history is.
+/// The error for a check that a signal stopped. `path` is the saved history.
 fn stopped(signal: &str, path: Option<&Path>) -> Failure {
     let failure = Failure::failed(format!("stopped by {signal} before the check was finished"));
     match path {
@@ -137,7 +136,7 @@ fn stopped(signal: &str, path: Option<&Path>) -> Failure {
     }
 }
 
-/// No other bucket promises an order that could be checked.
+/// Only a strong bucket guarantees linearizability.
 async fn check_strong(target: &Target, common: &Common) -> Result<(), Failure> {
     let session = connect::session(common, target).await?;
     session.check_bucket().await?;
@@ -157,7 +156,7 @@ async fn check_strong(target: &Target, common: &Common) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The operations of several files.
+/// Concatenates the histories in these files.
 fn read(paths: &[PathBuf]) -> Result<Vec<Operation>, Failure> {
     let mut history = Vec::new();
     for path in paths {
@@ -173,16 +172,15 @@ fn read(paths: &[PathBuf]) -> Result<Vec<Operation>, Failure> {
     Ok(history)
 }
 
-/// Where a history is written after the load.
+/// The output of `--history`.
 struct Destination<'a> {
     path: &'a Path,
-    /// What is no file is open all the time: the reader of a pipe leaves when its last writer does.
+    /// Kept open unless it is a regular file, because closing a pipe would end its reader.
     stream: Option<File>,
 }
 
 impl<'a> Destination<'a> {
-    /// Fails if no history can be written there, which else would show only after the load. A file
-    /// that is there stays as it is until then.
+    /// Checks before the workload that the path is writable, without changing an existing file.
     fn open(path: &'a Path) -> Result<Self, Failure> {
         let unwritable = |error| Failure::unwritable(path, &error);
         let is_new = path.symlink_metadata().is_err();
@@ -196,7 +194,7 @@ impl<'a> Destination<'a> {
         Ok(Self { path, stream })
     }
 
-    /// Writes a history, an operation a line.
+    /// Writes the history, one operation per line.
     fn keep(self, history: &[Operation]) -> Result<(), Failure> {
         let mut bytes = Vec::new();
         for operation in history {
@@ -210,7 +208,7 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// Says what was recorded, and leaves the rest to `--of`.
+/// Prints the number of recorded operations. A later run with `--of` checks them.
 fn report_kept(history: &[Operation], common: &Common) -> Result<Exit, Failure> {
     if common.json {
         output::json(&json!({ "operations": history.len() }))?;
@@ -256,5 +254,5 @@ fn report(history: &[Operation], common: &Common) -> Result<Exit, Failure> {
     })
 }
 
-/// So that keys are not the longest there can be.
+/// Keeps the keys well below the maximum key size.
 const NAME_BYTES_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! `annulet cluster`: the servers, and how the ring is shared out among them.
+//! `annulet cluster`: status, rebalancing, repair, recovery and cluster-wide settings.
 
 mod apply;
 #[cfg(test)]

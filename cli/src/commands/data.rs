@@ -265,12 +265,12 @@ pub(crate) async fn touch(args: TouchArgs, common: &Common) -> Result<Exit, Fail
     kept.map(|()| found_or_not(touched.is_some()))
 }
 
-/// What an argument or a line stands for: its bytes, whatever they are.
+/// The raw bytes of an argument, which need not be UTF-8.
 pub(crate) fn bytes_of(text: OsString) -> Bytes {
     text.into_encoded_bytes().into()
 }
 
-/// What is said of concurrent values that stand unmerged: none of them is the value.
+/// The message for a key with unmerged siblings.
 pub(crate) fn unmerged(entry: &Entry) -> String {
     format!(
         "{} concurrent values: use --json to see them, then write the resolved value with \
@@ -279,7 +279,7 @@ pub(crate) fn unmerged(entry: &Entry) -> String {
     )
 }
 
-/// The fields of a value that was asked for.
+/// The JSON result of a get.
 pub(crate) fn entry_json(found: Option<&Entry>) -> Value {
     let merged = found.filter(|entry| entry.is_merged);
     let siblings = found.map(|entry| entry.siblings.iter().map(|value| BASE64.encode(value)));
@@ -306,7 +306,7 @@ fn report_written(written: &Written, common: &Common) -> Result<Exit, Failure> {
     if common.json {
         output::json(&written_json(written))?;
     } else if written.superseded {
-        // Done, and yet not what a reader will see: nobody would expect that.
+        // The write succeeded, but reads will not return it, which would surprise the user.
         output::note("note: a newer version of this key exists and supersedes this write");
     }
     Ok(Exit::Done)
@@ -320,7 +320,8 @@ fn found_or_not(found: bool) -> Exit {
     if found { Exit::Done } else { Exit::NotFound }
 }
 
-/// The value of the command line. Read before connecting, so that a wrong path fails at once.
+/// The value from the argument, a file or standard input. It is read before connecting, so that a
+/// wrong path fails at once.
 fn value_given(file: Option<&Path>, value: Option<OsString>) -> Result<Bytes, Failure> {
     match (file, value) {
         (Some(path), _) => value_of_file(path),
@@ -334,7 +335,7 @@ fn value_of_file(path: &Path) -> Result<Bytes, Failure> {
     value_of(file, &path.display().to_string())
 }
 
-/// Everything that a reader has, and not a byte more than a value can be.
+/// Reads to the end, and fails if the input exceeds the maximum value size.
 fn value_of(reader: impl Read, name: &str) -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     reader

@@ -1,5 +1,5 @@
-//! `annulet mget` and `mput`: many keys, a result for each. What comes from standard input is
-//! worked off in chunks, so that its length does not matter.
+//! `annulet mget` and `mput`: many keys, with a result for each. Standard input is processed in
+//! chunks, so it can have any length.
 
 use crate::args::{Common, InSession};
 use crate::commands::data::{bytes_of, entry_json, unmerged, written_json};
@@ -57,7 +57,7 @@ pub(crate) async fn put(args: MputArgs, common: &Common) -> Result<Exit, Failure
     let session = connect::session_in(common, &args.target).await?;
     let result = put_all(args, &session, common.json).await;
     let kept = session.close().await;
-    // What was still to be read is not stored.
+    // A closed output is an error here, because the remaining input was not stored.
     let exit = result.map_err(Failure::cut_off)?;
     kept.map(|()| exit)
 }
@@ -138,14 +138,14 @@ fn print_got(
     Ok(())
 }
 
-/// A pair to store, or why a line is none.
+/// A key and its value, or the error from parsing them.
 type Pair = Result<(Bytes, Bytes), Failure>;
 
 async fn put_all(args: MputArgs, session: &Session, json: bool) -> Result<Exit, Failure> {
     let mut worst = Exit::Done;
     let ttl = args.ttl;
     if !is_dash(&args.pairs) {
-        // A pair that is none is a wrong argument: nothing is stored.
+        // A malformed pair is a usage error, so nothing is stored.
         let pairs: Vec<_> = args
             .pairs
             .into_iter()
@@ -222,7 +222,7 @@ fn print_put(key: &[u8], result: &Result<Written, Failure>, json: bool) -> Resul
     }
 }
 
-/// The key in front of the fields of its result.
+/// Prepends the key to the fields of its result.
 fn keyed(key: &[u8], fields: Value) -> Value {
     let (key, key_base64) = output::key_json(key);
     let mut object = serde_json::Map::new();
@@ -238,7 +238,7 @@ fn is_dash(arguments: &[OsString]) -> bool {
     matches!(arguments, [only] if only == "-")
 }
 
-/// Reads KEY=VALUE.
+/// Parses KEY=VALUE.
 fn split(pair: OsString) -> Pair {
     let pair = bytes_of(pair);
     match pair.iter().position(|byte| *byte == b'=') {
@@ -254,7 +254,7 @@ fn split(pair: OsString) -> Pair {
 #[serde(deny_unknown_fields)]
 struct PutLine {
     key: String,
-    /// As it is written: read as such, long numbers would lose digits.
+    /// Kept as text, because parsing could round long numbers.
     value: Option<Box<RawValue>>,
     value_base64: Option<String>,
 }
@@ -333,11 +333,11 @@ impl Lines {
     }
 }
 
-/// Few keys at a time, since their values may be long.
+/// Small, because the values may be large.
 const GET_CHUNK: usize = 32;
 const PUT_CHUNK: usize = 256;
 const PUT_CHUNK_BYTES: usize = 1 << 20;
-/// The longest value, as base64 or with every character escaped, and its key.
+/// Room for the largest value, as base64 or with two-byte escapes, and its key.
 const LINE_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 16 * KEY_BYTES_MAX;
 
 #[cfg(test)]

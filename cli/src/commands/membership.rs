@@ -7,12 +7,12 @@ use annulet::{Error, ErrorKind};
 /// The most nodes that an error lists.
 const KNOWN_LISTED: usize = 20;
 
-/// Whether this is the id or address of the member.
+/// Whether `node` is the member's id or address.
 pub(super) fn is_named(member: &Member, node: &str) -> bool {
     member.address == node || node.parse::<NodeId>().is_ok_and(|id| id == member.id)
 }
 
-/// The member of this id or address.
+/// Looks up a member by id or address.
 pub(super) fn find<'a>(view: &'a View, node: &str) -> Result<&'a Member, Failure> {
     let mut named = view.members.iter().filter(|member| is_named(member, node));
     let found = named.next();
@@ -45,7 +45,7 @@ pub(super) fn refused(error: Error) -> Failure {
     }
 }
 
-/// Why a change of a server was not made, with what helps there.
+/// Adds advice to the error of a membership change.
 pub(super) fn not_made(error: Error) -> Failure {
     let advice = match error.kind() {
         ErrorKind::Conflict => "check the state of the nodes with `annulet cluster status`",

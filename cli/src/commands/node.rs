@@ -1,4 +1,4 @@
-//! `annulet node`: servers join, leave, take each other's place, or get another share of the data.
+//! `annulet node`: joins, decommissions, replaces and maintains single nodes.
 
 mod compact;
 mod safe_to_stop;
@@ -87,7 +87,7 @@ pub(crate) struct ReplaceArgs {
     redundancy: RedundancyArgs,
 }
 
-/// Time between two looks whether a server is gone.
+/// The interval at which a join or a decommission is polled.
 const LOOK: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, Failure> {
@@ -138,7 +138,7 @@ async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Fail
     }
 }
 
-/// Whether this very member answers at its address, and nothing is left to move.
+/// Whether the node is active and answers under its own id, and the rebalance has finished.
 fn owns_its_share(member: &Member, members: &[MemberStatus], progress: &Progress) -> bool {
     let answers = |one: &MemberStatus| one.id == member.id && one.state != "down";
     member.state == MemberState::Active && members.iter().any(answers) && progress.is_still()
@@ -177,7 +177,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         output::json(&object)
     };
     let member = match member.state.is_to_go() {
-        // The command is given again, as after a lost connection: what is left is to wait.
+        // The node is already leaving, for example because the command was repeated.
         true => Some(member.clone()),
         false => client.remove_member(id).await.map_err(refused)?,
     };
@@ -195,7 +195,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
     Ok(Exit::Done)
 }
 
-/// When a server is gone that is to leave, and who says what that waits for.
+/// The note that `--wait` prints at the start of a decommission.
 fn leaving(id: NodeId) -> String {
     format!(
         "node {id} leaves once it has handed off all its data: `annulet cluster status` shows the \
@@ -243,9 +243,9 @@ async fn set_maintenance(
     Ok(Exit::Done)
 }
 
-/// The view, looked for anew.
+/// Fetches the newest view.
 async fn newest(client: &Client) -> Result<std::sync::Arc<View>, Failure> {
-    // It looks for the newest view first.
+    // Listing the buckets refreshes the view.
     client.buckets().await?;
     Ok(client.view())
 }

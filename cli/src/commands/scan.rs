@@ -1,4 +1,4 @@
-//! `annulet scan`: what is in a bucket, in no order that means anything to people.
+//! `annulet scan`: lists a bucket's entries in hash order.
 
 use crate::args::{Common, InSession};
 use crate::commands::data::bytes_of;
@@ -92,12 +92,12 @@ async fn print(args: &ScanArgs, session: &Session, json: bool) -> Result<(), Fai
     Ok(())
 }
 
-/// Whether several values stand there, none of which is the value.
+/// Whether the entry has unmerged siblings.
 fn is_unmerged(entry: &ScanEntry) -> bool {
     entry.value.is_some() && !entry.is_merged
 }
 
-/// The value, if there is one that is all there is.
+/// The value, unless the entry has none or has unmerged siblings.
 fn value(entry: &ScanEntry) -> Option<&[u8]> {
     entry.value.as_deref().filter(|_| entry.is_merged)
 }

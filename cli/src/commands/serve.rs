@@ -1,4 +1,4 @@
-//! `annulet serve`: one server, until it is asked to stop.
+//! `annulet serve`: runs a node until it is asked to stop.
 
 mod supervisor;
 
@@ -112,7 +112,7 @@ pub(crate) async fn run(
     let advertised = config.advertised().to_owned();
     let server = tokio::select! {
         bound = Server::bind(config) => bound.map_err(|error| refused(&error))?,
-        // It may wait for long for the servers that it is to join.
+        // Binding can wait a long time for the nodes that this one joins.
         _ = &mut stop => return Ok(Exit::Done),
     };
     supervisor.serving(server.stop_limit());
@@ -231,7 +231,7 @@ fn start_log(args: &ServeArgs, queue: LogQueue) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What is wrong with the settings is bad usage, the rest is a failure.
+/// Reports invalid settings as a usage error, and anything else as a failure.
 fn refused(error: &ServerError) -> Failure {
     match error {
         ServerError::Config(_)

@@ -1,8 +1,8 @@
-//! A record as `export` writes it and `import` reads it, in JSON and in CSV.
+//! The record format of `export` and `import`, in JSON and in CSV.
 //!
-//! Keys and values are bytes. Those that are text stand as they are, the others as base64 in a
-//! field of another name, so that every record comes back as it was. In CSV, text that a
-//! spreadsheet would run as a formula is in base64 too.
+//! Keys and values are bytes. UTF-8 is written as text, and anything else as base64 in a separate
+//! field, so every record round-trips. In CSV, text that a spreadsheet would run as a formula is in
+//! base64 too.
 
 use annulet::ScanEntry;
 use annulet_protocol::limits::VALUE_BYTES_MAX;
@@ -22,7 +22,7 @@ pub(crate) const FIELDS: [&str; 5] = [
     "expires_at_ms",
 ];
 
-/// Longest line or row: the longest value, whose length escaping may double, and its key.
+/// The longest line or row: the largest value, which escaping may double, and its key.
 pub(crate) const ROW_BYTES_MAX: u64 = (ESCAPED_BYTES_MAX + (64 << 10)) as u64;
 const ESCAPED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
@@ -31,11 +31,11 @@ const ESCAPED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 pub(crate) struct Record {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
-    /// When it expires, in milliseconds since the Unix epoch; `None`: never.
+    /// In milliseconds since the Unix epoch; `None` if the record never expires.
     pub(crate) expires_at_ms: Option<u64>,
 }
 
-/// A record as it stands in a file.
+/// The serialised form of a record.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written<'a> {
@@ -52,7 +52,7 @@ struct Written<'a> {
 }
 
 impl<'a> Written<'a> {
-    /// One of the concurrent values of a key, with when it expires.
+    /// Encodes one sibling of a key, with its expiry.
     fn of(
         key: &'a [u8],
         (value, expires_at_ms): (&'a Bytes, Option<u64>),
@@ -69,7 +69,7 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// The record that stands here, or why it is none.
+    /// Decodes and validates the fields.
     fn read(self) -> Result<Record, String> {
         let plain = |text: Option<Cow<'_, str>>| text.map(|text| Bytes::from(text.into_owned()));
         let (key_base64, value_base64) = (self.key_base64.as_deref(), self.value_base64.as_deref());
@@ -85,8 +85,7 @@ impl<'a> Written<'a> {
     }
 }
 
-/// Appends a record as a line of JSON, one for each concurrent value: put again, they stand side by
-/// side again.
+/// Appends one line of JSON for each sibling. Importing the lines recreates the siblings.
 pub(crate) fn write_json(entry: &ScanEntry, into: &mut Vec<u8>) -> Result<(), serde_json::Error> {
     for sibling in entry.siblings_with_expiry() {
         let written = Written::of(&entry.key, sibling, is_short_in_json);
@@ -99,7 +98,7 @@ pub(crate) fn write_json(entry: &ScanEntry, into: &mut Vec<u8>) -> Result<(), se
 /// Reads a line of JSON.
 pub(crate) fn read_json(line: &[u8]) -> Result<Record, String> {
     let none = |why: &dyn fmt::Display| format!("not a record in the export format: {why}");
-    // A list of the fields would be taken for an object.
+    // Serde would also accept the fields as an array.
     if !line.starts_with(b"{") {
         return Err(none(&"not a JSON object"));
     }
@@ -118,7 +117,7 @@ pub(crate) fn json_error(error: &serde_json::Error) -> String {
     }
 }
 
-/// Appends a record as a row, one for each concurrent value.
+/// Appends one CSV row for each sibling.
 pub(crate) fn write_csv(
     entry: &ScanEntry,
     into: &mut csv::Writer<Vec<u8>>,
@@ -138,12 +137,12 @@ pub(crate) fn write_csv(
     Ok(())
 }
 
-/// Reads a row: the fields in the order of [`FIELDS`], empty where there is none.
+/// Parses a row whose fields are in the order of [`FIELDS`]. Missing fields are empty.
 pub(crate) fn read_csv(fields: [&[u8]; 5]) -> Result<Record, String> {
     let [key, value, key_base64, value_base64, expires_at_ms] = fields;
     let some = |field: &'_ [u8]| Some(field.to_owned()).filter(|field| !field.is_empty());
     let (key_base64, value_base64) = (some(key_base64), some(value_base64));
-    // A key is never empty; a value is where there are no bytes of it in either column.
+    // A key is never empty. A value is empty if both of its columns are.
     let key = some(key).map(Bytes::from);
     let value = match value_base64 {
         None => Some(Bytes::copy_from_slice(value)),
@@ -181,8 +180,8 @@ fn is_formula(text: &str) -> bool {
     text.starts_with(['\t', '\r']) || text.trim_start().starts_with(signs)
 }
 
-/// Whether a value as JSON fits into a line that can be read again. A control character takes six
-/// bytes there, so that a long value full of them does not.
+/// Whether the escaped value fits within [`ROW_BYTES_MAX`]. A control character takes six bytes in
+/// JSON, so a large value with many of them does not.
 fn is_short_in_json(text: &str) -> bool {
     if text.len() <= ESCAPED_BYTES_MAX / 6 {
         return true;

@@ -1,4 +1,4 @@
-//! How far an import or export is, in a small file, so that one that was stopped can go on.
+//! The `--resume` state file, which holds the checkpoint of an import or export.
 
 use crate::clock;
 use crate::connect::Session;
@@ -12,13 +12,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The file that remembers it.
 pub(crate) struct StateFile {
     path: PathBuf,
     of: Map<String, Value>,
-    /// When it is to be written next.
+    /// When the next checkpoint is due.
     due: Instant,
-    /// Held so that no other process works from the same state.
+    /// Keeps other processes from using the same state file.
     lock: Option<File>,
 }
 
@@ -31,8 +30,8 @@ struct Content<P> {
 }
 
 impl StateFile {
-    /// The same as [`StateFile::open`], for nobody else until it is dropped: two at once would
-    /// each overwrite what the other one remembers, and what it has exported.
+    /// Like [`StateFile::open`], but holds an exclusive lock until it is dropped. Concurrent runs
+    /// would overwrite each other's checkpoints and output.
     pub(crate) fn open_alone<P: DeserializeOwned>(
         path: &Path,
         of: Map<String, Value>,
@@ -43,8 +42,8 @@ impl StateFile {
         Ok((Self { lock, ..state }, done))
     }
 
-    /// The state at a path, and what it remembers if it is there. `of` is what it belongs to: names
-    /// that mean something to the user, and their values.
+    /// Loads the checkpoint if the file exists. `of` identifies the job and must match the file.
+    /// Its keys appear in error messages.
     pub(crate) fn open<P: DeserializeOwned>(
         path: &Path,
         of: Map<String, Value>,
@@ -63,19 +62,19 @@ impl StateFile {
         Ok((state, done))
     }
 
-    /// Whether so much time has passed that it should be written again.
+    /// Whether it is time for another checkpoint.
     pub(crate) fn is_due(&self) -> bool {
         clock::now() >= self.due
     }
 
-    /// Remembers where it begins, at once: that a state cannot be written should be known before
-    /// the work is done. So is its first step.
+    /// Writes the initial checkpoint, so that an unwritable file fails before any work is done. The
+    /// next checkpoint is still due immediately.
     pub(crate) fn begin(&self, done: &impl Serialize) -> Result<(), Failure> {
         self.write(done)
     }
 
-    /// Remembers how far it is. Whoever stops this in the middle finds the old file or the new one.
-    /// `began` is when getting ready for it did: where that takes long, it is done less often.
+    /// Saves a checkpoint atomically. `began` is when the caller started to prepare it: the longer
+    /// a checkpoint takes, the later the next one is due.
     pub(crate) fn save(&mut self, done: &impl Serialize, began: Instant) -> Result<(), Failure> {
         self.write(done)?;
         let now = clock::now();
@@ -99,24 +98,24 @@ impl StateFile {
         });
         let replaced = written.and_then(|()| std::fs::rename(&new, &self.path));
         if let Err(error) = replaced {
-            // The old state stays: what is in it is still true.
+            // The previous checkpoint remains valid.
             std::fs::remove_file(&new).ok();
             return Err(Failure::unwritable(&self.path, &error));
         }
         Ok(())
     }
 
-    /// Everything was done: there is nothing left to remember.
+    /// Deletes the state file of a finished job.
     pub(crate) fn remove(self) -> Result<(), Failure> {
         let removed = std::fs::remove_file(&self.path);
         if self.lock.is_some() {
-            // An empty file that stays does no harm.
+            // A leftover lock file is harmless.
             std::fs::remove_file(lock_path(&self.path)).ok();
         }
         removed.map_err(|error| Failure::unwritable(&self.path, &error))
     }
 
-    /// What a user who wants to go on is to do.
+    /// Advice on how to resume.
     pub(crate) fn how_to_go_on(&self) -> String {
         format!(
             "run the same command again to resume; progress is saved in {}",
@@ -125,7 +124,7 @@ impl StateFile {
     }
 }
 
-/// What every state belongs to: the command, what it was given, and where it works.
+/// The fields that identify any job: its command, cluster, bucket, path and format.
 pub(crate) fn of(
     command: &str,
     session: &Session,
@@ -137,7 +136,7 @@ pub(crate) fn of(
         ("command", Value::from(command)),
         ("cluster", view.cluster.to_string().into()),
         ("bucket", session.bucket_name.as_str().into()),
-        // One that was made anew under its name has nothing of what went into the other.
+        // A recreated bucket has the same name, but none of the old data.
         ("bucket_number", bucket.map(|bucket| bucket.number).into()),
         ("path", path_in_state(path)),
         ("format", format.into()),
@@ -148,7 +147,7 @@ pub(crate) fn of(
         .collect()
 }
 
-/// Fails if writing the state would change what is imported or exported.
+/// Fails if writing the state file would change the data that is imported or exported.
 pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     let refused = |why: String| {
         let advice = "give --resume a path outside the data that is imported or exported";
@@ -164,7 +163,7 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
             state.display()
         ));
     }
-    // A folder that is not there yet has nothing in it.
+    // A directory that does not exist cannot contain the state file.
     let Ok(folder) = path.canonicalize() else {
         return Ok(());
     };
@@ -177,8 +176,8 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Where a file is or will be, without the links and dots on the way; `None` if there is no such
-/// folder, or no name.
+/// The path with its parent directory canonicalised. The file need not exist. `None` if the parent
+/// is missing or the path has no file name.
 fn place(path: &Path) -> Option<PathBuf> {
     let folder = path.parent()?;
     let folder = match folder.as_os_str().is_empty() {
@@ -188,14 +187,14 @@ fn place(path: &Path) -> Option<PathBuf> {
     Some(folder.canonicalize().ok()?.join(path.file_name()?))
 }
 
-/// Takes a state for this process, until the file that this gives is closed.
+/// Locks a state file until the returned file is closed.
 fn lock(path: &Path) -> Result<File, Failure> {
     let at = lock_path(path);
     loop {
         let file = File::options().create(true).append(true).open(&at);
         let file = file.map_err(|error| Failure::unwritable(&at, &error))?;
         match file.try_lock() {
-            // Who held it before may have removed it meanwhile: the next one would make another.
+            // The previous holder removed the lock file, so this lock excludes no other process.
             Ok(()) if !at.exists() => {}
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) => {
@@ -208,24 +207,23 @@ fn lock(path: &Path) -> Result<File, Failure> {
     }
 }
 
-/// The file that shows that a state is in use.
 fn lock_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".lock");
     name.into()
 }
 
-/// Where the next state is written, until it takes the place of the last.
+/// The temporary file that is renamed over the state file.
 fn new_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     name.into()
 }
 
-/// A path as it stands in a state: the same wherever the command is given.
+/// The absolute path, so that a job can resume from any working directory.
 fn path_in_state(path: &Path) -> Value {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    // A slash at the end says nothing.
+    // Removes a trailing slash.
     let parts: PathBuf = absolute.components().collect();
     parts.to_string_lossy().into()
 }
@@ -263,7 +261,7 @@ fn read<P: DeserializeOwned>(path: &Path, of: &Map<String, Value>) -> Result<P, 
             .advise("run the original command, or remove the state file to start over"));
         }
     }
-    // Only now: what something else has done is of another kind.
+    // Decoded last, because another command's checkpoint has different fields.
     serde_json::from_value(content.done).map_err(|error| none(error.to_string()))
 }
 

@@ -1,5 +1,5 @@
-//! What a process has seen of the keys of a siblings bucket, so that its puts replace values
-//! instead of standing beside them.
+//! Tracks the contexts of a siblings bucket's keys, so that puts replace values instead of adding
+//! siblings.
 
 use crate::connect::Session;
 use crate::failure::Failure;
@@ -9,18 +9,19 @@ use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Nothing where the bucket has no contexts.
+/// Holds no map unless the bucket is a siblings bucket.
 #[derive(Clone, Default)]
 pub(super) struct Contexts {
     seen: Option<Arc<Mutex<Seen>>>,
 }
 
-/// The contexts by key. `None`: another value stands beside the one that was put last, so that the
-/// key is read before the next put, as an application would.
+/// The contexts by key. `None` means that the last put left a sibling, so the key is read before
+/// the next put, as an application would do.
 type Seen = HashMap<String, Option<Context>>;
 
 impl Contexts {
-    /// Reads so many keys, if they have contexts: reading is not to be measured.
+    /// Reads the contexts of the first `keys` keys in advance, so that these reads are not
+    /// measured.
     pub(super) async fn read(session: &Session, keys: u64) -> Result<Self, Failure> {
         if !super::has_siblings(session) {
             return Ok(Self::default());
@@ -43,10 +44,12 @@ impl Contexts {
         })
     }
 
-    /// The options of a put of this key. Where it has to be read first, that is a part of the put.
+    /// The options for a put of this key. If that needs a read, it counts towards the put's
+    /// latency.
     ///
     /// # Errors
-    /// If the key has to be read first, and cannot be.
+    ///
+    /// If that read fails.
     pub(super) async fn writing(
         &self,
         session: &Session,
@@ -70,7 +73,7 @@ impl Contexts {
         Ok(WriteOptions { context, ..options })
     }
 
-    /// Notes what a put or a get has seen of a key.
+    /// Records the context that a put or a get returned.
     pub(super) fn note(&self, key: String, context: Option<Context>) {
         if let Some(seen) = &self.seen {
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
@@ -79,5 +82,5 @@ impl Contexts {
     }
 }
 
-/// Keys that are read at the same time.
+/// The number of keys in one multi-get.
 const AT_ONCE: u64 = 2_000;

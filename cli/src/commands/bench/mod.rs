@@ -1,5 +1,5 @@
-//! `annulet bench`: load and latency. A closed loop keeps a number of callers busy; an open loop
-//! begins operations at a rate, and counts latency from when each was meant to begin.
+//! `annulet bench`: measures throughput and latency. A closed loop keeps a number of callers busy.
+//! An open loop starts operations at a fixed rate, and measures latency from their scheduled start.
 
 mod contexts;
 mod processes;
@@ -120,7 +120,7 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     }
     let contexts = match args.processes {
         1 => Contexts::read(&session, args.keys).await?,
-        // The workers see to it.
+        // Each worker process reads its own.
         _ => Contexts::default(),
     };
     let measure = async |place, session| {
@@ -160,7 +160,7 @@ fn plan(args: &BenchArgs, values: Values, place: Place, seed: u64) -> Plan {
             .map(|rate| rate / place.of as f64 / f64::from(args.batch)),
         warmup: args.warmup_time(),
         measured: args.measured_time(),
-        // Callers add their own number: no two of them draw the same.
+        // Each caller adds its own index, so all seeds differ.
         seed: seed.wrapping_add(place.index << 32),
     }
 }
@@ -171,8 +171,8 @@ fn has_siblings(session: &Session) -> bool {
     bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings)
 }
 
-/// Stores every key once, at the bucket's own level, whatever level is to be measured. It then has
-/// this value alone, whatever earlier runs have left.
+/// Writes every key once, at the bucket's write level regardless of `--level`. Siblings from
+/// earlier runs are deleted first.
 async fn load(
     args: &BenchArgs,
     values: &Values,
@@ -229,7 +229,7 @@ fn report(
     } else {
         text(args, tally, bucket, &level)?;
     }
-    // Nothing that was done is nothing that was measured.
+    // A run without operations has measured nothing.
     Ok(if tally.operations() == 0 {
         Exit::Failed
     } else {

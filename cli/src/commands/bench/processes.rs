@@ -1,6 +1,6 @@
-//! A benchmark by several processes: this one starts them, lets them begin together and merges
-//! what they measured. A worker says `ready` on its standard output, begins when a line comes on
-//! its standard input, and prints its tally as one line of JSON.
+//! Multi-process benchmarks. The parent spawns the workers, starts them together and merges their
+//! results. A worker prints `ready`, waits for a line on its standard input, runs, and prints its
+//! tally as one line of JSON.
 
 use super::BenchArgs;
 use crate::args::Common;
@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Which of how many workers this process is.
+/// A worker's index, and the number of workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) index: u64,
@@ -26,7 +26,7 @@ pub(super) struct Place {
 impl Place {
     pub(super) const ALONE: Self = Self { index: 0, of: 1 };
 
-    /// Reads `INDEX/COUNT`.
+    /// Parses `INDEX/COUNT`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (index, of) = text.split_once('/').ok_or("expected INDEX/COUNT")?;
         match (index.parse(), of.parse()) {
@@ -35,14 +35,14 @@ impl Place {
         }
     }
 
-    /// This worker's part of so many callers.
+    /// This worker's share of `whole` callers.
     pub(super) fn part_of(self, whole: usize) -> usize {
         let (whole, index, of) = (whole as u64, self.index, self.of);
         (whole / of + u64::from(index < whole % of)) as usize
     }
 }
 
-/// Runs the whole benchmark in workers.
+/// Runs the benchmark in worker processes, and merges their tallies.
 pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Failure> {
     let of = u64::from(args.processes);
     let mut workers = Vec::new();
@@ -69,12 +69,12 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
     Ok(whole)
 }
 
-/// How long a worker may take to be ready: it connects, and reads all keys of a siblings bucket.
+/// The time that a worker has to connect and to read the contexts of all keys.
 fn start_max(keys: u64) -> Duration {
     CONNECT_MAX + KEY_MAX * u32::try_from(keys).unwrap_or(u32::MAX)
 }
 
-/// In a worker: says that it is ready and waits for the word to begin.
+/// In a worker: prints `ready` and waits for the parent's start signal.
 pub(super) fn wait_for_start() -> Result<(), Failure> {
     output::line(READY)?;
     let mut line = String::new();
@@ -84,8 +84,8 @@ pub(super) fn wait_for_start() -> Result<(), Failure> {
     }
 }
 
-/// In a worker that has begun: waits until the process that started it is gone, however it ended.
-/// Nobody else would stop the load.
+/// In a running worker: resolves when the parent exits, even by a crash. Nothing else would stop
+/// the load then.
 pub(super) async fn orphaned() -> Failure {
     match end_of_input() {
         Ok(mut end) => {
@@ -182,13 +182,13 @@ fn worker_arguments(args: &BenchArgs, common: &Common, place: Place) -> Vec<OsSt
 
 const READY: &str = "ready";
 const ORPHANED: &str = "the parent process of this worker has exited";
-/// Connecting takes some seconds at most.
+/// Generous: connecting takes a few seconds at most.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
-/// A thousand keys a second are few, also where all workers read at the same time.
+/// The time allowed per key. It is generous even while all workers read at once.
 const KEY_MAX: Duration = Duration::from_millis(1);
-/// What operations under way at the end may still take.
+/// The time allowed for operations that are still in flight at the end.
 const END_MAX: Duration = Duration::from_secs(60);
-/// A histogram has some thousand different values.
+/// Ample for a histogram, which has a few thousand distinct values.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
 #[cfg(test)]

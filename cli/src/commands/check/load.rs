@@ -1,8 +1,8 @@
-//! The load of `annulet check`: clients that read, write and compare the same few keys.
+//! The workload of `annulet check`: clients get, put, delete and compare-and-set a few shared keys.
 //!
-//! Operations come in short bursts, so that few of them are enough for a long time in which servers
-//! are stopped and moved, and those of one burst still meet each other. Bursts begin by the
-//! machine's clock, and so at the same moments in all programs that share keys.
+//! Operations come in short bursts. A short history can then span node restarts and rebalances, and
+//! still have concurrent operations. Bursts are aligned to the machine's monotonic clock, so they
+//! coincide in all processes that share keys.
 
 use crate::args::{Common, Target};
 use crate::clock;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What a load is like.
+/// The parameters of a workload.
 #[derive(Clone, Debug)]
 pub(super) struct Load {
-    /// What its keys begin with, which tells them from those of other runs.
+    /// The key prefix, which separates this run from others.
     pub(super) name: String,
     pub(super) lasts: Duration,
     pub(super) clients: u64,
@@ -32,7 +32,7 @@ pub(super) struct Load {
     pub(super) seed: u64,
 }
 
-/// What the clients of one load share.
+/// The state that all clients share.
 struct Shared {
     began_ns: u64,
     load: Load,
@@ -40,7 +40,7 @@ struct Shared {
 }
 
 impl Load {
-    /// Connects its clients.
+    /// Opens one session per client.
     pub(super) async fn connect(
         &self,
         common: &Common,
@@ -53,8 +53,7 @@ impl Load {
         Ok(sessions)
     }
 
-    /// Runs it, and gives what was asked and answered, by when it was asked, and the signal that
-    /// came before the end, if one did. Where that came before anything was asked, nothing is.
+    /// Returns the history, sorted by start time, and the signal that interrupted the run, if any.
     pub(super) async fn run(
         self,
         sessions: &[Session],
@@ -76,7 +75,7 @@ impl Load {
             _ = join_all(each) => None,
         };
         let has_begun = workers.iter().any(|worker| !worker.history.is_empty());
-        // Not before all have ended: a write that is under way would stay behind.
+        // Clean up only after all workers have stopped, or a late write could leave a value behind.
         if has_begun && let Some(worker) = workers.first_mut() {
             tokio::select! {
                 signal = signals.next() => stopped = Some(signal),
@@ -91,12 +90,12 @@ impl Load {
     }
 }
 
-/// Fewest operations of a client in a burst, on average: those of one burst are to meet.
+/// The minimum average number of operations per client in a burst, so that they overlap.
 const BURST_EACH: u64 = 8;
 
 impl Load {
-    /// When the operation of this number may begin in a load that began at that time: at a multiple
-    /// of the gap between bursts, of which the last begins before the load is over.
+    /// The earliest start of operation `number`. Bursts start at multiples of a fixed gap, and the
+    /// last one starts before the run ends.
     fn begins_ns(&self, began_ns: u64, number: u64) -> u64 {
         let bursts = self.operations / (self.clients * BURST_EACH);
         if bursts < 2 {
@@ -126,10 +125,9 @@ struct Worker {
     writing: WriteOptions,
     shared: Arc<Shared>,
     random: ChaCha8Rng,
-    /// The last version that it saw of each key; `None`: it saw no value.
+    /// The last version seen of each key; `None` if the key was absent.
     seen: HashMap<Bytes, Option<String>>,
     written: u64,
-    /// What it has asked, and what came of it.
     history: Vec<Operation>,
 }
 
@@ -138,11 +136,11 @@ impl Worker {
         let seed = shared.load.seed.wrapping_add(index);
         let random = ChaCha8Rng::seed_from_u64(seed);
         Self {
-            // Programs that share keys are told apart in one history.
+            // Unique across processes, whose histories may be merged.
             process: u64::from(std::process::id()) * PROCESSES_MAX + index,
             bucket: session.bucket.clone(),
             reading: session.reading(),
-            // A value that ends by itself is none that the checker knows of.
+            // The checker does not model expiry.
             writing: session.writing(Some(Ttl::Never)),
             shared,
             random,
@@ -172,7 +170,7 @@ impl Worker {
         }
     }
 
-    /// Leaves no values behind, as far as it can.
+    /// Deletes the keys on a best-effort basis.
     async fn clean_up(&mut self) {
         for number in 0..self.shared.load.keys {
             let key = self.shared.key(number);
@@ -182,7 +180,7 @@ impl Worker {
 
     async fn record(&mut self, key: Bytes, op: Op) {
         let at = self.history.len();
-        // Before the call: if it is given up, others may still see what it wrote.
+        // Recorded before the call, because a cancelled write may still take effect.
         self.history.push(Operation {
             process: self.process,
             key: key.clone(),
@@ -223,7 +221,7 @@ impl Worker {
         }
     }
 
-    /// No two writes have the same value.
+    /// A value that no other write uses.
     fn value(&mut self) -> Bytes {
         self.written += 1;
         format!("{}/{}", self.process, self.written).into()
@@ -287,13 +285,13 @@ impl Worker {
                 self.seen.insert(key.clone(), None);
                 Outcome::Ok(Answer::Absent)
             }
-            // A read that failed has told nothing, and changed nothing.
+            // A failed read observes nothing and changes nothing.
             Err(_) => Outcome::NotApplied,
         }
     }
 }
 
-/// More clients than one program can have here.
+/// Exceeds the maximum of `--clients`.
 const PROCESSES_MAX: u64 = 1_000;
 
 #[cfg(test)]

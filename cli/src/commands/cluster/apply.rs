@@ -1,4 +1,4 @@
-//! `annulet cluster apply`: shows what would move, then makes the changes.
+//! `annulet cluster apply`: shows the rebalance plan, then applies the changes.
 
 use super::plan::{self, PlanArgs};
 use super::status;
@@ -23,13 +23,13 @@ pub(crate) struct ApplyArgs {
     redundancy: RedundancyArgs,
 }
 
-/// Time between two looks how far it is.
+/// The interval at which `--wait` polls.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// One change.
+/// One change and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
-    /// `None`: it is one of all.
+    /// `None` for a cluster-wide change.
     server: Option<String>,
     action: Action,
     state: State,
@@ -40,15 +40,14 @@ enum Action {
     ListLength(u8),
     Set(NodeId, MemberChanges),
     Leave(NodeId),
-    /// Somebody is to leave who is no member.
+    /// A `--leave` that names no member of the cluster.
     Gone,
 }
 
-/// What became of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
     NotTried,
-    /// It was so before.
+    /// The change was already in effect.
     Already,
     Done,
     Refused(String),
@@ -68,7 +67,7 @@ impl ApplyArgs {
         }
     }
 
-    /// Refuses what cannot be done from here, before anybody is asked.
+    /// Rejects invalid arguments before the client connects.
     pub(super) fn check(&self) -> Result<(), Failure> {
         if !self.plan.join.is_empty() {
             let why =
@@ -107,8 +106,8 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
     let leaving: Vec<_> = leaving.collect();
     let warnings = args.redundancy.check(&leaving, &view, json)?;
     let failed = make(client, &mut steps, json).await;
-    // An id is that of a server that has left. An address may be another name of one that is there
-    // and still owns its share: whoever is told that it has left stops it.
+    // An unknown id belongs to a node that has left. An unknown address may be an alias of a node
+    // that still holds data, so reporting success could lead the operator to stop that node.
     let in_doubt = gone.iter().any(|node| node.parse::<NodeId>().is_err());
     let mut still = None;
     let waited = match (&failed, args.wait) {
@@ -132,8 +131,8 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
     }
 }
 
-/// The arguments without those that are to leave and are no members, and these: they have left, as
-/// when the command is given again. What is neither an id nor an address stays: it cannot be one.
+/// Splits off the `--leave` arguments that name no member, as happens when the command is repeated.
+/// An argument that is neither an id nor an address is kept, and causes an error later.
 fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
     let could_be = |node: &str| {
         let port = node.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
@@ -153,8 +152,8 @@ fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
     (present, gone.into_iter().cloned().collect())
 }
 
-/// What is to be done, in this order: what concerns all, then shares and zones, so that what leaves
-/// goes to where it is to be in the end.
+/// The changes in order: cluster-wide ones, then capacities and zones, then decommissions. The data
+/// of a leaving node thus moves straight to its final replicas.
 fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Failure> {
     let mut sets: Vec<(&Member, MemberChanges)> = Vec::new();
     let mut set = |node: &str, change: &dyn Fn(&mut MemberChanges)| {
@@ -208,7 +207,7 @@ fn steps(view: &View, args: &PlanArgs, gone: &[String]) -> Result<Vec<Step>, Fai
     Ok(steps)
 }
 
-/// The change to lists of so many owners.
+/// The step that sets the maximum replication factor.
 fn list_length(view: &View, length: u8) -> Step {
     Step {
         server: None,
@@ -220,7 +219,7 @@ fn list_length(view: &View, length: u8) -> Step {
     }
 }
 
-/// Makes the changes up to the first that is refused, and says of each what became of it.
+/// Applies the steps until one is refused, and prints each result.
 async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure> {
     let mut failed = None;
     for step in steps {
@@ -302,7 +301,7 @@ fn to_json(step: &Step) -> Value {
     })
 }
 
-/// Waits until nothing moves any more, and who was to leave is gone.
+/// Waits until the rebalance has finished and all decommissioned nodes have left.
 async fn wait(client: &Client, json: bool) -> Result<(), Failure> {
     let mut said = String::new();
     loop {

@@ -1,9 +1,9 @@
-//! What `docs/operations` shows of the output. Its examples are real ones, and stay so.
+//! Checks that the example output in `docs/operations` matches the real output.
 
 use std::path::Path;
 
-/// Fails unless the guide shows this line. The cells of a table are two spaces apart here; there
-/// they may have more room.
+/// Panics unless the guide contains this line. Separate table cells in `printed` with two spaces;
+/// the guide may use more.
 #[track_caller]
 pub(super) fn expect_shown(printed: &str) {
     let narrow = |line: &str| {

@@ -1,4 +1,4 @@
-//! `annulet cluster hints`: what servers keep for others that are away.
+//! `annulet cluster hints`: shows each node's pending and quarantined hints.
 
 mod export;
 mod resolve;
@@ -15,7 +15,7 @@ use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A server, and what it keeps or why it does not say.
+/// A node and its hint report, or the error that prevented it.
 struct Member {
     id: NodeId,
     address: String,
@@ -123,7 +123,7 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
     rows
 }
 
-/// What the table has no room for.
+/// The lines below the table: errors, quarantined hints and advice.
 fn remarks(view: &View, members: &[Member]) -> Vec<String> {
     let mut remarks = Vec::new();
     let mut aside = 0;
@@ -176,7 +176,7 @@ fn described(view: &View, record: &HintAside) -> String {
     )
 }
 
-/// The address of a server, or its id if it is no member any more.
+/// A node's address, or its id if it has left the cluster.
 fn place(view: &View, id: NodeId) -> String {
     match view.member(id) {
         Some(member) => member.address.clone(),
@@ -192,7 +192,7 @@ fn date(since_epoch_ms: u64) -> String {
     }
 }
 
-/// Years of five digits cannot be written as a date.
+/// RFC 3339 has no five-digit years.
 const YEAR_10_000_MS: u64 = 253_402_300_800_000;
 
 pub(super) const HELP: &str = "SIZE is the disk space of a node's hints, at most LIMIT. \

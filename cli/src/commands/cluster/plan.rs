@@ -1,4 +1,4 @@
-//! `annulet cluster plan`: what would move, before anything does.
+//! `annulet cluster plan`: a dry run of a rebalance.
 
 use crate::commands::membership;
 use crate::failure::{Exit, Failure};
@@ -14,7 +14,7 @@ use indicatif::BinaryBytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Changes of the ring: of members any number of each.
+/// The changes to plan. All flags but `--list-length` can be repeated.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct PlanArgs {
     /// Node to decommission, by id or address
@@ -35,12 +35,12 @@ pub(crate) struct PlanArgs {
     pub(super) list_length: Option<u8>,
 }
 
-/// As many as a list can have.
+/// Parses a maximum replication factor.
 pub(super) fn list_length() -> RangedI64ValueParser<u8> {
     clap::value_parser!(u8).range(1..=REPLICAS_MAX as i64)
 }
 
-/// A server that is to come.
+/// A node that would join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Join {
     zone: String,
@@ -79,7 +79,7 @@ fn join(text: &str) -> Result<Join, String> {
 }
 
 impl PlanArgs {
-    /// What they say, in a cluster with this view.
+    /// Resolves the flags against a view.
     pub(super) fn changes(&self, view: &View) -> Result<Vec<RingChange>, Failure> {
         let id = |node: &String| membership::find(view, node).map(|member| member.id);
         let mut changes = Vec::new();
@@ -136,14 +136,14 @@ pub(super) async fn run(client: &Client, args: &PlanArgs, json: bool) -> Result<
     Ok(Exit::Done)
 }
 
-/// Why servers are not up, or will not be for long.
+/// The error or warning of each node that has one.
 pub(super) async fn troubles(client: &Client) -> BTreeMap<NodeId, String> {
     let members = client.members().await.into_iter();
     let troubles = members.filter_map(|member| Some((member.id, member.error?)));
     troubles.collect()
 }
 
-/// A server's address, or which of those to come it is.
+/// A member's address, or a numbered name for a node that would join.
 fn place(view: &View, holder: PlanNode) -> String {
     match holder {
         PlanNode::Newcomer(number) => format!("new node {}", number + 1),
@@ -162,7 +162,7 @@ fn json_name(view: &View, holder: PlanNode) -> String {
     }
 }
 
-/// The id of a member; a server to come has none yet.
+/// A member's id. A node that would join has none yet.
 fn id(holder: PlanNode) -> Option<String> {
     match holder {
         PlanNode::Member(id) => Some(NodeId::to_string(&id)),
@@ -271,7 +271,7 @@ pub(super) fn text(
     Ok(())
 }
 
-/// Servers that are to get more, and what may keep it from them.
+/// One line for each node that gains replicas and has a problem that may delay the rebalance.
 fn hindered(
     view: &View,
     forecast: &RebalancePlan,
@@ -289,7 +289,7 @@ fn hindered(
     hindered.collect()
 }
 
-/// How much moves.
+/// The totals of the plan.
 fn summary(forecast: &RebalancePlan) -> Vec<String> {
     if forecast.is_still() {
         return vec!["nothing moves".into()];
@@ -378,7 +378,7 @@ fn share(share: f64, is_there: bool) -> String {
     }
 }
 
-/// What the tables have no room for.
+/// The lines below the tables: unused capacity, zone placement and slowed buckets.
 fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
     let names_zones = forecast
         .members

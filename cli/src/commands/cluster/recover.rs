@@ -1,5 +1,5 @@
-//! `annulet cluster recover`: the servers go on without a majority of the keepers, or without what
-//! only those had that are lost.
+//! `annulet cluster recover`: forces a reconfiguration after a majority of the metadata voters is
+//! lost, or accepts the loss of data that only lost nodes held.
 
 pub(super) mod loss;
 
@@ -28,7 +28,7 @@ pub(crate) struct RecoverArgs {
     accept_loss: Vec<String>,
 }
 
-/// What a person types to go on.
+/// The word that confirms a recovery at the prompt.
 const WORD: &str = "recover";
 
 pub(super) async fn run(
@@ -82,7 +82,7 @@ pub(super) async fn run(
     Ok(Exit::Done)
 }
 
-/// What was found of the keepers, and what is lost besides, where that is asked for.
+/// The JSON result of the recovery, with the accepted loss if `--accept-loss` was given.
 fn whole(reply: &RecoverReply, view: &View, loss: Option<&Loss>, result: &str) -> Value {
     let recovery = to_json(reply, view);
     match loss {
@@ -91,7 +91,7 @@ fn whole(reply: &RecoverReply, view: &View, loss: Option<&Loss>, result: &str) -
     }
 }
 
-/// What was found, and what became of it.
+/// Prints the nodes' state and the outcome.
 fn show(reply: &RecoverReply, view: &View, json: bool) -> Result<Exit, Failure> {
     match json {
         true => output::json(&to_json(reply, view))?,
@@ -136,7 +136,7 @@ fn address(view: &View, id: NodeId) -> String {
         .map_or_else(|| "-".into(), |member| member.address.clone())
 }
 
-/// Every server, and what it said.
+/// Prints a table of each node's newest epoch.
 fn found(reply: &RecoverReply, view: &View) -> Result<(), Failure> {
     let heading = ["ID", "ADDRESS", "NEWEST EPOCH", "KEEPER", "NOTE"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
@@ -177,7 +177,7 @@ fn note(found: &MemberFound) -> String {
     }
 }
 
-/// What will be done, and what it means.
+/// Prints the planned reconfiguration and its consequences.
 fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Result<(), Failure> {
     let answers = |id: &NodeId| {
         let mut members = reply.members.iter();

@@ -1,4 +1,4 @@
-//! `annulet cluster status`: how servers are, and how far it is with what moves.
+//! `annulet cluster status`: node health and rebalance progress.
 
 pub(super) mod auto_remove;
 mod features;
@@ -55,7 +55,7 @@ pub(crate) struct StatusArgs {
 const NODES_LISTED: usize = 50;
 /// The most nodes in a line of a summary.
 const ADDRESSES_LISTED: usize = 10;
-/// Most moves that are listed for people.
+/// The most moves that the text output lists.
 const MOVES_LISTED: usize = 20;
 /// The most names in a list within a sentence.
 const NAMES_LISTED: usize = 3;
@@ -165,7 +165,7 @@ async fn ask(client: &Client) -> (Vec<MemberStatus>, RepairStatus, FeatureStatus
     (members.await, repairs.await, features.await)
 }
 
-/// A bucket that asks for more replicas than a region has servers, and the one that has fewest.
+/// A bucket with more replicas than its smallest region has nodes.
 struct Lacking<'a> {
     bucket: &'a BucketPolicy,
     region: &'a str,
@@ -173,7 +173,7 @@ struct Lacking<'a> {
 }
 
 fn under_replicated(view: &View) -> Vec<Lacking<'_>> {
-    // One that is lost holds nothing, though it is a member until others have its share.
+    // A lost node holds no data, although it stays a member until its replicas are rebuilt.
     let members = || view.members.iter().filter(|m| m.state != MemberState::Lost);
     let servers = |region: &str| members().filter(|m| m.region == region).count();
     let regions = view.table.regions.iter().map(|table| table.region.as_str());
@@ -205,7 +205,7 @@ impl Lacking<'_> {
     }
 }
 
-/// So many of these.
+/// A count and its noun, as in "1 node" or "2 nodes".
 pub(crate) fn counted(count: u64, what: &str) -> String {
     match count {
         1 => format!("1 {what}"),
@@ -290,7 +290,7 @@ fn to_json(
     })
 }
 
-/// One list that is becoming another.
+/// One partition's move, as JSON.
 fn a_move(one: &MoveProgress) -> Value {
     let ids = |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
     let owners = one.owners.iter().map(|owner| {
@@ -311,7 +311,7 @@ fn a_move(one: &MoveProgress) -> Value {
     })
 }
 
-/// Where a member stands: `active`, `joining`, `leaving` or `lost`.
+/// A node's membership state: `active`, `joining`, `leaving` or `lost`.
 fn membership(view: &View, member: &MemberStatus) -> &'static str {
     view.member(member.id)
         .map_or("", |member| member.state.as_str())
@@ -355,7 +355,7 @@ fn text(
     Ok(())
 }
 
-/// The cluster as a whole.
+/// The first line of the status.
 fn heading(view: &View, up: &str) -> String {
     format!(
         "cluster {} ({}), epoch {}, {} partitions{}, {up}",
@@ -399,7 +399,7 @@ fn rows(view: &View, members: &[MemberStatus]) -> Vec<Vec<String>> {
 
 const MOVE_COLUMNS: [&str; 5] = ["PARTITION", "FROM", "TO", "REPLICAS READY", "COPIED"];
 
-/// What moves, and how far it is.
+/// Prints the rebalance progress and a table of the moves.
 fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
     if progress.is_still() {
         return Ok(());
@@ -439,7 +439,7 @@ fn moving(view: &View, progress: &Progress) -> Result<(), Failure> {
     }
 }
 
-/// Each server that moves wait for, and what to do.
+/// One line for each unreachable node that moves are waiting for.
 pub(crate) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
     let waits_for = progress.waits_for.iter().map(|(id, moves)| {
         let member = view.member(*id);
@@ -449,8 +449,7 @@ pub(crate) fn waits_for(view: &View, progress: &Progress) -> Vec<String> {
     waits_for.collect()
 }
 
-/// Which server moves need that does not answer, and what to do. It may be that only whoever asks
-/// does not reach it: then the moves go on.
+/// Advice on such a node. If only this client cannot reach it, the moves still proceed.
 fn waiting(id: NodeId, address: &str, moves: usize) -> String {
     let moves = match moves {
         1 => String::from("1 move needs"),
@@ -463,14 +462,14 @@ fn waiting(id: NodeId, address: &str, moves: usize) -> String {
     )
 }
 
-/// Servers that cannot read a part of what moves, and for which moves wait.
+/// The nodes whose corrupt data blocks a move.
 fn damaged(members: &[MemberStatus]) -> BTreeSet<NodeId> {
     let reports = members.iter().filter_map(|member| member.report.as_ref());
     let damaged = reports.flat_map(|report| &report.damaged);
     damaged.copied().collect()
 }
 
-/// What to do about one of them.
+/// Advice on a node whose corrupt data blocks a move.
 fn unreadable(member: &Member) -> String {
     let Member { id, address, .. } = member;
     let to_do = match member.state.is_to_go() {
@@ -487,7 +486,7 @@ fn unreadable(member: &Member) -> String {
     )
 }
 
-/// Why a server is still a member that owns nothing any more and does not answer.
+/// Explains why an unreachable node without partitions is still a member.
 fn not_handed_over(id: NodeId, address: &str) -> String {
     format!(
         "node {id} ({address}) is being decommissioned and holds no partitions, but is \
@@ -496,7 +495,7 @@ fn not_handed_over(id: NodeId, address: &str) -> String {
     )
 }
 
-/// How much is left of all that moves, and how long it takes.
+/// One line with the remaining work of the rebalance and its estimated duration.
 pub(super) fn still_to_do(progress: &Progress) -> String {
     let mut parts = Vec::new();
     if progress.replicas_left > 0.0 {
@@ -531,7 +530,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
     format!("to move: {}", parts.join(", "))
 }
 
-/// How many servers do all their work, and how many take no new values.
+/// The number of nodes that are up, and of those that refuse writes because their disk is full.
 fn how_many_are_up<'a>(states: impl Iterator<Item = &'a str> + Clone) -> String {
     let all = states.clone().count();
     let count = |state: &str| states.clone().filter(|each| *each == state).count();

@@ -1,5 +1,5 @@
-//! A file for each key. Keys come from applications: whatever is in them, nothing outside of the
-//! folder is touched, and no link is followed on the way.
+//! Exports each key as a file. Keys are untrusted: nothing outside the directory is touched, and no
+//! symbolic link is followed.
 
 use crate::failure::Failure;
 use crate::files;
@@ -15,35 +15,34 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// The folder that keys are written into.
+/// The directory that an export writes to.
 pub(super) struct FolderSink {
     path: PathBuf,
     root: OwnedFd,
-    /// Whether files that are there already are replaced.
+    /// Whether existing files are replaced.
     replace: bool,
-    /// Whether each file is to be on disk before it counts as written.
+    /// Whether written files must be durable once [`Self::sync`] returns.
     durable: bool,
-    /// Whether something was written since the last sync.
     unsynced: bool,
-    /// By the path of each folder; `None` where the disk tells upper from lower case.
+    /// The exact names in each directory, by its path. `None` on a case-sensitive file system.
     spelled: Option<HashMap<PathBuf, Names>>,
 }
 
-/// What was in a folder before anything was written there, and the folders made in it since. A disk
-/// that takes `a` for `A` finds more than these names, which is of other keys.
+/// A directory's entries before the export, and the subdirectories created since. On a
+/// case-insensitive file system, any other name that exists belongs to another key.
 type Names = HashSet<OsString>;
 
-/// Why a key has no file.
+/// Why a key's file was not written.
 #[derive(Debug)]
 pub(super) enum Trouble {
-    /// It cannot have one, which says nothing about other keys.
+    /// This key is skipped, and the export continues.
     LeftOut(String),
-    /// Nothing more can be written.
+    /// The export cannot continue.
     Failed(io::Error),
 }
 
 impl FolderSink {
-    /// Opens the folder, and makes it if it is not there.
+    /// Opens the directory, creating it if needed.
     pub(super) fn open(path: &Path, replace: bool, durable: bool) -> Result<Self, Failure> {
         files::ensure_folder(path)?;
         let root = rustix::fs::open(path, FOLDER, Mode::empty())
@@ -62,7 +61,6 @@ impl FolderSink {
         &self.path
     }
 
-    /// Writes the file of a key.
     pub(super) fn write(&mut self, entry: &ScanEntry) -> Result<(), Trouble> {
         if entry.siblings.len() > 1 {
             let values = entry.siblings.len();
@@ -88,14 +86,14 @@ impl FolderSink {
         self.unsynced = true;
         let value = entry.value.as_deref().unwrap_or_default();
         file.write_all(value).map_err(Trouble::Failed)?;
-        // Elsewhere all of them are synced at once.
+        // On Linux, `sync` covers all files with one `syncfs`.
         if self.durable && !cfg!(target_os = "linux") {
             file.sync_all().map_err(Trouble::Failed)?;
         }
         Ok(())
     }
 
-    /// Waits until everything that was written is on disk.
+    /// Makes the written files durable, if `durable` is set.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         #[cfg(target_os = "linux")]
         if self.durable && self.unsynced {
@@ -106,16 +104,17 @@ impl FolderSink {
     }
 }
 
-/// Whether the disk takes `a` and `A` for two names.
+/// Whether the file system is case-sensitive.
 fn tells_case(root: &OwnedFd) -> bool {
-    // A folder, so that nobody's file is removed with it.
+    // The probe is a directory, so that removing it cannot delete a user's file.
     mkdirat(root, PROBE, FOLDER_MODE).ok();
     let other = statat(root, PROBE.to_ascii_uppercase(), AtFlags::SYMLINK_NOFOLLOW);
     unlinkat(root, PROBE, AtFlags::REMOVEDIR).ok();
     other.is_err()
 }
 
-/// The names in a folder, if they matter. To be asked for before anything is written there.
+/// The names in a directory, if the file system is case-insensitive. Call this before the first
+/// write to that directory.
 fn names_in<'a>(
     spelled: &'a mut Option<HashMap<PathBuf, Names>>,
     at: BorrowedFd<'_>,
@@ -136,7 +135,7 @@ fn list(folder: BorrowedFd<'_>) -> Result<Names, Errno> {
     entries.map(|entry| entry.map(name)).collect()
 }
 
-/// A new file. One that is there is never written into: it may be a link.
+/// Creates a file. An existing one is never opened, because it may be a link.
 fn create(at: BorrowedFd<'_>, name: &OsStr, replace: bool) -> Result<OwnedFd, Trouble> {
     let create = || openat(at, name, NEW_FILE, FILE_MODE);
     match create() {
@@ -151,7 +150,7 @@ fn create(at: BorrowedFd<'_>, name: &OsStr, replace: bool) -> Result<OwnedFd, Tr
     }
 }
 
-/// The subfolder of this name, made if it is not there.
+/// Opens a subdirectory, creating it if needed.
 fn enter(at: BorrowedFd<'_>, name: &OsStr, names: Option<&mut Names>) -> Result<OwnedFd, Trouble> {
     let open = || openat(at, name, FOLDER | OFlags::NOFOLLOW, Mode::empty());
     let is_of_others = names.as_ref().is_some_and(|names| !names.contains(name));
@@ -174,7 +173,7 @@ fn enter(at: BorrowedFd<'_>, name: &OsStr, names: Option<&mut Names>) -> Result<
     })
 }
 
-/// Whether an error is about the name at hand, or about everything.
+/// Decides whether an error affects only this key or the whole export.
 fn trouble(error: Errno) -> Trouble {
     match error {
         Errno::EXIST => Trouble::LeftOut(SAME_THERE.to_owned()),
@@ -186,7 +185,7 @@ fn trouble(error: Errno) -> Trouble {
     }
 }
 
-/// The parts of a key between slashes, if it can be the path of a file in a folder.
+/// Splits a key at its slashes, or explains why it cannot be a relative path.
 fn components(key: &[u8]) -> Result<Vec<&OsStr>, String> {
     if key.contains(&0) {
         return Err(String::from("a path cannot contain a zero byte"));
@@ -214,7 +213,7 @@ const NEW_FILE: OFlags = OFlags::WRONLY
     .union(OFlags::EXCL)
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-/// As usual: the user's mask takes away what nobody else may do.
+/// The process's umask narrows these modes.
 const FOLDER_MODE: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
 const FILE_MODE: Mode = Mode::RUSR
     .union(Mode::WUSR)
@@ -223,7 +222,7 @@ const FILE_MODE: Mode = Mode::RUSR
     .union(Mode::ROTH)
     .union(Mode::WOTH);
 const PROBE: &str = ".annulet-case";
-/// What every usual file system takes.
+/// The name length that all common file systems accept.
 const COMPONENT_BYTES_MAX: usize = 255;
 
 const FILE_THERE: &str = "a component of its path is not a directory: another key has a file there";

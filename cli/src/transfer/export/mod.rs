@@ -1,4 +1,4 @@
-//! `annulet export`: everything in a bucket, into a file or a folder, a page at a time.
+//! `annulet export`: writes a bucket to a file or a directory, page by page.
 
 mod folder;
 mod sink;
@@ -57,13 +57,13 @@ its own path, as on a case-insensitive file system. JSON Lines supports every ke
 Concurrent values of a key are exported as separate records, each with its own expiry, and become \
 siblings again when imported.";
 
-/// What a state remembers.
+/// The checkpoint in an export's state file.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Done {
-    /// Where the next page begins; `None`: nothing was written yet.
+    /// The start of the next page; `None` if no page has been written.
     cursor: Option<String>,
-    /// Bytes of the file up to there.
+    /// The file's length at that cursor.
     file_bytes: u64,
     entries: u64,
     bytes: u64,
@@ -76,7 +76,7 @@ pub(crate) async fn run(args: ExportArgs, common: &Common) -> Result<Exit, Failu
     let exported = export(&args, &destination, &session, common.json).await;
     session.client.close().await;
     match exported? {
-        // Whoever read standard output has seen enough.
+        // The reader has closed standard output, so no summary is printed.
         (_, Some(failure)) if failure.exit() == Exit::Done => Err(failure),
         (summary, failure) => {
             let exit = summary.report(common.json, destination.is_standard_output())?;
@@ -131,7 +131,7 @@ fn format_of(args: &ExportArgs) -> Result<Format, Failure> {
     }
 }
 
-/// The state that the flags ask for, and what it remembers.
+/// Opens the `--resume` state file, if one is given, and loads its checkpoint.
 fn open_state(
     args: &ExportArgs,
     destination: &Destination,
@@ -146,8 +146,8 @@ fn open_state(
     Ok((Some(state), done))
 }
 
-/// The level of a command that names none, where that of the profile or the bucket asks one owner
-/// alone. What this one lacks would be missed when the export is needed.
+/// Raises the default read level to quorum if it reads only one replica. Otherwise the export could
+/// silently omit writes that this replica lacks.
 fn of_majority(session: &Session) -> Option<Level> {
     let view = session.client.view();
     let bucket = view.bucket_named(&session.bucket_name)?;
@@ -155,11 +155,11 @@ fn of_majority(session: &Session) -> Option<Level> {
         session.level_in_effect(false),
         Some(Level::One | Level::Available)
     );
-    // A strong bucket takes no level.
+    // A strong bucket accepts no consistency level.
     (asks_one && bucket.mode != Mode::Strong).then_some(Level::Quorum)
 }
 
-/// An export on its way.
+/// A running export.
 struct Export {
     sink: Sink,
     state: Option<StateFile>,
@@ -174,11 +174,11 @@ async fn export(
     json: bool,
 ) -> Result<(Summary, Option<Failure>), Failure> {
     session.check_bucket().await?;
-    // Not before: where no server answers, Ctrl-C ends it at once.
+    // Caught only now, so that Ctrl-C exits at once while no node answers.
     let mut signals = StopSignals::catch()?;
     let (state, done) = open_state(args, destination, session)?;
     if done.is_none() {
-        // A state that was there before may be gone: the run that it was of has ended meanwhile.
+        // Check again: another run may have finished and removed the state file meanwhile.
         destination.check()?;
     }
     let reading = session.reading();
@@ -220,8 +220,8 @@ impl Export {
             match next {
                 Ok(Some(page)) => {
                     self.write(&page)?;
-                    // It was the last one. If a signal were heard first, the state would say that
-                    // nothing was written yet.
+                    // Finish before polling for signals. The last page has no cursor, so a
+                    // checkpoint here would restart the export from the beginning.
                     if page.cursor.is_none() {
                         return self.finish();
                     }
@@ -231,7 +231,7 @@ impl Export {
                     let remembered = self.remember(pages.cursor());
                     return Err(match (&self.state, remembered) {
                         (Some(state), Ok(())) => failure.advise(state.how_to_go_on()),
-                        // It still has what was remembered before.
+                        // The previous checkpoint is still valid.
                         (Some(state), Err(error)) => {
                             failure.advise(format!("{} ({error})", state.how_to_go_on()))
                         }
@@ -247,7 +247,7 @@ impl Export {
             .sink
             .write(&page.entries, &mut self.summary, &self.progress);
         written.map_err(|failure| match &self.state {
-            // What was written last is not remembered: it is written again.
+            // There is no checkpoint for this page, so a resumed export writes it again.
             Some(state) => failure.advise(format!(
                 "check the free space and the permissions; then {}",
                 state.how_to_go_on()
@@ -264,7 +264,7 @@ impl Export {
         }
     }
 
-    /// Remembers that everything before this cursor was written.
+    /// Syncs the output, then saves a checkpoint at this cursor.
     fn remember(&mut self, cursor: Option<&str>) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
             return Ok(());
@@ -275,7 +275,7 @@ impl Export {
         state.save(&done, began)
     }
 
-    /// Everything was written.
+    /// Syncs the output, moves it into place, and removes the state file.
     fn finish(&mut self) -> Result<(), Failure> {
         self.sink.sync()?;
         self.sink.replace()?;
@@ -283,7 +283,7 @@ impl Export {
     }
 }
 
-/// How far round the ring a cursor is: it begins with the hash of a key.
+/// A cursor's position on the progress bar. A cursor starts with a key's hash.
 fn place_on_ring(cursor: &str) -> u64 {
     let hash = cursor
         .get(..16)
@@ -294,9 +294,9 @@ fn place_on_ring(cursor: &str) -> u64 {
     }
 }
 
-/// Steps of the bar.
+/// The length of the progress bar, which stands for the whole ring.
 const RING: u64 = 1 << 32;
-/// As many as a page can have: fewer requests for the same.
+/// The maximum page size, to minimise the number of requests.
 const PAGE_ENTRIES: u32 = 1_024;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Where an export goes.
+//! The output of an export: a file, a directory or standard output.
 
 use super::Summary;
 use super::folder::{FolderSink, Trouble};
@@ -15,27 +15,27 @@ use std::io::{self, ErrorKind, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// What the user asked for, checked as far as it can be before anything is done.
+/// The requested output, which can be checked before the export starts.
 pub(super) struct Destination {
     pub(super) path: PathBuf,
     pub(super) format: Format,
-    /// Whether what is there already may be replaced.
+    /// Whether existing output may be replaced.
     pub(super) force: bool,
-    /// Whether it may have to go on after a stop.
+    /// Whether `--resume` was given.
     pub(super) resumable: bool,
 }
 
-/// Where entries are written.
+/// An open destination.
 pub(super) enum Sink {
     Lines(Lines),
     Folder(FolderSink),
 }
 
-/// Lines of JSON or rows of CSV.
+/// Output as JSON Lines or CSV.
 pub(super) struct Lines {
-    /// The file whose place this one takes once it is whole.
+    /// The file that this one replaces once it is complete.
     replaces: Option<PathBuf>,
-    /// Standard output, if it is none.
+    /// `None` for standard output.
     file: Option<(File, PathBuf)>,
     is_csv: bool,
     /// Bytes written so far.
@@ -48,15 +48,15 @@ impl Destination {
         self.path.as_os_str() == "-"
     }
 
-    /// The file that is to be replaced as a whole, so that an export that fails leaves the last one
-    /// as it is. One that may go on after a stop must be where it is looked for.
+    /// The existing file to replace at the end, so that a failed export leaves it intact. A
+    /// resumable export writes in place instead, where the next run looks for it.
     fn replaced(&self, length: Option<u64>) -> Option<PathBuf> {
         let is_whole = self.force && !self.resumable && length.is_none();
         let old = self.path.canonicalize().ok().filter(|_| is_whole)?;
         old.is_file().then_some(old)
     }
 
-    /// Fails if something is in the way of an export that begins.
+    /// Fails if existing files prevent a new export.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let path = self.path.as_path();
         if self.is_standard_output() {
@@ -72,7 +72,7 @@ impl Destination {
                 path.display()
             ))
             .advise("specify a directory, or use --format jsonl")),
-            // It could not stay until the new one is whole.
+            // A resumable export writes in place, so it would destroy the old file first.
             (Ok(about), Format::Csv | Format::Jsonl)
                 if self.force && self.resumable && about.len() > 0 =>
             {
@@ -107,7 +107,7 @@ impl Destination {
 }
 
 impl Sink {
-    /// Opens it. `length`: that of a file that is gone on with; what is beyond it goes.
+    /// When resuming, `length` is the file's length at the checkpoint, to which it is truncated.
     pub(super) fn open(destination: &Destination, length: Option<u64>) -> Result<Self, Failure> {
         let path = destination.path.as_path();
         if destination.format == Format::Folder {
@@ -142,7 +142,7 @@ impl Sink {
         Ok(Self::Lines(lines))
     }
 
-    /// Writes a page.
+    /// Writes a page, and counts its entries in `summary`.
     pub(super) fn write(
         &mut self,
         entries: &[ScanEntry],
@@ -170,7 +170,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Waits until everything that was written is on disk.
+    /// Syncs the output to disk.
     pub(super) fn sync(&mut self) -> Result<(), Failure> {
         match self {
             Self::Lines(Lines { file: None, .. }) => Ok(()),
@@ -178,7 +178,7 @@ impl Sink {
                 file: Some((file, path)),
                 ..
             }) => match file.sync_all() {
-                // What is no file on a disk, like a pipe, has nothing to wait for.
+                // A pipe or a terminal cannot be synced, and returns `InvalidInput`.
                 Err(error) if error.kind() != ErrorKind::InvalidInput => {
                     Err(Failure::unwritable(path, &error))
                 }
@@ -190,7 +190,7 @@ impl Sink {
         }
     }
 
-    /// Lets what was written take the place of the file that was there.
+    /// Moves the temporary file, if there is one, over the old export.
     pub(super) fn replace(&mut self) -> Result<(), Failure> {
         let Self::Lines(Lines {
             file: Some((_, new)),
@@ -200,13 +200,13 @@ impl Sink {
         else {
             return Ok(());
         };
-        // Nothing removes the new one from now on: a copy that fails may have spoilt the old one.
+        // This keeps `drop` from removing the new file: a failed copy may corrupt the old one.
         let Some(old) = replaces.take() else {
             return Ok(());
         };
         let new = new.as_path();
         std::fs::rename(new, &old)
-            // A file that is mounted by itself cannot be renamed over.
+            // A bind-mounted file cannot be renamed over.
             .or_else(|_| std::fs::copy(new, &old).and_then(|_| std::fs::remove_file(new)))
             .map_err(|error| {
                 let to_do = format!("use {}, which contains the complete export", new.display());
@@ -214,7 +214,7 @@ impl Sink {
             })
     }
 
-    /// Bytes of the file so far.
+    /// The file's current length; 0 for a directory.
     pub(super) fn length(&self) -> u64 {
         match self {
             Self::Lines(lines) => lines.length,
@@ -224,7 +224,7 @@ impl Sink {
 }
 
 impl Drop for Lines {
-    /// What has not taken the place of the old file is a part of an export that failed.
+    /// Removes the temporary file of a failed export.
     fn drop(&mut self) {
         if let (Some((_, new)), Some(_)) = (&self.file, &self.replaces) {
             std::fs::remove_file(new).ok();
@@ -263,28 +263,28 @@ impl Lines {
         }
         self.length += self.buffer.len() as u64;
         self.buffer.clear();
-        // One page of long values need not stay in memory until the end.
+        // Release the memory that a page of large values needed.
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         Ok(())
     }
 }
 
-/// Where a file is written that takes the place of this one.
+/// The path of the temporary file that will replace `old`.
 fn new_beside(old: &Path) -> PathBuf {
     let mut name = old.as_os_str().to_owned();
     name.push(".annulet-new");
     PathBuf::from(name)
 }
 
-/// The file that is to take the place of this one, with its permissions. Until it is closed it is
-/// nobody else's: of two exports at once, each would write over what the other one has. `None`:
-/// none can be made beside the old one, so that this is written in place.
+/// Creates the temporary file with the permissions of `old`. It is locked until it is closed, so
+/// that concurrent exports cannot overwrite each other. Returns `None` if it cannot be created; the
+/// caller then writes in place.
 fn create_beside(old: &Path) -> Result<Option<File>, Failure> {
     let new = new_beside(old);
     loop {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
-        // Its name can be foreseen: where others may write, one of them may have laid a link there.
+        // The name is predictable, so another user could have planted a symbolic link there.
         options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
         let Ok(file) = options.open(&new) else {
             return Ok(None);
@@ -294,7 +294,7 @@ fn create_beside(old: &Path) -> Result<Option<File>, Failure> {
             let advice = "wait for that export to finish, or export to another file";
             return Err(Failure::usage(why).advise(advice));
         }
-        // Else that one has ended just now, and this is the file that it has put in place.
+        // The inodes differ if another export has just renamed this file into place. Then retry.
         let inode = |found: io::Result<Metadata>| found.ok().map(|found| found.ino());
         if inode(file.metadata()) == inode(new.metadata()) {
             let emptied = file.set_len(0).and_then(|()| old.metadata());
@@ -307,7 +307,7 @@ fn create_beside(old: &Path) -> Result<Option<File>, Failure> {
 
 fn create(path: &Path, force: bool) -> Result<File, Failure> {
     let mut options = OpenOptions::new();
-    // All values of a bucket are in it: like the servers' folders, it is for its owner.
+    // The file holds all of a bucket's values, so it is private, like a node's data directory.
     options.write(true).mode(0o600);
     match force {
         true => options.create(true).truncate(true),

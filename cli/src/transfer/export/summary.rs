@@ -1,4 +1,4 @@
-//! What became of the entries of an export.
+//! The counts and the final report of an export.
 
 use super::Done;
 use crate::failure::{Exit, Failure};
@@ -14,10 +14,10 @@ pub(super) struct Summary {
     entries: u64,
     bytes: u64,
     left_out: u64,
-    /// How many of the entries an earlier run wrote.
+    /// The entries that earlier runs wrote.
     entries_before: u64,
     left_out_before: u64,
-    /// Whether there is more that was not written.
+    /// Whether the export stopped early.
     stopped: bool,
     problems: Vec<Value>,
     started: Instant,
@@ -25,7 +25,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// Goes on with what was done before.
+    /// Starts from the counts of earlier runs.
     pub(super) fn new(before: Option<Done>) -> Self {
         let (entries, bytes, left_out) = match before {
             Some(done) => (done.entries, done.bytes, done.left_out),
@@ -79,7 +79,7 @@ impl Summary {
         self.seconds = (clock::now() - self.started).as_secs_f64();
     }
 
-    /// Tells what became of it: on standard error if standard output has the entries.
+    /// Prints the report, on standard error if the export itself goes to standard output.
     pub(super) fn report(&self, json: bool, aside: bool) -> Result<Exit, Failure> {
         let say = |text: &str| match aside {
             true => {

@@ -1,7 +1,7 @@
-//! Whether the cluster can be reached, so that it makes sense to go on.
+//! Detects that the cluster is unreachable, so that an import stops early.
 //!
-//! A key whose own servers are away says little of the others: a long value is a chunk of its own,
-//! and the next one may lie elsewhere. Where several keys in a row fail, so will the rest.
+//! One failed chunk proves little: a large value fills a chunk alone, and the next key may have
+//! other replicas. The import stops only after several keys have failed in a row.
 
 use super::rows::Row;
 use super::store::Outcome;
@@ -10,15 +10,15 @@ use bytes::Bytes;
 use std::collections::HashSet;
 use std::time::Duration;
 
-/// What the rows that were tried last say of the next ones.
+/// The recent failures of an import.
 #[derive(Debug, Default)]
 pub(super) struct Reach {
-    /// Keys that failed since a value was stored last, for reasons that are not their own.
+    /// The keys that have failed since the last successful write, except for invalid input.
     in_vain: HashSet<Bytes>,
 }
 
 impl Reach {
-    /// Takes what became of rows that were stored together.
+    /// Records the outcomes of a chunk.
     pub(super) fn note(&mut self, rows: &[Row], outcomes: &[Outcome]) {
         if outcomes.contains(&Outcome::Stored) {
             self.in_vain.clear();
@@ -29,13 +29,13 @@ impl Reach {
         self.in_vain.extend(failed.map(|(row, _)| row.key.clone()));
     }
 
-    /// Whether it is of no use to go on.
+    /// Whether the import should give up.
     pub(super) fn is_lost(&self) -> bool {
         self.in_vain.len() >= KEYS_IN_VAIN_MAX
     }
 
-    /// How long to wait between the tries of the next rows. Where all of that was not enough, each
-    /// is tried once, until one is stored.
+    /// The backoff for the next chunk. Once retries have failed, there are none until a write
+    /// succeeds.
     pub(super) fn pauses(&self) -> &'static [Duration] {
         match self.in_vain.is_empty() {
             true => &PAUSES,
@@ -44,7 +44,7 @@ impl Reach {
     }
 }
 
-/// So many hardly fail one after the other where three quarters of all keys can be stored.
+/// This many failures in a row are unlikely while three quarters of the keys are writable.
 const KEYS_IN_VAIN_MAX: usize = 8;
 
 #[cfg(test)]

@@ -1,27 +1,27 @@
-//! Which keys have an owner that does not answer, so that not every chunk waits for it.
+//! Remembers the partitions with an unreachable replica, so that not every chunk waits for it.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// Partitions of which not all owners answered, and when that was seen.
+/// The time at which a read at level `all` last failed, by partition.
 #[derive(Debug, Default)]
 pub(super) struct Silent(RefCell<HashMap<u32, Instant>>);
 
 impl Silent {
-    /// Notes that not all owners of a partition answered.
+    /// Records a failed read at level `all`.
     pub(super) fn note(&self, partition: u32, now: Instant) {
         self.0.borrow_mut().insert(partition, now);
     }
 
-    /// Whether it is of no use to ask all owners of a partition.
+    /// Whether such a read has failed recently in this partition.
     pub(super) fn has(&self, partition: u32, now: Instant) -> bool {
         let seen = self.0.borrow();
         seen.get(&partition).is_some_and(|at| now < *at + BELIEVED)
     }
 }
 
-/// How long it is believed of an owner that it is away. To wait for it again takes seconds.
+/// How long a replica is assumed to stay down. Each new attempt can cost seconds.
 const BELIEVED: Duration = Duration::from_secs(300);
 
 #[cfg(test)]

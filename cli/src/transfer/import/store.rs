@@ -1,4 +1,4 @@
-//! Storing a chunk of rows. What may succeed later is tried again a few times.
+//! Stores a chunk of rows, with a few retries after transient errors.
 
 use super::rows::{Lifetime, Row};
 use super::silent::Silent;
@@ -13,17 +13,16 @@ use futures_util::stream::{self, StreamExt};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// What became of a row.
+/// The result of storing a row.
 #[derive(Debug, PartialEq)]
 pub(super) enum Outcome {
     Stored,
-    /// It is over, so there is nothing to store.
+    /// The row has already expired, so it was not written.
     Expired,
     Failed(Error),
 }
 
 impl Outcome {
-    /// Whether another try may end otherwise.
     fn may_succeed_later(&self) -> bool {
         match self {
             Self::Failed(error) => error.is_retryable(),
@@ -39,7 +38,7 @@ impl Outcome {
         }
     }
 
-    /// Whether it failed for a reason that says something about other rows too.
+    /// Whether the failure may affect other rows too, as any error but invalid input may.
     pub(super) fn is_for_all(&self) -> bool {
         match self {
             Self::Failed(error) => error.kind() != ErrorKind::InvalidInput,
@@ -52,13 +51,13 @@ impl Outcome {
 #[derive(Clone, Copy)]
 pub(super) struct Destination<'a> {
     pub(super) session: &'a Session,
-    /// Goes before what the rows say of their time to live.
+    /// Overrides the rows' own expiry.
     pub(super) ttl: Option<Ttl>,
     pub(super) silent: &'a Silent,
 }
 
-/// Stores rows, and says what became of each; `say` is told why it takes longer. `again`: an
-/// earlier run may have stored some of them. `pauses` are between the tries.
+/// Stores rows and returns their outcomes, with one retry for each of `pauses`. `say` reports the
+/// retries. `again` means that an earlier run may have stored some of the rows.
 pub(super) async fn store(
     rows: &[Row],
     to: Destination<'_>,
@@ -91,8 +90,8 @@ pub(super) async fn store(
     outcomes
 }
 
-/// Stores some of the rows at a time; those with one key one after the other, so that the later
-/// stays: writes that are under way together have no order in a strong bucket.
+/// Stores the selected rows concurrently. Rows with the same key are written in order, so that the
+/// last one wins: concurrent writes to a strong bucket have no defined order.
 async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool) -> Vec<Outcome> {
     let mut of_keys: HashMap<&Bytes, Vec<usize>> = HashMap::new();
     for (place, at) in which.iter().enumerate() {
@@ -102,7 +101,7 @@ async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool
         let mut done: Vec<(usize, Outcome)> = Vec::with_capacity(places.len());
         for place in places {
             let outcome = match done.last() {
-                // The next one would fare no better, and take as long.
+                // Another write to this key would fail too, and take as long.
                 Some((_, Outcome::Failed(error))) if error.is_retryable() => {
                     Outcome::Failed(error.clone())
                 }
@@ -118,7 +117,8 @@ async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool
     done.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
-/// Whether an earlier try has stored a row, where another would put a second value beside it.
+/// Whether an earlier attempt has stored the row in a siblings bucket, where writing it again would
+/// add a duplicate sibling.
 async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Error> {
     let view = to.session.client.view();
     let bucket = view.bucket_named(&to.session.bucket_name);
@@ -128,7 +128,7 @@ async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Erro
     let hash = view.hash(bucket.number, &row.key);
     let found = find(row, hash.partition(view.table.partitions), to).await?;
     Ok(found.is_some_and(|entry| {
-        // What is to live longer, or shorter, is another value.
+        // A sibling with a different expiry is a different value.
         let ends_then = |expires_at_ms: Option<u64>| match ttl {
             Ttl::Never => expires_at_ms.is_none(),
             Ttl::Until(at_ms) => expires_at_ms == Some(at_ms),
@@ -139,11 +139,11 @@ async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Erro
     }))
 }
 
-/// What is there under the key of a row, with as many of its owners as answer.
+/// Reads a row's key from all replicas, or at the session's level if one is unreachable.
 async fn find(row: &Row, partition: u32, to: Destination<'_>) -> Result<Option<Entry>, Error> {
     let reading = to.session.reading();
     if !to.silent.has(partition, clock::now()) {
-        // A run that was killed may have left a value with one owner alone.
+        // A run that was killed may have written to only one replica.
         let all = ReadOptions {
             level: Some(Level::All),
             ..reading
@@ -183,8 +183,8 @@ async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
     }
 }
 
-/// The rows to try again: those that may succeed later, and those after them that were stored under
-/// the same key, which they would overwrite.
+/// The rows to retry: those with transient errors, and later stored rows with the same key, which
+/// the retry would otherwise overwrite.
 fn to_repeat(rows: &[Row], outcomes: &[Outcome]) -> Vec<usize> {
     let mut keys = HashSet::new();
     let mut again = Vec::new();

@@ -1,4 +1,4 @@
-//! What became of the rows of an import.
+//! The counts, the checkpoint and the final report of an import.
 
 use super::rows::{Broken, Place};
 use super::store::Outcome;
@@ -23,30 +23,30 @@ pub(super) struct Counts {
     pub(super) expired: u64,
     pub(super) broken: u64,
     pub(super) failed: u64,
-    /// Of the values that were stored.
+    /// The total size of the stored values.
     pub(super) bytes: u64,
 }
 
-/// What a state remembers: the rows before the first one that is still to be stored.
+/// An import's checkpoint. It covers the rows before the first one that must be retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Done {
     counts: Counts,
-    /// The path of the last of them, in base64, where they are the files of a folder.
+    /// The path of the last of those rows, if the source is a directory.
     last_path_base64: Option<String>,
-    /// The line of the last of them, if they are the rows of a file.
+    /// The line of the last of those rows, if the source is a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_line: Option<u64>,
 }
 
-/// A row and what became of it.
+/// A row's location and result.
 pub(super) struct Judged {
     pub(super) place: Place,
     pub(super) fate: Fate,
 }
 
 pub(super) enum Fate {
-    /// It was tried to store so many bytes.
+    /// The outcome of the write, and the value's size in bytes.
     Tried(Outcome, u64),
     Broken(Broken),
 }
@@ -55,9 +55,9 @@ pub(super) struct Summary {
     counts: Counts,
     before: Counts,
     done: Done,
-    /// Whether a row was left behind that is to be stored by a later run.
+    /// Whether a later run must retry some row. The checkpoint does not advance past that row.
     behind: bool,
-    /// Whether a row that cannot be stored ends it all.
+    /// Whether the first row that cannot be stored stops the import.
     strict: bool,
     /// Whether rows were left unread.
     pub(super) stopped: bool,
@@ -119,7 +119,7 @@ impl Counts {
 }
 
 impl Summary {
-    /// Goes on with what was done before.
+    /// Starts from the checkpoint of an earlier run.
     pub(super) fn new(before: Done, strict: bool) -> Self {
         Self {
             counts: before.counts,
@@ -186,12 +186,12 @@ impl Summary {
         }
     }
 
-    /// Rows of this run.
+    /// The number of rows that this run has processed.
     pub(super) fn rows_now(&self) -> u64 {
         self.counts.rows - self.before.rows
     }
 
-    /// What a later run need not do again.
+    /// The current checkpoint.
     pub(super) fn done(&self) -> &Done {
         &self.done
     }

@@ -1,5 +1,5 @@
-//! `annulet cluster recover --accept-loss NODE`: members are lost with all that only they had, and
-//! the others go on with what they have.
+//! `annulet cluster recover --accept-loss NODE`: marks nodes as permanently lost, along with any
+//! data that only they held.
 
 use crate::commands::membership;
 use crate::failure::{Exit, Failure};
@@ -8,17 +8,17 @@ use annulet::admin::{BucketLoss, Member, MemberState, View};
 use annulet::{Client, ErrorKind};
 use serde_json::{Value, json};
 
-/// Partitions of a bucket that are named; `--json` names all.
+/// The most partitions that are listed per bucket. `--json` lists all.
 const NAMED: usize = 8;
 
-/// Members that are to be given up, and what is lost with them.
+/// The nodes to mark as lost, and the partitions that lose their quorum without them.
 pub(super) struct Loss {
     members: Vec<Member>,
     buckets: Vec<BucketLoss>,
 }
 
 impl Loss {
-    /// Finds out.
+    /// Resolves the nodes and computes the loss, without changing anything.
     pub(super) async fn of(client: &Client, nodes: &[String]) -> Result<Self, Failure> {
         let view = client.newest_view().await?;
         let mut members: Vec<_> = nodes
@@ -32,7 +32,7 @@ impl Loss {
         Ok(Self { members, buckets })
     }
 
-    /// Says what is to be done, and what it means.
+    /// Prints the consequences of accepting the loss.
     pub(super) fn show(&self, view: &View) -> Result<(), Failure> {
         let addresses: Vec<_> = self.members.iter().map(|m| m.address.as_str()).collect();
         output::line(&format!(
@@ -52,7 +52,7 @@ impl Loss {
         Ok(())
     }
 
-    /// Gives them up, one after the other. Who is given up already stays so.
+    /// Marks the nodes as lost, one at a time. A node that is already lost is not an error.
     pub(super) async fn accept(&self, client: &Client, json: bool) -> Result<Exit, Failure> {
         for member in &self.members {
             let known = || {
@@ -76,7 +76,7 @@ impl Loss {
         Ok(Exit::Done)
     }
 
-    /// `result`: what became of it.
+    /// `result` is `possible` or `done`.
     pub(super) fn to_json(&self, result: &str) -> Value {
         let member =
             |member: &Member| json!({ "id": member.id.to_string(), "address": member.address });
@@ -100,7 +100,7 @@ pub(in crate::commands::cluster) fn to_json(loss: &BucketLoss) -> Value {
     })
 }
 
-/// What is lost of a bucket.
+/// One line about the partitions of a bucket that lose their quorum.
 pub(in crate::commands::cluster) fn described(loss: &BucketLoss, partitions: u32) -> String {
     let BucketLoss {
         bucket,

@@ -1,6 +1,5 @@
-//! What moves wait for although one of its owners is to go: members that do not answer, where the
-//! others are no majority of the owners, or where several are to go, of which each waits for the
-//! others.
+//! Detects decommissions that unreachable nodes block: either the remaining replicas of a partition
+//! have no majority, or several of its replicas are leaving and wait for each other.
 
 use super::super::recover::loss;
 use crate::failure::Failure;
@@ -12,23 +11,23 @@ use annulet_ring::rebalance::sources::CopyRules;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// See the module.
+/// A blocked decommission.
 pub(super) struct HeldUp {
-    /// Members that are to go and do not answer: another server may have the address by now. Those
-    /// that are given up already are not among them, since nobody waits for them.
+    /// The leaving nodes that are unreachable; another node may have taken over the address. Nodes
+    /// marked as lost are excluded, because no move waits for them.
     to_go: Vec<NodeId>,
-    /// Those that do not answer and are to stay.
+    /// The unreachable nodes that are not leaving.
     to_stay: Vec<NodeId>,
-    /// Of what too few owners are left without them.
+    /// The buckets that have too few replicas without both groups.
     buckets: Vec<BucketLoss>,
-    /// Partitions of which several owners are to go.
+    /// The number of partitions with several replicas in `to_go`.
     shared: usize,
     /// Only other regions lack replicas, so accepting the loss of `to_go` would not help.
     is_remote: bool,
 }
 
 impl HeldUp {
-    /// Finds out. None: nothing waits.
+    /// Returns `None` if no decommission is blocked while the `silent` nodes are unreachable.
     pub(super) async fn of(
         client: &Client,
         view: &View,
@@ -155,7 +154,7 @@ fn local_moves<'a>(view: &'a View, to_go: &[NodeId]) -> Option<BTreeMap<&'a str,
     is_local.then_some(by_region)
 }
 
-/// Partitions of which several of these members are owners, in any region.
+/// The number of partitions with several replicas on these nodes, across all regions.
 fn shared(view: &View, members: &[NodeId]) -> usize {
     let is_one: Vec<_> = view
         .members

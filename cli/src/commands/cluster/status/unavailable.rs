@@ -1,5 +1,5 @@
-//! What cannot be done while servers do not answer: operations for which too few owners are left at
-//! their bucket's levels, and, without a majority of the keepers, changes of buckets and servers.
+//! Finds the operations that fail while nodes are unreachable: reads and writes that lack a quorum
+//! at their bucket's levels, and metadata changes that lack a majority of the voters.
 
 use crate::failure::Failure;
 use crate::output;
@@ -12,36 +12,36 @@ use annulet_ring::quorum::{Quorum, Side};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Most buckets that are named in a line.
+/// The most bucket names in one line.
 const NAMED: usize = 5;
 
-/// See the module.
+/// The operations that currently fail.
 pub(super) struct Unavailable<'a> {
-    /// Those of which some partitions have no quorum.
+    /// The groups of buckets in which some partitions have no quorum.
     buckets: Vec<Alike<'a>>,
-    /// Addresses of the keepers that do not answer, if the others are no majority.
+    /// The addresses of the unreachable metadata voters; empty while a majority is reachable.
     keepers: Vec<&'a str>,
 }
 
-/// Buckets whose operations ask the same.
+/// Buckets with the same quorum requirements.
 struct Alike<'a> {
     asked: Asked<'a>,
-    /// How many partitions have no quorum for it.
+    /// The number of partitions that cannot meet the requirements.
     partitions: usize,
     names: Vec<&'a str>,
 }
 
-/// What operations that name no level ask of the owners of a key.
+/// The quorums that a bucket's default consistency levels require.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Asked<'a> {
     layout: Layout<'a>,
     levels: [(Level, Side); 2],
-    /// Index of the region that the clients are in, where it makes a difference.
+    /// The index of the clients' region, if the quorums depend on it.
     home: Option<usize>,
 }
 
 impl<'a> Unavailable<'a> {
-    /// While these members do not answer.
+    /// Assumes that exactly the `silent` nodes are unreachable.
     pub(super) fn of(view: &'a View, silent: &[NodeId]) -> Self {
         let silent = &silent.iter().copied().collect::<BTreeSet<_>>();
         let mut buckets: Vec<Alike<'a>> = Vec::new();
@@ -133,10 +133,10 @@ impl Alike<'_> {
 }
 
 impl<'a> Asked<'a> {
-    /// What the operations of a bucket ask: those of clients in each region, if it is not the same.
+    /// A bucket's requirements: one for each client region with `local_quorum`, otherwise just one.
     fn of(view: &'a View, bucket: &BucketPolicy) -> Vec<Self> {
         let (read, write) = match bucket.mode {
-            // It has no levels.
+            // A strong bucket always needs a quorum.
             Mode::Strong => (Level::Quorum, Level::Quorum),
             Mode::Lww | Mode::Siblings => (bucket.read_level, bucket.write_level),
         };
@@ -154,13 +154,13 @@ impl<'a> Asked<'a> {
         }
     }
 
-    /// The region that the clients are in, where it makes a difference.
+    /// The clients' region, if the quorums depend on it.
     fn region<'v>(&self, view: &'v View) -> Option<&'v str> {
         let table = view.table.regions.get(self.home?)?;
         Some(table.region.as_str())
     }
 
-    /// How many partitions have no quorum for it in this bucket while these members are silent.
+    /// The number of the bucket's partitions that have no quorum without the `silent` nodes.
     fn without_quorum(
         &self,
         view: &View,
@@ -177,11 +177,11 @@ impl<'a> Asked<'a> {
 
     fn has_quorum(&self, owners: &ReplicaSet, silent: &BTreeSet<NodeId>) -> bool {
         self.levels.iter().all(|(level, side)| {
-            // Where no owner answers, any other server will do.
+            // A sloppy quorum can use any node.
             if *level == Level::Available {
                 return true;
             }
-            // What asks for more owners than there are fails whoever answers.
+            // A level that needs more replicas than exist fails anyway, so it is not an outage.
             let Ok(quorum) = Quorum::of(*level, *side, owners, self.home) else {
                 return true;
             };

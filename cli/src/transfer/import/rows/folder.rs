@@ -1,5 +1,5 @@
-//! The files below a folder as rows: the path is the key, the content the value. In order of their
-//! paths, part by part, so that an import that was stopped knows where it was.
+//! Reads the files below a directory as rows: the path is the key, and the contents are the value.
+//! Files are sorted by path components, so that an import can resume after the last path.
 
 use super::{Broken, Lifetime, Place, Row, prefixed};
 use annulet_protocol::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -18,16 +18,16 @@ use std::sync::atomic::{self, AtomicU64};
 pub(in crate::transfer::import) struct FolderRows {
     root: PathBuf,
     prefix: String,
-    /// Folders that are being gone through, each in the one before it.
+    /// The stack of directories being traversed, outermost first.
     open: Vec<Listing>,
-    /// What comes before this path, and itself, was done by an earlier run.
+    /// Earlier runs have imported all paths up to and including this one.
     done: Option<Bytes>,
     pub(super) bytes_read: Arc<AtomicU64>,
 }
 
-/// The rest of a folder.
+/// The unvisited entries of a directory.
 struct Listing {
-    /// Its path from the root, with a slash at its end; the root's is empty.
+    /// Relative to the root, with a trailing slash. The root's path is empty.
     path: Vec<u8>,
     names: std::vec::IntoIter<OsString>,
 }
@@ -65,7 +65,7 @@ impl FolderRows {
         }
     }
 
-    /// The row of what is at a path; `None` if it is a folder, or was done before.
+    /// The row for a path; `None` for a directory or a file that is already imported.
     fn visit(&mut self, path: Bytes) -> Option<Result<Row, Broken>> {
         let place = Place::File(path.clone());
         let broken = |why: String| Some(Err(Broken::at(place.clone(), why)));
@@ -105,8 +105,8 @@ impl FolderRows {
         }
     }
 
-    /// Whether an earlier run has done what is at a path. A folder is gone through again if
-    /// anything in it may be left.
+    /// Whether an earlier run has finished this path. A directory is unfinished if it is or
+    /// contains the checkpoint's path.
     fn is_done(&self, path: &[u8], is_folder: bool) -> bool {
         let Some(done) = &self.done else {
             return false;
@@ -137,7 +137,7 @@ impl FolderRows {
             return too_long();
         }
         let unreadable = |error: io::Error| format!("cannot be read: {error}");
-        // It may have become something else by now; nothing is waited for.
+        // The path may have become a link or a FIFO since the check: neither follow it nor block.
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
         let flags = i32::try_from(flags).unwrap_or_default();
         let file = OpenOptions::new()
@@ -161,13 +161,13 @@ impl FolderRows {
     }
 }
 
-/// The order in which files come: folder by folder, `a/z` before `a-b`.
+/// Compares paths by component, so `a/z` sorts before `a-b`.
 pub(super) fn by_parts(one: &[u8], other: &[u8]) -> Ordering {
     let is_slash = |byte: &u8| *byte == b'/';
     one.split(is_slash).cmp(other.split(is_slash))
 }
 
-/// What is in a folder, in order.
+/// The sorted names in a directory.
 fn list(folder: &Path) -> Result<std::vec::IntoIter<OsString>, String> {
     let unreadable = |error: io::Error| format!("cannot be listed: {error}");
     let mut names = Vec::new();
@@ -182,7 +182,7 @@ fn list(folder: &Path) -> Result<std::vec::IntoIter<OsString>, String> {
     Ok(names.into_iter())
 }
 
-/// Most names of one folder, which are in memory together.
+/// The most entries of one directory, whose names are all held in memory.
 const NAMES_MAX: usize = 10_000_000;
 
 #[cfg(test)]

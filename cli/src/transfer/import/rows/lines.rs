@@ -105,8 +105,8 @@ impl JsonRows {
     }
 }
 
-/// The key and the value of a line, by the names of their fields. Numbers stay as they are written:
-/// read as such, long ones would lose digits, and two keys become one.
+/// Extracts the key and the value from the named fields. Numbers are kept as text, because parsing
+/// could round long ones and merge two keys.
 fn named(text: &[u8], key: &str, value: Option<&str>) -> Result<(String, Bytes), String> {
     let Members(fields) = serde_json::from_slice(text)
         .map_err(|error| format!("not a JSON object: {}", record::json_error(&error)))?;
@@ -152,7 +152,7 @@ fn field<'a>(fields: &[(String, &'a RawValue)], name: &str) -> Result<&'a str, S
     })
 }
 
-/// What a string says that stands in JSON as a field of this name.
+/// Decodes a JSON string. `name` is the field's name, for errors.
 fn unquoted(name: &str, string: &str) -> Result<String, String> {
     serde_json::from_str(string)
         .map_err(|error| format!("field {name}: {}", record::json_error(&error)))
