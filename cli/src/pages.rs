@@ -50,7 +50,7 @@ impl Pages {
             self.options.page_entries = fitting;
             self.scan = self.bucket.scan(self.options.clone())?;
         }
-        let page = self.patiently(say).await?;
+        let page = self.next_with_retries(say).await?;
         if let Some(page) = &page {
             self.options.cursor.clone_from(&page.cursor);
             let entries = page.entries.len() as u64;
@@ -67,7 +67,10 @@ impl Pages {
         self.options.cursor.as_deref()
     }
 
-    async fn patiently(&mut self, say: impl Fn(&str)) -> Result<Option<ScanPage>, annulet::Error> {
+    async fn next_with_retries(
+        &mut self,
+        say: impl Fn(&str),
+    ) -> Result<Option<ScanPage>, annulet::Error> {
         for pause in PAUSES {
             match self.scan.next_page().await {
                 Err(error) if error.is_retryable() => {

@@ -53,14 +53,14 @@ pub(crate) struct Authority {
 impl Authority {
     /// Creates a self-signed CA.
     pub(crate) fn create(cluster: ClusterId, days: u32) -> Result<(Self, Issued), Failure> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(creation_failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(&format!("Annulet CA {cluster}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.subject_alt_names = vec![uri(&format!("annulet://{cluster}/ca"))?];
-        let valid_until = date(&mut params, days, None);
-        let certificate = params.self_signed(&key).map_err(unmade)?.pem();
+        let valid_until = set_validity(&mut params, days, None);
+        let certificate = params.self_signed(&key).map_err(creation_failed)?.pem();
         let issued = Issued {
             certificate,
             key: key.serialize_pem(),
@@ -115,7 +115,7 @@ impl Authority {
             days,
         } = *request;
         check_name(name)?;
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(unmade)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(creation_failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(name);
         let path = match scope {
@@ -136,8 +136,11 @@ impl Authority {
             ],
             Role::Admin | Role::Client => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        date(&mut params, days, Some(self.valid_until));
-        let certificate = params.signed_by(&key, &self.issuer).map_err(unmade)?.pem();
+        set_validity(&mut params, days, Some(self.valid_until));
+        let certificate = params
+            .signed_by(&key, &self.issuer)
+            .map_err(creation_failed)?
+            .pem();
         Ok(Issued {
             certificate,
             key: key.serialize_pem(),
@@ -190,7 +193,11 @@ fn read_authority(pem: &Pem) -> Option<(ClusterId, Duration)> {
 }
 
 /// Sets the validity period, and returns its end.
-fn date(params: &mut CertificateParams, days: u32, not_beyond: Option<Duration>) -> Duration {
+fn set_validity(
+    params: &mut CertificateParams,
+    days: u32,
+    not_beyond: Option<Duration>,
+) -> Duration {
     let now = clock::since_epoch();
     // Backdated to allow for clock skew.
     let start = now.saturating_sub(CLOCK_ALLOWANCE);
@@ -210,7 +217,7 @@ fn common_name(name: &str) -> DistinguishedName {
 }
 
 fn uri(text: &str) -> Result<SanType, Failure> {
-    text.try_into().map(SanType::URI).map_err(unmade)
+    text.try_into().map(SanType::URI).map_err(creation_failed)
 }
 
 fn host_name(host: &str) -> Result<SanType, Failure> {
@@ -223,7 +230,9 @@ fn host_name(host: &str) -> Result<SanType, Failure> {
             "`{host}` is not a host name or IP address; omit the port"
         )));
     }
-    host.try_into().map(SanType::DnsName).map_err(unmade)
+    host.try_into()
+        .map(SanType::DnsName)
+        .map_err(creation_failed)
 }
 
 /// The name is used in a URI and in file names.
@@ -239,7 +248,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unmade(error: rcgen::Error) -> Failure {
+fn creation_failed(error: rcgen::Error) -> Failure {
     Failure::failed(format!("cannot create the certificate: {error}"))
 }
 

@@ -195,7 +195,7 @@ fn authority(args: &CaArgs, common: &Common) -> Result<Exit, Failure> {
     let dir = dir.as_deref().unwrap_or(Path::new(DIR));
     if !force {
         files::refuse_existing(&[&dir.join("ca.pem"), &dir.join("ca.key")])
-            .map_err(|failure| failure.advise(AUTHORITY_THERE))?;
+            .map_err(|failure| failure.advise(CA_EXISTS))?;
     }
     let (_, issued) = Authority::create(cluster, args.days)?;
     let written = write_pair(dir, "ca", &issued, *force)?;
@@ -324,7 +324,7 @@ fn report(
 const DIR: &str = "certs";
 const INIT_DIR: &str = "cluster/certs";
 /// Advises against `--force`, because replacing a CA cannot be undone.
-const AUTHORITY_THERE: &str = "use the existing CA, or choose another --dir; with --force its key \
+const CA_EXISTS: &str = "use the existing CA, or choose another --dir; with --force its key \
     is lost, and it can issue no more certificates for its cluster";
 const KEEP_SCOPE: &str =
     "repeat --read and --write to renew it, or move the file away to issue one without limits";

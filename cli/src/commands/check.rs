@@ -97,9 +97,9 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
     // An empty history does not overwrite an earlier one.
     let destination = destination.filter(|_| !history.is_empty());
     let path = destination.as_ref().map(|destination| destination.path);
-    let kept = destination.map_or(Ok(()), |destination| destination.keep(&history));
+    let saved = destination.map_or(Ok(()), |destination| destination.save(&history));
     if let Some(signal) = signal {
-        return kept.and(Err(stopped(signal, path)));
+        return saved.and(Err(stopped(signal, path)));
     }
     let is_done = |operation: &Operation| matches!(operation.outcome, Outcome::Ok(_));
     if !history.iter().any(is_done) {
@@ -109,19 +109,19 @@ pub(crate) async fn run(args: CheckArgs, common: &Common) -> Result<Exit, Failur
         );
     }
     if args.name.is_some() {
-        kept?;
-        return report_kept(&history, common);
+        saved?;
+        return report_recorded(&history, common);
     }
     // The check can take long, so it runs on another thread while this one handles signals.
     let common = common.clone();
-    let told = tokio::task::spawn_blocking(move || report(&history, &common));
-    let cut_short = |error| Failure::failed(format!("the history checker failed: {error}"));
+    let checking = tokio::task::spawn_blocking(move || report(&history, &common));
+    let checker_failed = |error| Failure::failed(format!("the history checker failed: {error}"));
     let exit = tokio::select! {
         signal = signals.next() => Err(stopped(signal, path)),
-        told = told => told.map_err(cut_short)?,
+        checking = checking => checking.map_err(checker_failed)?,
     };
     // The result is printed even if the history could not be saved.
-    kept.and(exit)
+    saved.and(exit)
 }
 
 /// The error for a check that a signal stopped. `path` is the saved history.
@@ -195,7 +195,7 @@ impl<'a> Destination<'a> {
     }
 
     /// Writes the history, one operation per line.
-    fn keep(self, history: &[Operation]) -> Result<(), Failure> {
+    fn save(self, history: &[Operation]) -> Result<(), Failure> {
         let mut bytes = Vec::new();
         for operation in history {
             lines::write(operation, &mut bytes);
@@ -209,7 +209,7 @@ impl<'a> Destination<'a> {
 }
 
 /// Prints the number of recorded operations. A later run with `--of` checks them.
-fn report_kept(history: &[Operation], common: &Common) -> Result<Exit, Failure> {
+fn report_recorded(history: &[Operation], common: &Common) -> Result<Exit, Failure> {
     if common.json {
         output::json(&json!({ "operations": history.len() }))?;
     } else {

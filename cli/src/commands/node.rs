@@ -88,7 +88,7 @@ pub(crate) struct ReplaceArgs {
 }
 
 /// The interval at which a join or a decommission is polled.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, Failure> {
     let client = connect::client(common).await?;
@@ -112,13 +112,13 @@ pub(crate) async fn run(command: NodeCommand, common: &Common) -> Result<Exit, F
 }
 
 async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Failure> {
-    let (mut told, mut waits_for) = (false, Vec::new());
+    let (mut has_announced, mut waits_for) = (false, Vec::new());
     loop {
         newest(client).await?;
         let members = client.members().await;
         let view = client.view();
         let found = find(&view, node).ok();
-        if found.is_none() && !std::mem::replace(&mut told, true) {
+        if found.is_none() && !std::mem::replace(&mut has_announced, true) {
             output::note(&format!("waiting for node `{node}` to join"));
         }
         if let Some(member) = found {
@@ -134,7 +134,7 @@ async fn join(client: &Client, node: &str, common: &Common) -> Result<Exit, Fail
                 waits_for = now;
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
@@ -189,7 +189,7 @@ async fn leave(client: &Client, args: &LeaveArgs, common: &Common) -> Result<Exi
         output::note(&leaving(id));
     }
     while newest(client).await?.member(id).is_some() {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
     report(None, "has left", "has left")?;
     Ok(Exit::Done)

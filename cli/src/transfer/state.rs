@@ -78,7 +78,7 @@ impl StateFile {
     pub(crate) fn save(&mut self, done: &impl Serialize, began: Instant) -> Result<(), Failure> {
         self.write(done)?;
         let now = clock::now();
-        self.due = now + EVERY.max((now - began) * WORK_TO_SAVING);
+        self.due = now + INTERVAL_MIN.max((now - began) * WORK_TO_SAVE_RATIO);
         Ok(())
     }
 
@@ -153,11 +153,11 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
         let advice = "give --resume a path outside the data that is imported or exported";
         Err(Failure::usage(why).advise(advice))
     };
-    let Some(of_state) = place(state) else {
+    let Some(resolved) = resolve(state) else {
         return Ok(());
     };
-    let taken = [new_path(&of_state), lock_path(&of_state), of_state.clone()];
-    if place(path).is_some_and(|path| taken.contains(&path)) {
+    let taken = [new_path(&resolved), lock_path(&resolved), resolved.clone()];
+    if resolve(path).is_some_and(|path| taken.contains(&path)) {
         return refused(format!(
             "the state file {} would overwrite the data file",
             state.display()
@@ -167,7 +167,7 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
     let Ok(folder) = path.canonicalize() else {
         return Ok(());
     };
-    if folder.is_dir() && of_state.starts_with(&folder) {
+    if folder.is_dir() && resolved.starts_with(&folder) {
         let (state, path) = (state.display(), path.display());
         return refused(format!(
             "the state file {state} is inside the directory {path}"
@@ -178,7 +178,7 @@ pub(crate) fn refuse_overlap(state: &Path, path: &Path) -> Result<(), Failure> {
 
 /// The path with its parent directory canonicalised. The file need not exist. `None` if the parent
 /// is missing or the path has no file name.
-fn place(path: &Path) -> Option<PathBuf> {
+fn resolve(path: &Path) -> Option<PathBuf> {
     let folder = path.parent()?;
     let folder = match folder.as_os_str().is_empty() {
         true => Path::new("."),
@@ -266,8 +266,8 @@ fn read<P: DeserializeOwned>(path: &Path, of: &Map<String, Value>) -> Result<P, 
 }
 
 const VERSION: u32 = 1;
-const EVERY: Duration = Duration::from_secs(1);
-const WORK_TO_SAVING: u32 = 4;
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const WORK_TO_SAVE_RATIO: u32 = 4;
 
 #[cfg(test)]
 mod tests {

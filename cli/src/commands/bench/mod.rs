@@ -6,7 +6,7 @@ mod processes;
 mod store;
 
 use self::contexts::Contexts;
-use self::processes::Place;
+use self::processes::WorkerSlot;
 use self::store::BucketStore;
 use crate::args::{Common, Target};
 use crate::connect::{self, Session};
@@ -63,8 +63,8 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     /// Run as one worker of a multi-process benchmark
-    #[arg(long, hide = true, value_parser = Place::parse)]
-    worker: Option<Place>,
+    #[arg(long, hide = true, value_parser = WorkerSlot::parse)]
+    worker: Option<WorkerSlot>,
     #[command(flatten)]
     target: Target,
 }
@@ -123,15 +123,15 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
         // Each worker process reads its own.
         _ => Contexts::default(),
     };
-    let measure = async |place, session| {
+    let measure = async |slot, session| {
         let stores = [BucketStore { session, contexts }];
-        let tally = annulet_load::run(plan(&args, values, place, seed), &stores).await;
+        let tally = annulet_load::run(plan(&args, values, slot, seed), &stores).await;
         tally.map_err(|error| Failure::failed(error.to_string()))
     };
-    if let Some(place) = args.worker {
+    if let Some(slot) = args.worker {
         processes::wait_for_start()?;
         let tally = tokio::select! {
-            tally = measure(place, session) => tally?,
+            tally = measure(slot, session) => tally?,
             orphaned = processes::orphaned() => return Err(orphaned),
         };
         output::json(&tally.pack())?;
@@ -140,7 +140,7 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     let level = session.level_in_effect(args.workload.mostly_writes());
     let bucket = session.bucket_name.clone();
     let tally = if args.processes == 1 {
-        measure(Place::ALONE, session).await?
+        measure(WorkerSlot::ALONE, session).await?
     } else {
         session.client.close().await;
         processes::run(&args, common).await?
@@ -148,20 +148,20 @@ pub(crate) async fn run(mut args: BenchArgs, common: &Common) -> Result<Exit, Fa
     report(&args, &tally, &bucket, level, common)
 }
 
-fn plan(args: &BenchArgs, values: Values, place: Place, seed: u64) -> Plan {
+fn plan(args: &BenchArgs, values: Values, slot: WorkerSlot, seed: u64) -> Plan {
     Plan {
         workload: args.workload,
-        keys: Keys::new(args.workload, args.keys, place.index, place.of),
+        keys: Keys::new(args.workload, args.keys, slot.index, slot.of),
         values,
-        callers: place.part_of(args.concurrency as usize),
+        callers: slot.part_of(args.concurrency as usize),
         batch: args.batch as usize,
         rate: args
             .rate
-            .map(|rate| rate / place.of as f64 / f64::from(args.batch)),
+            .map(|rate| rate / slot.of as f64 / f64::from(args.batch)),
         warmup: args.warmup_time(),
         measured: args.measured_time(),
         // Each caller adds its own index, so all seeds differ.
-        seed: seed.wrapping_add(place.index << 32),
+        seed: seed.wrapping_add(slot.index << 32),
     }
 }
 

@@ -18,12 +18,12 @@ use tokio::time::timeout;
 
 /// A worker's index, and the number of workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct WorkerSlot {
     pub(super) index: u64,
     pub(super) of: u64,
 }
 
-impl Place {
+impl WorkerSlot {
     pub(super) const ALONE: Self = Self { index: 0, of: 1 };
 
     /// Parses `INDEX/COUNT`.
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
     let of = u64::from(args.processes);
     let mut workers = Vec::new();
     for index in 0..of {
-        workers.push(Worker::start(args, common, Place { index, of })?);
+        workers.push(Worker::start(args, common, WorkerSlot { index, of })?);
     }
     for worker in &mut workers {
         let line = worker.line(start_max(args.keys)).await?;
@@ -71,7 +71,7 @@ pub(super) async fn run(args: &BenchArgs, common: &Common) -> Result<Tally, Fail
 
 /// The time that a worker has to connect and to read the contexts of all keys.
 fn start_max(keys: u64) -> Duration {
-    CONNECT_MAX + KEY_MAX * u32::try_from(keys).unwrap_or(u32::MAX)
+    CONNECT_MAX + READ_PER_KEY_MAX * u32::try_from(keys).unwrap_or(u32::MAX)
 }
 
 /// In a worker: prints `ready` and waits for the parent's start signal.
@@ -105,11 +105,11 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(args: &BenchArgs, common: &Common, place: Place) -> Result<Self, Failure> {
+    fn start(args: &BenchArgs, common: &Common, slot: WorkerSlot) -> Result<Self, Failure> {
         let failed = |why: String| Failure::failed(format!("cannot start a worker: {why}"));
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
         let mut child = Command::new(program)
-            .args(worker_arguments(args, common, place))
+            .args(worker_arguments(args, common, slot))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -119,7 +119,7 @@ impl Worker {
             return Err(failed("its pipes are missing".to_owned()));
         };
         Ok(Self {
-            index: place.index,
+            index: slot.index,
             _child: child,
             input,
             lines: BufReader::new(stdout.take(OUTPUT_BYTES_MAX)),
@@ -145,13 +145,13 @@ impl Worker {
     }
 }
 
-fn worker_arguments(args: &BenchArgs, common: &Common, place: Place) -> Vec<OsString> {
+fn worker_arguments(args: &BenchArgs, common: &Common, slot: WorkerSlot) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = vec!["bench".into(), "--no-load".into()];
     let mut add = |name: &str, value: OsString| {
         arguments.push(name.into());
         arguments.push(value);
     };
-    add("--worker", format!("{}/{}", place.index, place.of).into());
+    add("--worker", format!("{}/{}", slot.index, slot.of).into());
     add("--workload", args.workload.name().into());
     add("--concurrency", args.concurrency.to_string().into());
     add("--batch", args.batch.to_string().into());
@@ -185,7 +185,7 @@ const ORPHANED: &str = "the parent process of this worker has exited";
 /// Generous: connecting takes a few seconds at most.
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 /// The time allowed per key. It is generous even while all workers read at once.
-const KEY_MAX: Duration = Duration::from_millis(1);
+const READ_PER_KEY_MAX: Duration = Duration::from_millis(1);
 /// The time allowed for operations that are still in flight at the end.
 const END_MAX: Duration = Duration::from_secs(60);
 /// Ample for a histogram, which has a few thousand distinct values.
@@ -205,14 +205,14 @@ mod tests {
     fn workers_share_out_all_callers() {
         for (whole, of) in [(1, 1), (7, 3), (64, 5), (3, 3)] {
             let parts: Vec<_> = (0..of)
-                .map(|index| Place { index, of }.part_of(whole))
+                .map(|index| WorkerSlot { index, of }.part_of(whole))
                 .collect();
             assert_eq!(parts.iter().sum::<usize>(), whole, "{parts:?}");
             assert!(parts.iter().max().unwrap() - parts.iter().min().unwrap() <= 1);
         }
-        assert_eq!(Place::parse("1/3"), Ok(Place { index: 1, of: 3 }));
+        assert_eq!(WorkerSlot::parse("1/3"), Ok(WorkerSlot { index: 1, of: 3 }));
         for bad in ["", "3/3", "1", "a/b", "-1/2"] {
-            assert!(Place::parse(bad).is_err(), "{bad}");
+            assert!(WorkerSlot::parse(bad).is_err(), "{bad}");
         }
     }
 }

@@ -256,10 +256,10 @@ impl Worker {
         };
         match written {
             Ok(written) => {
-                let stands = !matches!(op, Op::Delete | Op::Cas { value: None, .. });
+                let has_value = !matches!(op, Op::Delete | Op::Cas { value: None, .. });
                 let version = Some(written.version);
                 self.seen
-                    .insert(key.clone(), version.clone().filter(|_| stands));
+                    .insert(key.clone(), version.clone().filter(|_| has_value));
                 Outcome::Ok(Answer::Written { version })
             }
             Err(error) if error.kind() == ErrorKind::Conflict => {

@@ -24,7 +24,7 @@ pub(crate) struct ApplyArgs {
 }
 
 /// The interval at which `--wait` polls.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// One change and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,10 +94,10 @@ impl ApplyArgs {
 pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result<Exit, Failure> {
     let view = client.newest_view().await?;
     let (present, gone) = split(&view, &args.plan);
-    let forecast = client.plan(&present.changes(&view)?).await?;
+    let rebalance = client.plan(&present.changes(&view)?).await?;
     let mut steps = steps(&view, &present, &gone)?;
     if !json {
-        plan::text(&view, &forecast, &plan::troubles(client).await)?;
+        plan::text(&view, &rebalance, &plan::troubles(client).await)?;
     }
     let leaving = steps.iter().filter_map(|step| match step.action {
         Action::Leave(id) => Some(id),
@@ -116,7 +116,7 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs, json: bool) -> Result
     };
     if json {
         output::json(&json!({
-            "plan": plan::to_json(&view, &forecast),
+            "plan": plan::to_json(&view, &rebalance),
             "changes": steps.iter().map(to_json).collect::<Vec<_>>(),
             "done": failed.is_none() && !in_doubt,
             "still": still,
@@ -138,12 +138,12 @@ fn split(view: &View, args: &PlanArgs) -> (PlanArgs, Vec<String>) {
         let port = node.rsplit_once(':').map(|(_, port)| port.parse::<u16>());
         node.parse::<NodeId>().is_ok() || matches!(port, Some(Ok(_)))
     };
-    let is_there = |node: &str| {
+    let is_member = |node: &str| {
         view.members
             .iter()
             .any(|member| membership::is_named(member, node))
     };
-    let stays = |node: &&String| is_there(node) || !could_be(node);
+    let stays = |node: &&String| is_member(node) || !could_be(node);
     let (leave, gone): (Vec<_>, Vec<_>) = args.leave.iter().partition(stays);
     let present = PlanArgs {
         leave: leave.into_iter().cloned().collect(),
@@ -240,7 +240,7 @@ async fn make(client: &Client, steps: &mut [Step], json: bool) -> Option<Failure
             };
         }
         if !json {
-            let said = output::line(&format!("{}: {}", described(step), became(step)));
+            let said = output::line(&format!("{}: {}", described(step), result_text(step)));
             failed = failed.or(said.err());
         }
     }
@@ -263,7 +263,7 @@ fn described(step: &Step) -> String {
     }
 }
 
-fn became(step: &Step) -> String {
+fn result_text(step: &Step) -> String {
     match (&step.state, &step.action) {
         (State::Already, Action::Gone) => {
             "there is no such node: it has already left, or the name is wrong".into()
@@ -317,7 +317,7 @@ async fn wait(client: &Client, json: bool) -> Result<(), Failure> {
             output::note(&now);
             said = now;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 

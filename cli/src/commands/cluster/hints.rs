@@ -103,7 +103,7 @@ fn rows(view: &View, members: &[Member]) -> Vec<Vec<String>> {
     rows.extend(members.iter().map(|member| match &member.report {
         Ok(report) => {
             let waiting = report.waiting.iter().map(|waiting| {
-                let owner = place(view, waiting.owner);
+                let owner = node_name(view, waiting.owner);
                 format!("{} for {owner}", waiting.count)
             });
             let waiting: Vec<String> = waiting.collect();
@@ -166,7 +166,7 @@ fn bucket_name(view: &View, number: u32) -> String {
 
 fn described(view: &View, record: &HintAside) -> String {
     let bucket = bucket_name(view, record.bucket);
-    let owners = record.owners.iter().map(|owner| place(view, *owner));
+    let owners = record.owners.iter().map(|owner| node_name(view, *owner));
     let owners: Vec<String> = owners.collect();
     format!(
         "bucket {bucket}, key {}, since {}, for {}",
@@ -177,7 +177,7 @@ fn described(view: &View, record: &HintAside) -> String {
 }
 
 /// A node's address, or its id if it has left the cluster.
-fn place(view: &View, id: NodeId) -> String {
+fn node_name(view: &View, id: NodeId) -> String {
     match view.member(id) {
         Some(member) => member.address.clone(),
         None => format!("node {id}"),

@@ -94,13 +94,13 @@ impl PlanArgs {
         }
         changes.extend(self.list_length.map(RingChange::ListLength));
         for join in &self.join {
-            changes.push(RingChange::Join(newcomer(view, join)?));
+            changes.push(RingChange::Join(joining_node(view, join)?));
         }
         Ok(changes)
     }
 }
 
-fn newcomer(view: &View, join: &Join) -> Result<JoiningNode, Failure> {
+fn joining_node(view: &View, join: &Join) -> Result<JoiningNode, Failure> {
     let regions: Vec<_> = view
         .table
         .regions
@@ -127,11 +127,11 @@ fn newcomer(view: &View, join: &Join) -> Result<JoiningNode, Failure> {
 pub(super) async fn run(client: &Client, args: &PlanArgs, json: bool) -> Result<Exit, Failure> {
     let view = client.newest_view().await?;
     let changes = args.changes(&view)?;
-    let forecast = client.plan(&changes).await?;
+    let plan = client.plan(&changes).await?;
     if json {
-        output::json(&to_json(&view, &forecast))?;
+        output::json(&to_json(&view, &plan))?;
     } else {
-        text(&view, &forecast, &troubles(client).await)?;
+        text(&view, &plan, &troubles(client).await)?;
     }
     Ok(Exit::Done)
 }
@@ -144,7 +144,7 @@ pub(super) async fn troubles(client: &Client) -> BTreeMap<NodeId, String> {
 }
 
 /// A member's address, or a numbered name for a node that would join.
-fn place(view: &View, holder: PlanNode) -> String {
+fn node_name(view: &View, holder: PlanNode) -> String {
     match holder {
         PlanNode::Newcomer(number) => format!("new node {}", number + 1),
         PlanNode::Member(id) => match view.member(id) {
@@ -154,11 +154,11 @@ fn place(view: &View, holder: PlanNode) -> String {
     }
 }
 
-/// Like [`place`], but scripts may compare these strings, so they must not change.
+/// Like [`node_name`], but scripts may compare these strings, so they must not change.
 fn json_name(view: &View, holder: PlanNode) -> String {
     match holder {
         PlanNode::Newcomer(number) => format!("new server {}", number + 1),
-        PlanNode::Member(_) => place(view, holder),
+        PlanNode::Member(_) => node_name(view, holder),
     }
 }
 
@@ -170,8 +170,8 @@ fn id(holder: PlanNode) -> Option<String> {
     }
 }
 
-pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
-    let transfers = forecast.transfers.iter().map(|one| {
+pub(super) fn to_json(view: &View, plan: &RebalancePlan) -> Value {
+    let transfers = plan.transfers.iter().map(|one| {
         json!({
             "from": one.from.map(|from| json_name(view, from)),
             "from_id": one.from.and_then(id),
@@ -181,7 +181,7 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
             "bytes": one.bytes,
         })
     });
-    let members = forecast.members.iter().map(|member| {
+    let members = plan.members.iter().map(|member| {
         json!({
             "id": id(member.holder),
             "server": json_name(view, member.holder),
@@ -195,14 +195,14 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
             "share": member.share,
         })
     });
-    let idle = forecast.idle.iter().map(|idle| {
+    let idle = plan.idle.iter().map(|idle| {
         json!({
             "server": json_name(view, idle.holder),
             "part": f64::from(idle.ppm) / 1e6,
             "why": why_idle(idle.cause),
         })
     });
-    let zones = forecast.zones.iter().map(|zones| {
+    let zones = plan.zones.iter().map(|zones| {
         json!({
             "region": zones.region,
             "zones": zones.zones,
@@ -213,20 +213,20 @@ pub(super) fn to_json(view: &View, forecast: &RebalancePlan) -> Value {
         })
     });
     json!({
-        "epoch": forecast.epoch,
-        "partitions_before": forecast.partitions_before,
-        "partitions": forecast.partitions,
-        "copies": forecast.replicas,
-        "moving": forecast.moving,
-        "moving_bytes": forecast.moving_bytes,
-        "dropped": forecast.dropped,
-        "reordered": forecast.reordered,
-        "under_way": forecast.under_way,
+        "epoch": plan.epoch,
+        "partitions_before": plan.partitions_before,
+        "partitions": plan.partitions,
+        "copies": plan.replicas,
+        "moving": plan.moving,
+        "moving_bytes": plan.moving_bytes,
+        "dropped": plan.dropped,
+        "reordered": plan.reordered,
+        "under_way": plan.under_way,
         "transfers": transfers.collect::<Vec<_>>(),
         "members": members.collect::<Vec<_>>(),
         "unused": idle.collect::<Vec<_>>(),
         "zones": zones.collect::<Vec<_>>(),
-        "slowed_strong_buckets": slowed_buckets(view, forecast),
+        "slowed_strong_buckets": slowed_buckets(view, plan),
     })
 }
 
@@ -252,91 +252,87 @@ fn describe_idle(cause: UnusableCause) -> &'static str {
 
 pub(super) fn text(
     view: &View,
-    forecast: &RebalancePlan,
+    plan: &RebalancePlan,
     troubles: &BTreeMap<NodeId, String>,
 ) -> Result<(), Failure> {
-    for line in summary(forecast) {
+    for line in summary(plan) {
         output::line(&line)?;
     }
-    if !forecast.transfers.is_empty() {
-        output::table(&transfers(view, forecast))?;
+    if !plan.transfers.is_empty() {
+        output::table(&transfers(view, plan))?;
     }
-    output::table(&members(view, forecast))?;
-    for line in remarks(view, forecast) {
+    output::table(&members(view, plan))?;
+    for line in remarks(view, plan) {
         output::line(&line)?;
     }
-    for line in hindered(view, forecast, troubles) {
+    for line in delayed(view, plan, troubles) {
         output::line(&line)?;
     }
     Ok(())
 }
 
 /// One line for each node that gains replicas and has a problem that may delay the rebalance.
-fn hindered(
-    view: &View,
-    forecast: &RebalancePlan,
-    troubles: &BTreeMap<NodeId, String>,
-) -> Vec<String> {
-    let members = forecast.members.iter();
+fn delayed(view: &View, plan: &RebalancePlan, troubles: &BTreeMap<NodeId, String>) -> Vec<String> {
+    let members = plan.members.iter();
     let get_more = members.filter(|member| member.replicas > member.replicas_before);
-    let hindered = get_more.filter_map(|member| {
+    let delayed = get_more.filter_map(|member| {
         let PlanNode::Member(id) = member.holder else {
             return None;
         };
         let why = troubles.get(&id)?;
-        Some(format!("may wait: {}: {why}", place(view, member.holder)))
+        Some(format!(
+            "may wait: {}: {why}",
+            node_name(view, member.holder)
+        ))
     });
-    hindered.collect()
+    delayed.collect()
 }
 
 /// The totals of the plan.
-fn summary(forecast: &RebalancePlan) -> Vec<String> {
-    if forecast.is_still() {
+fn summary(plan: &RebalancePlan) -> Vec<String> {
+    if plan.is_still() {
         return vec!["nothing moves".into()];
     }
-    let part = forecast.moving as f64 * 100.0 / forecast.replicas.max(1) as f64;
-    let bytes = match forecast.moving_bytes {
+    let part = plan.moving as f64 * 100.0 / plan.replicas.max(1) as f64;
+    let bytes = match plan.moving_bytes {
         Some(bytes) => format!(", about {}", BinaryBytes(bytes)),
         None => String::new(),
     };
     let mut lines = vec![format!(
         "{} of {} partition copies move ({part:.1} %){bytes}",
-        forecast.moving, forecast.replicas
+        plan.moving, plan.replicas
     )];
-    if forecast.under_way > 0 {
-        lines.push(format!(
-            "{} partitions are already moving",
-            forecast.under_way
-        ));
+    if plan.under_way > 0 {
+        lines.push(format!("{} partitions are already moving", plan.under_way));
     }
-    if forecast.dropped > 0 {
-        let dropped = forecast.dropped;
+    if plan.dropped > 0 {
+        let dropped = plan.dropped;
         lines.push(format!(
             "{dropped} copies are dropped: partitions will have fewer replicas"
         ));
     }
-    if forecast.reordered > 0 {
-        let reordered = forecast.reordered;
+    if plan.reordered > 0 {
+        let reordered = plan.reordered;
         lines.push(format!(
             "{reordered} partitions change only the order of their replicas"
         ));
     }
-    if forecast.partitions != forecast.partitions_before {
+    if plan.partitions != plan.partitions_before {
         lines.push(format!(
             "the ring is split into {} partitions instead of {}, which moves no data",
-            forecast.partitions, forecast.partitions_before
+            plan.partitions, plan.partitions_before
         ));
     }
     lines
 }
 
-fn transfers(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
+fn transfers(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
     let heading = ["FROM", "TO", "PARTITIONS", "DATA"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
-    rows.extend(forecast.transfers.iter().map(|one| {
+    rows.extend(plan.transfers.iter().map(|one| {
         vec![
-            one.from.map_or("-".into(), |from| place(view, from)),
-            place(view, one.to),
+            one.from.map_or("-".into(), |from| node_name(view, from)),
+            node_name(view, one.to),
             one.replicas.to_string(),
             match one.bytes {
                 Some(bytes) => BinaryBytes(bytes).to_string(),
@@ -347,10 +343,10 @@ fn transfers(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
     rows
 }
 
-fn members(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
+fn members(view: &View, plan: &RebalancePlan) -> Vec<Vec<String>> {
     let heading = ["NODE", "CAPACITY", "ZONE", "SHARE NOW", "SHARE AFTER"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
-    rows.extend(forecast.members.iter().map(|member| {
+    rows.extend(plan.members.iter().map(|member| {
         let capacity = match (member.capacity_before, member.capacity) {
             (Some(before), Some(then)) if before != then => format!("{before}, then {then}"),
             (_, Some(then)) => then.to_string(),
@@ -361,7 +357,7 @@ fn members(view: &View, forecast: &RebalancePlan) -> Vec<Vec<String>> {
             zone => zone.to_owned(),
         };
         vec![
-            place(view, member.holder),
+            node_name(view, member.holder),
             capacity,
             zone,
             share(member.share_before, member.capacity_before.is_some()),
@@ -379,12 +375,9 @@ fn share(share: f64, is_there: bool) -> String {
 }
 
 /// The lines below the tables: unused capacity, zone placement and slowed buckets.
-fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
-    let names_zones = forecast
-        .members
-        .iter()
-        .any(|member| !member.zone.is_empty());
-    let zones = forecast.zones.iter().map(move |zones| {
+fn remarks(view: &View, plan: &RebalancePlan) -> Vec<String> {
+    let names_zones = plan.members.iter().any(|member| !member.zone.is_empty());
+    let zones = plan.zones.iter().map(move |zones| {
         let region = match zones.region.as_str() {
             "" => String::new(),
             region => format!(" of region {region}"),
@@ -401,7 +394,7 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             ),
         }
     });
-    let slowed = slowed_buckets(view, forecast);
+    let slowed = slowed_buckets(view, plan);
     let slowed = (!slowed.is_empty()).then(|| {
         let readable = |name: &&str| output::readable(name.as_bytes());
         format!(
@@ -410,14 +403,14 @@ fn remarks(view: &View, forecast: &RebalancePlan) -> Vec<String> {
             super::status::listed(&slowed.iter().map(readable).collect::<Vec<_>>())
         )
     });
-    let remarks = unused(view, forecast).into_iter();
+    let remarks = unused(view, plan).into_iter();
     remarks.chain(zones).chain(slowed).collect()
 }
 
 /// The strong buckets that the plan would extend to a new region.
-fn slowed_buckets<'a>(view: &'a View, forecast: &RebalancePlan) -> Vec<&'a str> {
+fn slowed_buckets<'a>(view: &'a View, plan: &RebalancePlan) -> Vec<&'a str> {
     let is_known = |region: &str| view.table.regions.iter().any(|t| t.region == region);
-    let adds_region = forecast.members.iter().any(|node| !is_known(&node.region));
+    let adds_region = plan.members.iter().any(|node| !is_known(&node.region));
     let buckets = view.buckets.iter().filter(|bucket| {
         let is_everywhere = view.bucket_regions(bucket.number).is_empty();
         adds_region && is_everywhere && bucket.mode == annulet::Mode::Strong
@@ -436,12 +429,12 @@ pub(super) fn unused_now(view: &View) -> Vec<String> {
     lines
 }
 
-fn unused(view: &View, forecast: &RebalancePlan) -> Vec<String> {
-    let idle = forecast.idle.iter().map(|idle| {
+fn unused(view: &View, plan: &RebalancePlan) -> Vec<String> {
+    let idle = plan.idle.iter().map(|idle| {
         format!(
             "unused: {:.1} % of the capacity of {}: {}",
             f64::from(idle.ppm) / 1e4,
-            place(view, idle.holder),
+            node_name(view, idle.holder),
             describe_idle(idle.cause)
         )
     });
@@ -500,18 +493,18 @@ mod tests {
     #[test]
     fn shorter_lists_are_not_taken_for_fewer_servers() {
         let shorter = [RingChange::ListLength(3)];
-        let forecast = RebalancePlan::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
+        let plan = RebalancePlan::of(&view(4), &shorter, &BTreeMap::new()).unwrap();
         let expected = "256 copies are dropped: partitions will have fewer replicas";
-        assert_eq!(summary(&forecast)[1], expected);
+        assert_eq!(summary(&plan)[1], expected);
     }
 
     #[test]
     fn it_is_said_what_keeps_a_server_from_getting_more() {
         let view = view(3);
         let larger = [RingChange::Capacity(NodeId(1), 9)];
-        let forecast = RebalancePlan::of(&view, &larger, &BTreeMap::new()).unwrap();
+        let plan = RebalancePlan::of(&view, &larger, &BTreeMap::new()).unwrap();
         let troubles = [1, 2].map(|id| (NodeId(id), String::from("its disk is filling up")));
-        let said = hindered(&view, &forecast, &BTreeMap::from(troubles));
+        let said = delayed(&view, &plan, &BTreeMap::from(troubles));
         assert_eq!(said, ["may wait: kv-1:7400: its disk is filling up"]);
     }
 
@@ -530,8 +523,8 @@ mod tests {
         let view = file.view().unwrap();
         // 6.81 MiB each.
         let stored = view.members.iter().map(|member| (member.id, 7_140_803));
-        let forecast = RebalancePlan::of(&view, changes, &stored.collect()).unwrap();
-        (view, forecast)
+        let plan = RebalancePlan::of(&view, changes, &stored.collect()).unwrap();
+        (view, plan)
     }
 
     #[test]
@@ -541,13 +534,13 @@ mod tests {
         };
         let (larger, leaves) = (NodeId(2), NodeId(3));
         let changes = [RingChange::Leave(leaves), RingChange::Capacity(larger, 2)];
-        let (view, forecast) = planned([3, 1, 4, 2], &changes);
-        expect_shown(&summary(&forecast)[0]);
-        expect_table(transfers(&view, &forecast));
+        let (view, plan) = planned([3, 1, 4, 2], &changes);
+        expect_shown(&summary(&plan)[0]);
+        expect_table(transfers(&view, &plan));
         let zone = [RingChange::Zone(NodeId(1), "rack-1".into())];
-        for (view, forecast) in [(view, forecast), planned([4, 3, 1, 2], &zone)] {
-            expect_table(members(&view, &forecast));
-            let remarks = remarks(&view, &forecast);
+        for (view, plan) in [(view, plan), planned([4, 3, 1, 2], &zone)] {
+            expect_table(members(&view, &plan));
+            let remarks = remarks(&view, &plan);
             remarks.iter().for_each(|line| expect_shown(line));
         }
     }

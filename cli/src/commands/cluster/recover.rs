@@ -29,7 +29,7 @@ pub(crate) struct RecoverArgs {
 }
 
 /// The word that confirms a recovery at the prompt.
-const WORD: &str = "recover";
+const CONFIRMATION: &str = "recover";
 
 pub(super) async fn run(
     client: &Client,
@@ -47,16 +47,16 @@ pub(super) async fn run(
         return show(&plan, &view, common.json);
     }
     if !common.json {
-        if let RecoverOutcome::Possible(anew) = &plan.outcome {
+        if let RecoverOutcome::Possible(forced) = &plan.outcome {
             found(&plan, &view)?;
-            intent(&plan, anew, &view)?;
+            print_plan(&plan, forced, &view)?;
         }
         loss.iter().try_for_each(|loss| loss.show(&view))?;
     }
     let asks = !args.yes && !common.json && std::io::stdin().is_terminal();
-    if !args.yes && (!asks || !confirmed(WORD)?) {
+    if !args.yes && (!asks || !confirmed(CONFIRMATION)?) {
         if common.json {
-            output::json(&whole(&plan, &view, loss.as_ref(), "possible"))?;
+            output::json(&result_json(&plan, &view, loss.as_ref(), "possible"))?;
         }
         let why = "nothing was changed because the permanent loss of the nodes was not confirmed";
         return Err(Failure::usage(why)
@@ -71,19 +71,19 @@ pub(super) async fn run(
         return show(&reply, &client.view(), common.json);
     }
     if recovers && !common.json {
-        ended(&reply)?;
+        report_outcome(&reply)?;
     }
     if let Some(loss) = &loss {
         loss.accept(client, common.json).await?;
         if common.json {
-            output::json(&whole(&reply, &client.view(), Some(loss), "done"))?;
+            output::json(&result_json(&reply, &client.view(), Some(loss), "done"))?;
         }
     }
     Ok(Exit::Done)
 }
 
 /// The JSON result of the recovery, with the accepted loss if `--accept-loss` was given.
-fn whole(reply: &RecoverReply, view: &View, loss: Option<&Loss>, result: &str) -> Value {
+fn result_json(reply: &RecoverReply, view: &View, loss: Option<&Loss>, result: &str) -> Value {
     let recovery = to_json(reply, view);
     match loss {
         None => recovery,
@@ -99,11 +99,11 @@ fn show(reply: &RecoverReply, view: &View, json: bool) -> Result<Exit, Failure> 
     }
     match json && matches!(reply.outcome, RecoverOutcome::Done(_)) {
         true => Ok(Exit::Done),
-        false => ended(reply),
+        false => report_outcome(reply),
     }
 }
 
-fn ended(reply: &RecoverReply) -> Result<Exit, Failure> {
+fn report_outcome(reply: &RecoverReply) -> Result<Exit, Failure> {
     let failed = |kind, why: &str| Failure::from(Error::new(kind, why));
     match &reply.outcome {
         RecoverOutcome::Done(ForcedReconfiguration { epoch, .. }) => {
@@ -178,7 +178,11 @@ fn note(found: &MemberFound) -> String {
 }
 
 /// Prints the planned reconfiguration and its consequences.
-fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Result<(), Failure> {
+fn print_plan(
+    reply: &RecoverReply,
+    forced: &ForcedReconfiguration,
+    view: &View,
+) -> Result<(), Failure> {
     let answers = |id: &NodeId| {
         let mut members = reply.members.iter();
         members.any(|found| found.id == *id && found.newest.is_some())
@@ -194,7 +198,7 @@ fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Re
         .iter()
         .filter(|keeper| answers(keeper))
         .count();
-    let next: Vec<_> = anew.keepers.iter().map(|id| address(view, *id)).collect();
+    let next: Vec<_> = forced.keepers.iter().map(|id| address(view, *id)).collect();
     output::line(&format!(
         "{there} of {all} nodes and {keepers} of {} metadata voters are reachable.",
         reply.keepers.len()
@@ -203,8 +207,8 @@ fn intent(reply: &RecoverReply, anew: &ForcedReconfiguration, view: &View) -> Re
         "To be done: continue the metadata log from epoch {} with epoch {} of generation {}. New \
          voters: {}.",
         reply.newest.number,
-        anew.epoch.number,
-        anew.epoch.generation,
+        forced.epoch.number,
+        forced.epoch.generation,
         next.join(", ")
     ))?;
     if there < all {
@@ -238,14 +242,14 @@ fn to_json(reply: &RecoverReply, view: &View) -> Value {
             "why": found.why,
         })
     });
-    let anew = |anew: &ForcedReconfiguration| {
-        let keepers = ids(&anew.keepers);
-        json!({ "epoch": point(&anew.epoch), "keepers": keepers })
+    let forced = |forced: &ForcedReconfiguration| {
+        let keepers = ids(&forced.keepers);
+        json!({ "epoch": point(&forced.epoch), "keepers": keepers })
     };
     let (result, next, why) = match &reply.outcome {
-        RecoverOutcome::Possible(next) => ("possible", Some(anew(next)), None),
-        RecoverOutcome::Done(next) => ("done", Some(anew(next)), None),
-        RecoverOutcome::Unsettled(next) => ("unsettled", Some(anew(next)), None),
+        RecoverOutcome::Possible(next) => ("possible", Some(forced(next)), None),
+        RecoverOutcome::Done(next) => ("done", Some(forced(next)), None),
+        RecoverOutcome::Unsettled(next) => ("unsettled", Some(forced(next)), None),
         RecoverOutcome::Refused(why) => ("refused", None, Some(why)),
         RecoverOutcome::Interrupted(why) => ("interrupted", None, Some(why)),
         RecoverOutcome::Unknown => ("unknown", None, None),

@@ -274,7 +274,7 @@ fn to_json(
         "keepers": view.tip.keepers.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "partitions": view.table.partitions,
         "list_length": view.table.list_length,
-        "moves": progress.moves.iter().map(a_move).collect::<Vec<_>>(),
+        "moves": progress.moves.iter().map(move_json).collect::<Vec<_>>(),
         "progress": {
             "replicas_left": progress.replicas_left,
             "reordered_left": progress.reordered_left,
@@ -291,7 +291,7 @@ fn to_json(
 }
 
 /// One partition's move, as JSON.
-fn a_move(one: &MoveProgress) -> Value {
+fn move_json(one: &MoveProgress) -> Value {
     let ids = |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>();
     let owners = one.owners.iter().map(|owner| {
         json!({
@@ -326,7 +326,7 @@ fn text(
     lacking: &[Lacking<'_>],
 ) -> Result<(), Failure> {
     let states = members.iter().map(|member| member.state);
-    output::line(&heading(view, &how_many_are_up(states)))?;
+    output::line(&heading(view, &up_summary(states)))?;
     for one in lacking {
         output::line(&one.text())?;
     }
@@ -349,7 +349,7 @@ fn text(
     }
     for member in members.iter().filter(|one| one.state == "down") {
         if membership(view, member) == "leaving" && member.share == 0.0 {
-            output::line(&not_handed_over(member.id, &member.address))?;
+            output::line(&pending_handoff(member.id, &member.address))?;
         }
     }
     Ok(())
@@ -487,7 +487,7 @@ fn unreadable(member: &Member) -> String {
 }
 
 /// Explains why an unreachable node without partitions is still a member.
-fn not_handed_over(id: NodeId, address: &str) -> String {
+fn pending_handoff(id: NodeId, address: &str) -> String {
     format!(
         "node {id} ({address}) is being decommissioned and holds no partitions, but is \
          unreachable from this client: restart it, because it may still have data to hand off; \
@@ -531,7 +531,7 @@ pub(super) fn still_to_do(progress: &Progress) -> String {
 }
 
 /// The number of nodes that are up, and of those that refuse writes because their disk is full.
-fn how_many_are_up<'a>(states: impl Iterator<Item = &'a str> + Clone) -> String {
+fn up_summary<'a>(states: impl Iterator<Item = &'a str> + Clone) -> String {
     let all = states.clone().count();
     let count = |state: &str| states.clone().filter(|each| *each == state).count();
     let up = format!("{} of {all} nodes up", count(UP));
@@ -576,7 +576,7 @@ mod tests {
     #[test]
     fn a_server_whose_disk_is_full_is_counted_apart() {
         let check = |states: &[&str], expected: &str| {
-            assert_eq!(how_many_are_up(states.iter().copied()), expected);
+            assert_eq!(up_summary(states.iter().copied()), expected);
         };
         check(&["up", "up", "up"], "3 of 3 nodes up");
         check(
@@ -638,13 +638,13 @@ mod tests {
             next: Vec::new(),
         };
         view.table.joint = (0..16).map(joint).collect();
-        expect_shown(&heading(&view, &how_many_are_up(["up"; 4].into_iter())));
+        expect_shown(&heading(&view, &up_summary(["up"; 4].into_iter())));
         expect_shown(&under_replicated(&view)[0].text());
         expect_shown(&rows(&view, &[])[0].join("  "));
         expect_shown(&MOVE_COLUMNS.join("  "));
         expect_shown(&waiting(NodeId(3), "10.0.0.3:7400", 12));
         expect_shown(&unreadable(&view.members[2]));
-        expect_shown(&not_handed_over(NodeId(3), "kv-3:7400"));
+        expect_shown(&pending_handoff(NodeId(3), "kv-3:7400"));
 
         let mib = |hundredths: u64| Some(hundredths * (1 << 20) / 100);
         let mut progress = Progress::default();

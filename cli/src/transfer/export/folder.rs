@@ -25,7 +25,7 @@ pub(super) struct FolderSink {
     durable: bool,
     unsynced: bool,
     /// The exact names in each directory, by its path. `None` on a case-sensitive file system.
-    spelled: Option<HashMap<PathBuf, Names>>,
+    exact_names: Option<HashMap<PathBuf, Names>>,
 }
 
 /// A directory's entries before the export, and the subdirectories created since. On a
@@ -34,9 +34,9 @@ type Names = HashSet<OsString>;
 
 /// Why a key's file was not written.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum WriteError {
     /// This key is skipped, and the export continues.
-    LeftOut(String),
+    Skipped(String),
     /// The export cannot continue.
     Failed(io::Error),
 }
@@ -49,7 +49,7 @@ impl FolderSink {
             .map_err(|error| Failure::unwritable(path, &error.into()))?;
         Ok(Self {
             path: path.to_owned(),
-            spelled: (!tells_case(&root)).then(HashMap::new),
+            exact_names: (!is_case_sensitive(&root)).then(HashMap::new),
             root,
             replace,
             durable,
@@ -61,34 +61,34 @@ impl FolderSink {
         &self.path
     }
 
-    pub(super) fn write(&mut self, entry: &ScanEntry) -> Result<(), Trouble> {
+    pub(super) fn write(&mut self, entry: &ScanEntry) -> Result<(), WriteError> {
         if entry.siblings.len() > 1 {
             let values = entry.siblings.len();
             let why = format!("it has {values} concurrent values, but a file can hold only one");
-            return Err(Trouble::LeftOut(why));
+            return Err(WriteError::Skipped(why));
         }
-        let mut components = components(&entry.key).map_err(Trouble::LeftOut)?;
+        let mut components = components(&entry.key).map_err(WriteError::Skipped)?;
         let Some(name) = components.pop() else {
-            return Err(Trouble::LeftOut(String::from("the key is empty")));
+            return Err(WriteError::Skipped(String::from("the key is empty")));
         };
         let mut folder = None;
         let mut path = PathBuf::new();
         for component in components {
             let at = folder.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
-            let names = names_in(&mut self.spelled, at, &path)?;
+            let names = names_in(&mut self.exact_names, at, &path)?;
             folder = Some(enter(at, component, names)?);
             path.push(component);
         }
         let at = folder.as_ref().map_or(self.root.as_fd(), OwnedFd::as_fd);
-        let names = names_in(&mut self.spelled, at, &path)?;
+        let names = names_in(&mut self.exact_names, at, &path)?;
         let replace = self.replace && names.is_none_or(|names| names.contains(name));
         let mut file = File::from(create(at, name, replace)?);
         self.unsynced = true;
         let value = entry.value.as_deref().unwrap_or_default();
-        file.write_all(value).map_err(Trouble::Failed)?;
+        file.write_all(value).map_err(WriteError::Failed)?;
         // On Linux, `sync` covers all files with one `syncfs`.
         if self.durable && !cfg!(target_os = "linux") {
-            file.sync_all().map_err(Trouble::Failed)?;
+            file.sync_all().map_err(WriteError::Failed)?;
         }
         Ok(())
     }
@@ -105,7 +105,7 @@ impl FolderSink {
 }
 
 /// Whether the file system is case-sensitive.
-fn tells_case(root: &OwnedFd) -> bool {
+fn is_case_sensitive(root: &OwnedFd) -> bool {
     // The probe is a directory, so that removing it cannot delete a user's file.
     mkdirat(root, PROBE, FOLDER_MODE).ok();
     let other = statat(root, PROBE.to_ascii_uppercase(), AtFlags::SYMLINK_NOFOLLOW);
@@ -116,16 +116,16 @@ fn tells_case(root: &OwnedFd) -> bool {
 /// The names in a directory, if the file system is case-insensitive. Call this before the first
 /// write to that directory.
 fn names_in<'a>(
-    spelled: &'a mut Option<HashMap<PathBuf, Names>>,
+    exact_names: &'a mut Option<HashMap<PathBuf, Names>>,
     at: BorrowedFd<'_>,
     folder: &Path,
-) -> Result<Option<&'a mut Names>, Trouble> {
-    let Some(folders) = spelled else {
+) -> Result<Option<&'a mut Names>, WriteError> {
+    let Some(folders) = exact_names else {
         return Ok(None);
     };
     Ok(Some(match folders.entry(folder.to_owned()) {
         Entry::Occupied(known) => known.into_mut(),
-        Entry::Vacant(new) => new.insert(list(at).map_err(trouble)?),
+        Entry::Vacant(new) => new.insert(list(at).map_err(classify)?),
     }))
 }
 
@@ -136,24 +136,28 @@ fn list(folder: BorrowedFd<'_>) -> Result<Names, Errno> {
 }
 
 /// Creates a file. An existing one is never opened, because it may be a link.
-fn create(at: BorrowedFd<'_>, name: &OsStr, replace: bool) -> Result<OwnedFd, Trouble> {
+fn create(at: BorrowedFd<'_>, name: &OsStr, replace: bool) -> Result<OwnedFd, WriteError> {
     let create = || openat(at, name, NEW_FILE, FILE_MODE);
     match create() {
         Err(Errno::EXIST) if replace => {
             unlinkat(at, name, AtFlags::empty()).map_err(|error| match error {
-                Errno::ISDIR | Errno::PERM => Trouble::LeftOut(FOLDER_THERE.to_owned()),
-                error => trouble(error),
+                Errno::ISDIR | Errno::PERM => WriteError::Skipped(IS_DIRECTORY.to_owned()),
+                error => classify(error),
             })?;
-            create().map_err(trouble)
+            create().map_err(classify)
         }
-        created => created.map_err(trouble),
+        created => created.map_err(classify),
     }
 }
 
 /// Opens a subdirectory, creating it if needed.
-fn enter(at: BorrowedFd<'_>, name: &OsStr, names: Option<&mut Names>) -> Result<OwnedFd, Trouble> {
+fn enter(
+    at: BorrowedFd<'_>,
+    name: &OsStr,
+    names: Option<&mut Names>,
+) -> Result<OwnedFd, WriteError> {
     let open = || openat(at, name, FOLDER | OFlags::NOFOLLOW, Mode::empty());
-    let is_of_others = names.as_ref().is_some_and(|names| !names.contains(name));
+    let differs_in_case = names.as_ref().is_some_and(|names| !names.contains(name));
     let made = match open() {
         Err(Errno::NOENT) => match mkdirat(at, name, FOLDER_MODE) {
             Ok(()) | Err(Errno::EXIST) => {
@@ -164,24 +168,24 @@ fn enter(at: BorrowedFd<'_>, name: &OsStr, names: Option<&mut Names>) -> Result<
             }
             Err(error) => Err(error),
         },
-        Ok(_) if is_of_others => Err(Errno::EXIST),
+        Ok(_) if differs_in_case => Err(Errno::EXIST),
         opened => opened,
     };
     made.map_err(|error| match error {
-        Errno::NOTDIR | Errno::LOOP => Trouble::LeftOut(FILE_THERE.to_owned()),
-        error => trouble(error),
+        Errno::NOTDIR | Errno::LOOP => WriteError::Skipped(PARENT_IS_FILE.to_owned()),
+        error => classify(error),
     })
 }
 
 /// Decides whether an error affects only this key or the whole export.
-fn trouble(error: Errno) -> Trouble {
+fn classify(error: Errno) -> WriteError {
     match error {
-        Errno::EXIST => Trouble::LeftOut(SAME_THERE.to_owned()),
-        Errno::NAMETOOLONG | Errno::INVAL | Errno::ILSEQ => Trouble::LeftOut(format!(
+        Errno::EXIST => WriteError::Skipped(NAME_TAKEN.to_owned()),
+        Errno::NAMETOOLONG | Errno::INVAL | Errno::ILSEQ => WriteError::Skipped(format!(
             "the file system does not allow this name: {}",
             io::Error::from(error)
         )),
-        error => Trouble::Failed(error.into()),
+        error => WriteError::Failed(error.into()),
     }
 }
 
@@ -225,10 +229,11 @@ const PROBE: &str = ".annulet-case";
 /// The name length that all common file systems accept.
 const COMPONENT_BYTES_MAX: usize = 255;
 
-const FILE_THERE: &str = "a component of its path is not a directory: another key has a file there";
-const FOLDER_THERE: &str =
+const PARENT_IS_FILE: &str =
+    "a component of its path is not a directory: another key has a file there";
+const IS_DIRECTORY: &str =
     "a directory with this name exists: the key is a path prefix of other keys";
-const SAME_THERE: &str = "this name already exists: the key is a path prefix of other keys, or the \
+const NAME_TAKEN: &str = "this name already exists: the key is a path prefix of other keys, or the \
     file system is case-insensitive";
 
 #[cfg(test)]

@@ -148,15 +148,15 @@ fn open_state(
 
 /// Raises the default read level to quorum if it reads only one replica. Otherwise the export could
 /// silently omit writes that this replica lacks.
-fn of_majority(session: &Session) -> Option<Level> {
+fn raised_level(session: &Session) -> Option<Level> {
     let view = session.client.view();
     let bucket = view.bucket_named(&session.bucket_name)?;
-    let asks_one = matches!(
+    let reads_one_replica = matches!(
         session.level_in_effect(false),
         Some(Level::One | Level::Available)
     );
     // A strong bucket accepts no consistency level.
-    (asks_one && bucket.mode != Mode::Strong).then_some(Level::Quorum)
+    (reads_one_replica && bucket.mode != Mode::Strong).then_some(Level::Quorum)
 }
 
 /// A running export.
@@ -185,7 +185,7 @@ async fn export(
     let options = ScanOptions {
         page_entries: PAGE_ENTRIES,
         cursor: done.as_ref().and_then(|done| done.cursor.clone()),
-        level: reading.level.or_else(|| of_majority(session)),
+        level: reading.level.or_else(|| raised_level(session)),
         timeout: reading.timeout,
         ..ScanOptions::default()
     };
@@ -228,8 +228,8 @@ impl Export {
                 }
                 Ok(None) => return self.finish(),
                 Err(failure) => {
-                    let remembered = self.remember(pages.cursor());
-                    return Err(match (&self.state, remembered) {
+                    let saved = self.checkpoint(pages.cursor());
+                    return Err(match (&self.state, saved) {
                         (Some(state), Ok(())) => failure.advise(state.how_to_go_on()),
                         // The previous checkpoint is still valid.
                         (Some(state), Err(error)) => {
@@ -255,17 +255,17 @@ impl Export {
             None => failure,
         })?;
         let cursor = page.cursor.as_deref();
-        let position = cursor.map_or(RING, place_on_ring);
+        let position = cursor.map_or(RING, ring_position);
         self.progress.done(self.summary.entries_now(), position);
         let is_due = self.state.as_ref().is_some_and(StateFile::is_due);
         match cursor {
-            Some(_) if is_due => self.remember(cursor),
+            Some(_) if is_due => self.checkpoint(cursor),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Syncs the output, then saves a checkpoint at this cursor.
-    fn remember(&mut self, cursor: Option<&str>) -> Result<(), Failure> {
+    fn checkpoint(&mut self, cursor: Option<&str>) -> Result<(), Failure> {
         let Some(state) = &mut self.state else {
             return Ok(());
         };
@@ -284,7 +284,7 @@ impl Export {
 }
 
 /// A cursor's position on the progress bar. A cursor starts with a key's hash.
-fn place_on_ring(cursor: &str) -> u64 {
+fn ring_position(cursor: &str) -> u64 {
     let hash = cursor
         .get(..16)
         .map(|digits| u64::from_str_radix(digits, 16));
@@ -305,10 +305,10 @@ mod tests {
 
     #[test]
     fn the_bar_follows_the_hash_at_the_beginning_of_a_cursor() {
-        assert_eq!(place_on_ring("0000000000000000"), 0);
-        assert_eq!(place_on_ring("8000000000000000000000016b"), RING / 2);
-        assert_eq!(place_on_ring("ffffffffffffffff"), RING - 1);
-        assert_eq!(place_on_ring("short"), 0);
+        assert_eq!(ring_position("0000000000000000"), 0);
+        assert_eq!(ring_position("8000000000000000000000016b"), RING / 2);
+        assert_eq!(ring_position("ffffffffffffffff"), RING - 1);
+        assert_eq!(ring_position("short"), 0);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The output of an export: a file, a directory or standard output.
 
 use super::Summary;
-use super::folder::{FolderSink, Trouble};
+use super::folder::{FolderSink, WriteError};
 use crate::failure::Failure;
 use crate::files;
 use crate::output;
@@ -63,18 +63,18 @@ impl Destination {
             return Ok(());
         }
         match (path.metadata(), self.format) {
-            (Ok(about), Format::Csv | Format::Jsonl) if about.is_dir() => {
+            (Ok(metadata), Format::Csv | Format::Jsonl) if metadata.is_dir() => {
                 Err(Failure::usage(format!("{} is a directory", path.display()))
                     .advise("specify a file, or use --format folder"))
             }
-            (Ok(about), Format::Folder) if !about.is_dir() => Err(Failure::usage(format!(
+            (Ok(metadata), Format::Folder) if !metadata.is_dir() => Err(Failure::usage(format!(
                 "{} is not a directory",
                 path.display()
             ))
             .advise("specify a directory, or use --format jsonl")),
             // A resumable export writes in place, so it would destroy the old file first.
-            (Ok(about), Format::Csv | Format::Jsonl)
-                if self.force && self.resumable && about.len() > 0 =>
+            (Ok(metadata), Format::Csv | Format::Jsonl)
+                if self.force && self.resumable && metadata.len() > 0 =>
             {
                 Err(Failure::usage(format!(
                     "there is no state file to resume from, and {} would be emptied first",
@@ -115,13 +115,13 @@ impl Sink {
             let sink = FolderSink::open(path, replace, destination.resumable)?;
             return Ok(Self::Folder(sink));
         }
-        let beside = match destination.replaced(length) {
-            Some(old) => create_beside(&old)?.map(|file| (file, old)),
+        let temporary = match destination.replaced(length) {
+            Some(old) => create_temporary(&old)?.map(|file| (file, old)),
             None => None,
         };
-        let (file, replaces) = match (beside, length) {
+        let (file, replaces) = match (temporary, length) {
             _ if destination.is_standard_output() => (None, None),
-            (Some((file, old)), _) => (Some((file, new_beside(&old))), Some(old)),
+            (Some((file, old)), _) => (Some((file, temporary_path(&old))), Some(old)),
             (None, Some(length)) => (Some((reopen(path, length)?, path.to_owned())), None),
             (None, None) => {
                 let file = create(path, destination.force)?;
@@ -158,8 +158,10 @@ impl Sink {
                 for entry in entries {
                     match folder.write(entry) {
                         Ok(()) => summary.written(entry),
-                        Err(Trouble::LeftOut(why)) => summary.left_out(&entry.key, &why, progress),
-                        Err(Trouble::Failed(error)) => {
+                        Err(WriteError::Skipped(why)) => {
+                            summary.left_out(&entry.key, &why, progress)
+                        }
+                        Err(WriteError::Failed(error)) => {
                             let path = folder.path().join(output::brief(&entry.key));
                             return Err(Failure::unwritable(&path, &error));
                         }
@@ -270,7 +272,7 @@ impl Lines {
 }
 
 /// The path of the temporary file that will replace `old`.
-fn new_beside(old: &Path) -> PathBuf {
+fn temporary_path(old: &Path) -> PathBuf {
     let mut name = old.as_os_str().to_owned();
     name.push(".annulet-new");
     PathBuf::from(name)
@@ -279,8 +281,8 @@ fn new_beside(old: &Path) -> PathBuf {
 /// Creates the temporary file with the permissions of `old`. It is locked until it is closed, so
 /// that concurrent exports cannot overwrite each other. Returns `None` if it cannot be created; the
 /// caller then writes in place.
-fn create_beside(old: &Path) -> Result<Option<File>, Failure> {
-    let new = new_beside(old);
+fn create_temporary(old: &Path) -> Result<Option<File>, Failure> {
+    let new = temporary_path(old);
     loop {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
@@ -370,7 +372,7 @@ mod tests {
         assert!(sink.replace().is_err());
         let written = sink.length();
         drop(sink);
-        assert_eq!(new_beside(&path).metadata().unwrap().len(), written);
+        assert_eq!(temporary_path(&path).metadata().unwrap().len(), written);
     }
 
     #[test]
@@ -408,7 +410,7 @@ mod tests {
         let other = folder.path().join("other");
         let destination = replacing(&path);
         std::fs::write(&other, "somebody's").unwrap();
-        std::os::unix::fs::symlink(&other, new_beside(&path)).unwrap();
+        std::os::unix::fs::symlink(&other, temporary_path(&path)).unwrap();
         drop(Sink::open(&destination, None).unwrap());
         assert_eq!(std::fs::read(&other).unwrap(), b"somebody's");
     }

@@ -80,8 +80,8 @@ impl Summary {
     }
 
     /// Prints the report, on standard error if the export itself goes to standard output.
-    pub(super) fn report(&self, json: bool, aside: bool) -> Result<Exit, Failure> {
-        let say = |text: &str| match aside {
+    pub(super) fn report(&self, json: bool, to_stderr: bool) -> Result<Exit, Failure> {
+        let say = |text: &str| match to_stderr {
             true => {
                 output::note(text);
                 Ok(())

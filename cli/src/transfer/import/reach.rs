@@ -14,30 +14,31 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(super) struct Reach {
     /// The keys that have failed since the last successful write, except for invalid input.
-    in_vain: HashSet<Bytes>,
+    failed_keys: HashSet<Bytes>,
 }
 
 impl Reach {
     /// Records the outcomes of a chunk.
     pub(super) fn note(&mut self, rows: &[Row], outcomes: &[Outcome]) {
         if outcomes.contains(&Outcome::Stored) {
-            self.in_vain.clear();
+            self.failed_keys.clear();
             return;
         }
         let tried = rows.iter().zip(outcomes);
         let failed = tried.filter(|(_, outcome)| outcome.is_for_all());
-        self.in_vain.extend(failed.map(|(row, _)| row.key.clone()));
+        self.failed_keys
+            .extend(failed.map(|(row, _)| row.key.clone()));
     }
 
     /// Whether the import should give up.
     pub(super) fn is_lost(&self) -> bool {
-        self.in_vain.len() >= KEYS_IN_VAIN_MAX
+        self.failed_keys.len() >= FAILED_KEYS_MAX
     }
 
     /// The backoff for the next chunk. Once retries have failed, there are none until a write
     /// succeeds.
     pub(super) fn pauses(&self) -> &'static [Duration] {
-        match self.in_vain.is_empty() {
+        match self.failed_keys.is_empty() {
             true => &PAUSES,
             false => &[],
         }
@@ -45,7 +46,7 @@ impl Reach {
 }
 
 /// This many failures in a row are unlikely while three quarters of the keys are writable.
-const KEYS_IN_VAIN_MAX: usize = 8;
+const FAILED_KEYS_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
@@ -70,7 +71,7 @@ mod tests {
     #[test]
     fn a_key_whose_servers_are_away_does_not_end_an_import() {
         let mut reach = Reach::default();
-        for _ in 0..2 * KEYS_IN_VAIN_MAX {
+        for _ in 0..2 * FAILED_KEYS_MAX {
             note(&mut reach, "k", failed(ErrorKind::Unavailable));
             assert!(!reach.is_lost());
             assert!(reach.pauses().is_empty(), "it was waited for already");
@@ -82,7 +83,7 @@ mod tests {
     #[test]
     fn where_all_keys_fail_it_ends_soon() {
         let mut reach = Reach::default();
-        for number in 1..=KEYS_IN_VAIN_MAX {
+        for number in 1..=FAILED_KEYS_MAX {
             assert!(!reach.is_lost());
             let key = format!("k{number}");
             note(&mut reach, &key, failed(ErrorKind::Timeout));

@@ -17,12 +17,13 @@ impl Silent {
     /// Whether such a read has failed recently in this partition.
     pub(super) fn has(&self, partition: u32, now: Instant) -> bool {
         let seen = self.0.borrow();
-        seen.get(&partition).is_some_and(|at| now < *at + BELIEVED)
+        seen.get(&partition)
+            .is_some_and(|at| now < *at + ASSUMED_DOWN_FOR)
     }
 }
 
 /// How long a replica is assumed to stay down. Each new attempt can cost seconds.
-const BELIEVED: Duration = Duration::from_secs(300);
+const ASSUMED_DOWN_FOR: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests {
@@ -35,9 +36,9 @@ mod tests {
         let now = clock::now();
         assert!(!silent.has(7, now));
         silent.note(7, now);
-        let soon = now + BELIEVED / 2;
+        let soon = now + ASSUMED_DOWN_FOR / 2;
         assert!(silent.has(7, soon));
         assert!(!silent.has(8, soon), "it has other owners");
-        assert!(!silent.has(7, now + BELIEVED), "it may be back");
+        assert!(!silent.has(7, now + ASSUMED_DOWN_FOR), "it may be back");
     }
 }

@@ -93,11 +93,11 @@ pub(super) async fn store(
 /// Stores the selected rows concurrently. Rows with the same key are written in order, so that the
 /// last one wins: concurrent writes to a strong bucket have no defined order.
 async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool) -> Vec<Outcome> {
-    let mut of_keys: HashMap<&Bytes, Vec<usize>> = HashMap::new();
+    let mut by_key: HashMap<&Bytes, Vec<usize>> = HashMap::new();
     for (place, at) in which.iter().enumerate() {
-        of_keys.entry(&rows[*at].key).or_default().push(place);
+        by_key.entry(&rows[*at].key).or_default().push(place);
     }
-    let each = of_keys.into_values().map(|places| async move {
+    let each = by_key.into_values().map(|places| async move {
         let mut done: Vec<(usize, Outcome)> = Vec::with_capacity(places.len());
         for place in places {
             let outcome = match done.last() {
@@ -119,7 +119,7 @@ async fn put((rows, which): (&[Row], &[usize]), to: Destination<'_>, again: bool
 
 /// Whether an earlier attempt has stored the row in a siblings bucket, where writing it again would
 /// add a duplicate sibling.
-async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Error> {
+async fn is_already_stored(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Error> {
     let view = to.session.client.view();
     let bucket = view.bucket_named(&to.session.bucket_name);
     let Some(bucket) = bucket.filter(|bucket| bucket.mode == Mode::Siblings) else {
@@ -129,13 +129,13 @@ async fn is_there(row: &Row, ttl: Ttl, to: Destination<'_>) -> Result<bool, Erro
     let found = find(row, hash.partition(view.table.partitions), to).await?;
     Ok(found.is_some_and(|entry| {
         // A sibling with a different expiry is a different value.
-        let ends_then = |expires_at_ms: Option<u64>| match ttl {
+        let has_same_expiry = |expires_at_ms: Option<u64>| match ttl {
             Ttl::Never => expires_at_ms.is_none(),
             Ttl::Until(at_ms) => expires_at_ms == Some(at_ms),
             Ttl::Bucket | Ttl::After(_) => true,
         };
         let mut siblings = entry.siblings_with_expiry();
-        siblings.any(|(value, expires_at_ms)| *value == row.value && ends_then(expires_at_ms))
+        siblings.any(|(value, expires_at_ms)| *value == row.value && has_same_expiry(expires_at_ms))
     }))
 }
 
@@ -169,7 +169,7 @@ async fn put_one(row: &Row, to: Destination<'_>, again: bool) -> Outcome {
         }
     };
     if again {
-        match is_there(row, ttl, to).await {
+        match is_already_stored(row, ttl, to).await {
             Ok(false) => {}
             Ok(true) => return Outcome::Stored,
             Err(error) => return Outcome::Failed(error),

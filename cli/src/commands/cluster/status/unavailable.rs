@@ -18,14 +18,14 @@ const NAMED: usize = 5;
 /// The operations that currently fail.
 pub(super) struct Unavailable<'a> {
     /// The groups of buckets in which some partitions have no quorum.
-    buckets: Vec<Alike<'a>>,
+    buckets: Vec<BucketGroup<'a>>,
     /// The addresses of the unreachable metadata voters; empty while a majority is reachable.
     keepers: Vec<&'a str>,
 }
 
 /// Buckets with the same quorum requirements.
-struct Alike<'a> {
-    asked: Asked<'a>,
+struct BucketGroup<'a> {
+    requirements: Requirements<'a>,
     /// The number of partitions that cannot meet the requirements.
     partitions: usize,
     names: Vec<&'a str>,
@@ -33,7 +33,7 @@ struct Alike<'a> {
 
 /// The quorums that a bucket's default consistency levels require.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Asked<'a> {
+struct Requirements<'a> {
     layout: Layout<'a>,
     levels: [(Level, Side); 2],
     /// The index of the clients' region, if the quorums depend on it.
@@ -44,30 +44,33 @@ impl<'a> Unavailable<'a> {
     /// Assumes that exactly the `silent` nodes are unreachable.
     pub(super) fn of(view: &'a View, silent: &[NodeId]) -> Self {
         let silent = &silent.iter().copied().collect::<BTreeSet<_>>();
-        let mut buckets: Vec<Alike<'a>> = Vec::new();
+        let mut buckets: Vec<BucketGroup<'a>> = Vec::new();
         for bucket in &view.buckets {
-            for asked in Asked::of(view, bucket) {
-                match buckets.iter_mut().find(|alike| alike.asked == asked) {
-                    Some(alike) => alike.names.push(bucket.name.as_str()),
-                    None => buckets.push(Alike {
-                        asked,
-                        partitions: asked.without_quorum(view, bucket, silent),
+            for requirements in Requirements::of(view, bucket) {
+                match buckets
+                    .iter_mut()
+                    .find(|group| group.requirements == requirements)
+                {
+                    Some(group) => group.names.push(bucket.name.as_str()),
+                    None => buckets.push(BucketGroup {
+                        requirements,
+                        partitions: requirements.without_quorum(view, bucket, silent),
                         names: vec![bucket.name.as_str()],
                     }),
                 }
             }
         }
-        buckets.retain(|alike| alike.partitions > 0);
+        buckets.retain(|group| group.partitions > 0);
         let keepers = &view.tip.keepers;
-        let away = keepers.iter().filter(|keeper| silent.contains(keeper));
-        let away = away.filter_map(|keeper| view.member(*keeper));
-        let mut away: Vec<_> = away.map(|member| member.address.as_str()).collect();
-        if 2 * away.len() < keepers.len() {
-            away.clear();
+        let unreachable = keepers.iter().filter(|keeper| silent.contains(keeper));
+        let unreachable = unreachable.filter_map(|keeper| view.member(*keeper));
+        let mut unreachable: Vec<_> = unreachable.map(|member| member.address.as_str()).collect();
+        if 2 * unreachable.len() < keepers.len() {
+            unreachable.clear();
         }
         Self {
             buckets,
-            keepers: away,
+            keepers: unreachable,
         }
     }
 
@@ -81,7 +84,7 @@ impl<'a> Unavailable<'a> {
     }
 
     pub(super) fn lines(&self, view: &View) -> Vec<String> {
-        let mut lines: Vec<_> = self.buckets.iter().map(|alike| alike.line(view)).collect();
+        let mut lines: Vec<_> = self.buckets.iter().map(|group| group.line(view)).collect();
         if !self.keepers.is_empty() {
             lines.push(format!(
                 "UNAVAILABLE: buckets and nodes cannot be changed, and rebalancing is paused, \
@@ -96,12 +99,12 @@ impl<'a> Unavailable<'a> {
     }
 
     pub(super) fn to_json(&self, view: &View) -> Value {
-        let buckets = self.buckets.iter().flat_map(|alike| {
-            let (partitions, region) = (alike.partitions, alike.asked.region(view));
+        let buckets = self.buckets.iter().flat_map(|group| {
+            let (partitions, region) = (group.partitions, group.requirements.region(view));
             let bucket = move |name: &&str| {
                 json!({ "bucket": name, "partitions": partitions, "region": region })
             };
-            alike.names.iter().map(bucket)
+            group.names.iter().map(bucket)
         });
         json!({
             "buckets": buckets.collect::<Vec<_>>(),
@@ -110,10 +113,10 @@ impl<'a> Unavailable<'a> {
     }
 }
 
-impl Alike<'_> {
+impl BucketGroup<'_> {
     fn line(&self, view: &View) -> String {
         let (partitions, all) = (self.partitions, view.table.partitions);
-        let clients = match self.asked.region(view) {
+        let clients = match self.requirements.region(view) {
             None => String::new(),
             Some("") => String::from(" for clients without a region"),
             Some(region) => format!(" for clients in region {region}"),
@@ -127,12 +130,12 @@ impl Alike<'_> {
             "UNAVAILABLE: {partitions} of {all} partitions have no quorum{clients} in buckets of \
              {} replicas ({named}{more}), because too many of their replicas are unreachable from \
              this client",
-            self.asked.layout.replicas
+            self.requirements.layout.replicas
         )
     }
 }
 
-impl<'a> Asked<'a> {
+impl<'a> Requirements<'a> {
     /// A bucket's requirements: one for each client region with `local_quorum`, otherwise just one.
     fn of(view: &'a View, bucket: &BucketPolicy) -> Vec<Self> {
         let (read, write) = match bucket.mode {
@@ -141,7 +144,7 @@ impl<'a> Asked<'a> {
             Mode::Lww | Mode::Siblings => (bucket.read_level, bucket.write_level),
         };
         let layout = Layout::of(view, bucket);
-        let asked = |home| Self {
+        let requirements = |home| Self {
             layout,
             levels: [(read, Side::Read), (write, Side::Write)],
             home,
@@ -149,8 +152,8 @@ impl<'a> Asked<'a> {
         let regions = &view.table.regions;
         let homes = (0..regions.len()).filter(|at| layout.covers(&regions[*at].region));
         match regions.len() > 1 && [read, write].contains(&Level::LocalQuorum) {
-            true => homes.map(|region| asked(Some(region))).collect(),
-            false => vec![asked(None)],
+            true => homes.map(|region| requirements(Some(region))).collect(),
+            false => vec![requirements(None)],
         }
     }
 
@@ -175,17 +178,17 @@ impl<'a> Asked<'a> {
         (0..partitions).filter(lacks).count()
     }
 
-    fn has_quorum(&self, owners: &ReplicaSet, silent: &BTreeSet<NodeId>) -> bool {
+    fn has_quorum(&self, replicas: &ReplicaSet, silent: &BTreeSet<NodeId>) -> bool {
         self.levels.iter().all(|(level, side)| {
             // A sloppy quorum can use any node.
             if *level == Level::Available {
                 return true;
             }
             // A level that needs more replicas than exist fails anyway, so it is not an outage.
-            let Ok(quorum) = Quorum::of(*level, *side, owners, self.home) else {
+            let Ok(quorum) = Quorum::of(*level, *side, replicas, self.home) else {
                 return true;
             };
-            quorum.is_possible(|owner| silent.contains(&owner))
+            quorum.is_possible(|replica| silent.contains(&replica))
         })
     }
 }

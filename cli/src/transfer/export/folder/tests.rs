@@ -37,7 +37,7 @@ impl Rig {
     #[track_caller]
     fn left_out(&mut self, key: &[u8], expected: &str) {
         match self.sink.write(&entry(key, b"hostile")) {
-            Err(Trouble::LeftOut(why)) => assert!(why.contains(expected), "{why}"),
+            Err(WriteError::Skipped(why)) => assert!(why.contains(expected), "{why}"),
             done => panic!("{key:?}: {done:?}"),
         }
         let beside = std::fs::read_to_string(self.around.path().join("beside")).unwrap();
@@ -126,7 +126,7 @@ fn a_key_that_clashes_with_another_is_left_out() {
 #[test]
 fn a_key_is_left_out_if_the_disk_takes_its_name_for_that_of_another() {
     let mut rig = Rig::new(true);
-    rig.sink.spelled = Some(HashMap::new());
+    rig.sink.exact_names = Some(HashMap::new());
     std::fs::write(rig.path("old"), "old").unwrap();
     rig.write(b"A", b"mine");
     rig.write(b"B/c", b"mine");

@@ -70,11 +70,11 @@ impl FolderRows {
         let place = Place::File(path.clone());
         let broken = |why: String| Some(Err(Broken::at(place.clone(), why)));
         let on_disk = self.root.join(OsStr::from_bytes(&path));
-        let about = match on_disk.symlink_metadata() {
-            Ok(about) => about,
+        let metadata = match on_disk.symlink_metadata() {
+            Ok(metadata) => metadata,
             Err(error) => return broken(format!("cannot read its metadata: {error}")),
         };
-        if self.is_done(&path, about.is_dir()) {
+        if self.is_done(&path, metadata.is_dir()) {
             return None;
         }
         if self.prefix.len() + path.len() > KEY_BYTES_MAX {
@@ -82,7 +82,7 @@ impl FolderRows {
                 "its key would be longer than {KEY_BYTES_MAX} bytes"
             ));
         }
-        if about.is_dir() {
+        if metadata.is_dir() {
             let mut folder = path.to_vec();
             folder.push(b'/');
             match list(&on_disk) {
@@ -94,7 +94,7 @@ impl FolderRows {
             }
             return None;
         }
-        match self.read(&on_disk, &about) {
+        match self.read(&on_disk, &metadata) {
             Ok(value) => Some(Ok(Row {
                 place,
                 key: prefixed(&self.prefix, &path),
@@ -115,17 +115,17 @@ impl FolderRows {
             Ordering::Greater => false,
             Ordering::Equal => !is_folder,
             Ordering::Less => {
-                let is_around = done.strip_prefix(path).is_some_and(|r| r.starts_with(b"/"));
-                !(is_folder && is_around)
+                let is_ancestor = done.strip_prefix(path).is_some_and(|r| r.starts_with(b"/"));
+                !(is_folder && is_ancestor)
             }
         }
     }
 
-    fn read(&self, path: &Path, about: &Metadata) -> Result<Bytes, String> {
-        if about.file_type().is_symlink() {
+    fn read(&self, path: &Path, metadata: &Metadata) -> Result<Bytes, String> {
+        if metadata.file_type().is_symlink() {
             return Err(String::from("it is a symbolic link, which is not followed"));
         }
-        if !about.is_file() {
+        if !metadata.is_file() {
             return Err(String::from("it is neither a regular file nor a directory"));
         }
         let too_long = || {
@@ -133,7 +133,7 @@ impl FolderRows {
                 "it is longer than {VALUE_BYTES_MAX} bytes, the maximum value size"
             ))
         };
-        if about.len() > VALUE_BYTES_MAX as u64 {
+        if metadata.len() > VALUE_BYTES_MAX as u64 {
             return too_long();
         }
         let unreadable = |error: io::Error| format!("cannot be read: {error}");
