@@ -25,13 +25,13 @@ use annulet_protocol::view::View;
 use std::fmt;
 use std::sync::Arc;
 
-/// Most operations that go together: a message names its own by a number of this many values.
+/// The most parts in a batch, because [`Attempt::part`] has 16 bits.
 pub const PARTS_MAX: usize = 1 << 16;
 
 /// An operation whose parts have callers of their own.
 pub trait Parts: Coordinator {
-    /// The caller of this part has gone: it is [cancelled](Coordinator::cancel), and its result
-    /// says so. The others go on, and so does a part that has its result already.
+    /// [Cancels](Coordinator::cancel) one part, whose result becomes a cancellation error. Has no
+    /// effect on a part that already has its result.
     fn cancel_part(&mut self, number: usize) -> Effects<Self::Done>;
 }
 
@@ -39,16 +39,16 @@ pub trait Parts: Coordinator {
 #[derive(Debug)]
 pub struct Batch<C: Coordinator> {
     parts: Vec<Part<C>>,
-    /// Why parts could not be begun, until they are given that as their result.
+    /// The errors of parts that could not be created, which `start` reports.
     refused: Vec<(usize, Error)>,
     results: Results<C::Done>,
-    /// Parts whose results are not there yet; each gives one, once.
+    /// The number of parts without a result.
     open: usize,
-    /// Parts that wait for an answer.
+    /// The number of parts that await a reply.
     busy: usize,
-    /// Parts that have anything left to do.
+    /// The number of parts with work left.
     unfinished: usize,
-    /// When the first part is to be woken, or a moment before that.
+    /// A lower bound on the next wake-up of any part.
     wake_ms: Option<u64>,
     /// The batch has reported its completion.
     is_told: bool,
@@ -56,13 +56,13 @@ pub struct Batch<C: Coordinator> {
 
 #[derive(Debug)]
 struct Part<C> {
-    /// Gone once it has nothing left to do: what it holds is long, and others may take much longer.
+    /// Dropped when finished, because it may hold large values while other parts run on.
     machine: Option<Box<C>>,
-    /// It waits for an answer. One that has nothing left to do waits for none.
+    /// It is unfinished and awaits a reply.
     is_busy: bool,
     is_finished: bool,
     has_result: bool,
-    /// The epoch of the view that it asked for and has not been shown yet; 0: none.
+    /// The epoch of the view that it is waiting for; 0: none.
     wanted_epoch: u64,
 }
 
@@ -121,8 +121,8 @@ impl<C: Coordinator> Batch<C> {
         many
     }
 
-    /// So many parts that have no operation yet. Each is either [put](Self::put) one, or
-    /// [given](Self::give) its result.
+    /// A batch of empty parts. Each later gets a [coordinator](Self::put) or a
+    /// [result](Self::give).
     pub(super) fn vacant(count: usize, tell: Tell<C::Done>) -> Self {
         let part = |_| Part {
             machine: None,
@@ -143,13 +143,14 @@ impl<C: Coordinator> Batch<C> {
         }
     }
 
-    /// Gives a part that has none its operation, which counts once it is [called](Self::call).
+    /// Installs a coordinator in an empty part. The totals include it after its first
+    /// [call](Self::call).
     pub(super) fn put(&mut self, number: usize, machine: C) {
         debug_assert!(self.parts[number].machine.is_none());
         self.parts[number].machine = Some(Box::new(machine));
     }
 
-    /// Gives a part that has no operation its result.
+    /// Reports a part's result directly.
     pub(super) fn give(
         &mut self,
         number: usize,
@@ -162,7 +163,7 @@ impl<C: Coordinator> Batch<C> {
         self.complete(effects);
     }
 
-    /// Whether there is such a part, and it has no result yet.
+    /// Whether this part exists and has no result yet.
     pub(super) fn is_open(&self, number: usize) -> bool {
         self.parts.get(number).is_some_and(|part| !part.has_result)
     }
@@ -172,7 +173,7 @@ impl<C: Coordinator> Batch<C> {
         self.open == 0
     }
 
-    /// Wakes a part, if it is time for that.
+    /// Runs a part's timer if it is due.
     pub(super) fn wake(
         &mut self,
         core: &mut Core,
@@ -193,7 +194,7 @@ impl<C: Coordinator> Batch<C> {
         }
     }
 
-    /// Calls a part, and notes where it stands then.
+    /// Calls a part, forwards its effects and updates the totals.
     pub(super) fn call(
         &mut self,
         number: usize,
@@ -243,7 +244,7 @@ impl<C: Coordinator> Batch<C> {
         self.complete(effects);
     }
 
-    /// Calls each part of which this holds.
+    /// Calls each part that satisfies `concerns`.
     fn call_each(
         &mut self,
         concerns: impl Fn(&Part<C>) -> bool,
@@ -261,13 +262,13 @@ impl<C: Coordinator> Batch<C> {
 
 fn of_part(attempt: Attempt, number: usize) -> Attempt {
     Attempt {
-        // There are no more than it can name.
+        // `number` is below `PARTS_MAX`.
         part: number as u16,
         ..attempt
     }
 }
 
-/// A message of a part, as the part itself names it.
+/// Splits an attempt into the part's number and the part's own attempt.
 fn own(attempt: Attempt) -> (usize, Attempt) {
     let number = usize::from(attempt.part);
     (number, Attempt { part: 0, ..attempt })
@@ -308,7 +309,7 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         }
     }
 
-    /// Only for those that asked for one: the others go on as they are.
+    /// Only the parts that requested a view receive it.
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<Self::Done> {
         let mut effects = Effects::new();
         for number in 0..self.parts.len() {
@@ -327,13 +328,13 @@ impl<C: Coordinator> Coordinator for Batch<C> {
     }
 
     fn handle_timer(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
-        // Whoever holds this may have timers of its own.
+        // The enclosing coordinator's timers also arrive here.
         if self.wake_ms.is_none_or(|wake_ms| now.mono_ms < wake_ms) {
             return Effects::new();
         }
         let due = |part: &Part<C>| part.is_due(now);
         let effects = self.call_each(due, |part| part.handle_timer(core, now));
-        // What was noted before may be too early.
+        // Replace the lower bound with the exact time.
         self.wake_ms = self.parts.iter().filter_map(Part::next_wake_ms).min();
         effects
     }
@@ -357,7 +358,7 @@ impl<C: Coordinator> Coordinator for Batch<C> {
         machine.is_some_and(|machine| machine.awaits(node, attempt))
     }
 
-    /// Those whose callers still wait go on as they are.
+    /// Only parts that already have their result are hurried.
     fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<Self::Done> {
         let is_behind = |part: &Part<C>| part.has_result && !part.is_finished;
         self.call_each(is_behind, |part| part.hurry(core, now))
@@ -373,7 +374,7 @@ impl<C: Coordinator> Coordinator for Batch<C> {
             });
         }
         self.wake_ms = None;
-        // Messages under way keep this until they are answered, which may take long.
+        // Drop the receiver now: messages in flight may keep the batch alive for a long time.
         self.results.0 = None;
         questions
     }

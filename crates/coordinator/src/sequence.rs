@@ -9,19 +9,19 @@ use annulet_protocol::view::View;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-/// Messages of the second part are named from this round on.
+/// The first attempt round of the second phase.
 pub(crate) const ROUND: u16 = 1 << 15;
 
 /// Builds the second phase from the result of the first, and the final result from the second.
 pub trait Link: Debug {
-    /// The first part.
+    /// The first phase.
     type First: Coordinator;
-    /// The second part.
+    /// The second phase.
     type Second: Coordinator;
-    /// What both say together.
+    /// The final result.
     type Done;
 
-    /// The first part has ended. `view`: the newest that came while it was under way.
+    /// Handles the first phase's result. `view` is the newest that arrived during that phase.
     fn join(
         &mut self,
         core: &mut Core,
@@ -30,17 +30,17 @@ pub trait Link: Debug {
         first: Result<<Self::First as Coordinator>::Done>,
     ) -> Joined<Self>;
 
-    /// The second part has ended.
+    /// Turns the second phase's result into the final result.
     fn end(&mut self, second: Result<<Self::Second as Coordinator>::Done>) -> Result<Self::Done>;
 }
 
 /// How a sequence continues after its first phase.
 pub enum Joined<L: Link + ?Sized> {
-    /// With this result, and nothing more.
+    /// Finish with this result.
     Over(Result<L::Done>),
-    /// With the second part, which has been started.
+    /// Continue with the second phase, which has been started.
     Second(L::Second, Effects<<L::Second as Coordinator>::Done>),
-    /// With this result, and the second part in the background.
+    /// Report this result, and run the second phase in the background.
     Both(
         Result<L::Done>,
         L::Second,
@@ -51,7 +51,7 @@ pub enum Joined<L: Link + ?Sized> {
 /// A coordinator that runs the two phases of a [`Link`] in order.
 #[derive(Debug)]
 pub struct Sequence<L: Link> {
-    /// What joins them.
+    /// Joins the two phases.
     pub link: L,
     pub(crate) first: L::First,
     pub(crate) second: Option<L::Second>,
@@ -60,7 +60,7 @@ pub struct Sequence<L: Link> {
 }
 
 impl<L: Link> Sequence<L> {
-    /// Both parts, of which the first is still to be started.
+    /// A sequence whose first phase has not been started.
     pub fn new(link: L, first: L::First) -> Self {
         Self {
             link,
@@ -71,7 +71,7 @@ impl<L: Link> Sequence<L> {
         }
     }
 
-    /// Takes what the first part wants done; where it is done, the second begins.
+    /// Forwards the first phase's effects, and starts the second when it completes.
     fn after_first(
         &mut self,
         core: &mut Core,
@@ -103,7 +103,7 @@ impl<L: Link> Sequence<L> {
         out
     }
 
-    /// Takes what the second part wants done.
+    /// Forwards the second phase's effects.
     fn after_second(
         &mut self,
         effects: Effects<<L::Second as Coordinator>::Done>,
@@ -159,7 +159,7 @@ impl<L: Link> Coordinator for Sequence<L> {
     }
 
     fn handle_view(&mut self, core: &mut Core, now: Now, view: &Arc<View>) -> Effects<L::Done> {
-        // A server that is behind may have told of an older one last.
+        // A lagging node may deliver an older view after a newer one.
         let known = self.view.as_ref().map(|known| known.ordinal());
         if known < Some(view.ordinal()) {
             self.view = Some(Arc::clone(view));

@@ -29,25 +29,25 @@ use smallvec::SmallVec;
 use std::iter;
 use std::sync::Arc;
 
-/// Most keys of one batch.
+/// The most keys in one batch.
 pub const KEYS_MAX: usize = 256;
-/// What names its own messages where those of a key have the key's place.
+/// The [`Attempt::part`] of shared messages. A key's own messages use the key's index.
 const OWN: u16 = (PARTS_MAX - 1) as u16;
-/// Where values have more bytes than this on average, keys are better asked for one by one.
+/// Above this mean value size, keys are read separately.
 const MEAN_BYTES_MAX: usize = 4 << 10;
 
 /// A batch of gets that share their messages.
 #[derive(Debug)]
 pub struct BatchRead {
-    /// Of no key. Its operation is that of the first one.
+    /// Has no key, and the op id of the first key.
     start: OpContext,
     keys: Vec<Key>,
     routes: Vec<Route>,
-    /// Its messages, by the numbers of their attempts.
+    /// The shared messages, indexed by attempt number.
     questions: Vec<Question>,
-    /// The results, and the keys that go on by themselves.
+    /// The results, and the keys that have their own coordinator.
     parts: Batch<ReadOperation>,
-    /// Whether the other owners are looked at afterwards: of all its keys, or of none.
+    /// Whether this batch was sampled for background read repair.
     is_checked: bool,
 }
 
@@ -55,27 +55,27 @@ pub struct BatchRead {
 struct Key {
     key: Bytes,
     hash: KeyHash,
-    /// Its place among the routes.
+    /// Its index in `routes`.
     route: usize,
-    /// The questions that ask for it; the first asks for its value, too.
+    /// The shared messages that include it. The first asks for the value.
     questions: SmallVec<[u32; 4]>,
     state: State,
 }
 
 #[derive(Debug)]
 enum State {
-    /// These answers are here, each with the place of its question among the key's.
+    /// The replies so far, each with its index in the key's `questions`.
     Open(Vec<(usize, Answer)>),
-    /// Its part decides.
+    /// The key has its own coordinator.
     Alone,
-    /// It has its result, and the other owners are asked whether they have this, too.
+    /// The key has its result, and the other replicas are being compared with this header.
     Checked(Option<Box<Head>>),
     Over,
 }
 
 impl BatchRead {
-    /// Gets of these keys, 1 to [`KEYS_MAX`], for which `start` was made by [`Core::begin_reads`].
-    /// A key that cannot be has that as its result.
+    /// Gets of 1 to [`KEYS_MAX`] keys, with `start` from [`Core::begin_reads`]. An invalid key
+    /// fails on its own.
     pub fn new(start: OpContext, keys: Vec<Bytes>, tell: Tell<ReadDone>) -> Self {
         debug_assert!((1..=KEYS_MAX).contains(&keys.len()));
         let bucket = start.bucket().number;
@@ -96,19 +96,19 @@ impl BatchRead {
         }
     }
 
-    /// Gives a key its result.
+    /// Reports a key's result.
     fn give(&mut self, place: usize, result: Result<ReadDone>, effects: &mut Effects<()>) {
         self.keys[place].state = State::Over;
         self.parts.give(place, result, effects);
     }
 
-    /// The get of one key, not yet begun.
+    /// Creates the coordinator of one key.
     fn read(&self, place: usize) -> Result<ReadOperation> {
         let Key { key, hash, .. } = &self.keys[place];
         ReadOperation::new(self.start.of_key(place, key.clone(), *hash), false)
     }
 
-    /// Begins the get of a key that nobody was asked for.
+    /// Starts a separate get of a key that is in no shared message.
     fn begin(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
         match self.read(place) {
             Ok(read) => {
@@ -121,7 +121,7 @@ impl BatchRead {
         }
     }
 
-    /// Lets a key go on by itself, unless it does or is over.
+    /// Hands an open key to its own coordinator, and replays its replies so far.
     fn leave(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
         let State::Open(answers) = &mut self.keys[place].state else {
             return;
@@ -148,14 +148,14 @@ impl BatchRead {
         }
     }
 
-    /// One of the questions about a key, as the key's own get names it.
+    /// A key's `nth` shared message, as the key's own coordinator identifies it.
     fn origin(&self, place: usize, nth: usize) -> (NodeId, Attempt) {
         let number = self.keys[place].questions[nth];
         let node = self.questions[number as usize].node;
         (node, ReadOperation::asked_attempt(nth))
     }
 
-    /// Takes what became of a question about a key.
+    /// Handles one key's share of a response.
     fn take(
         &mut self,
         core: &mut Core,
@@ -164,7 +164,7 @@ impl BatchRead {
         (epoch, response): (Option<u64>, Response),
         effects: &mut Effects<()>,
     ) {
-        // What is asked anew is hedged, and goes to another owner if need be; a fetch would not.
+        // Read again rather than fetch: a read is hedged and can fail over to another replica.
         let asks_anew = response
             .as_ref()
             .is_ok_and(|answer| nth == 0 && lacks_value(answer, core.judged_ms(now)));
@@ -199,7 +199,7 @@ impl BatchRead {
         }
     }
 
-    /// Gives a key the result on which its owners agree.
+    /// Reports the result on which a key's replicas agree.
     fn show(
         &mut self,
         core: &mut Core,
@@ -224,8 +224,8 @@ impl BatchRead {
         }
     }
 
-    /// Takes what another owner has of a key that has its result. If that is something else, all
-    /// are brought the newest.
+    /// Compares another replica's header with a key's result, and starts read repair if they
+    /// differ.
     fn compare(
         &mut self,
         core: &mut Core,
@@ -249,8 +249,8 @@ impl BatchRead {
         }
     }
 
-    /// Lets the keys of a question go on by themselves that waits for too long: all of them once
-    /// its server may have stopped, before that as many as may be hedged.
+    /// Detaches the keys of a late message: as many as the hedging budget allows, or all once it is
+    /// overdue.
     fn hasten(&mut self, core: &mut Core, now: Now, number: usize, effects: &mut Effects<()>) {
         let question = &mut self.questions[number];
         let is_overdue = now.mono_ms >= question.overdue_ms().min(self.start.deadline_ms);
@@ -269,7 +269,7 @@ impl BatchRead {
         }
     }
 
-    /// Once every key has its result, answers that would have made one are of no use any more.
+    /// Once every key has its result, cancels the outstanding reads except background checks.
     fn settle(&mut self, mut effects: Effects<()>) -> Effects<()> {
         if self.parts.has_all() {
             let given_up = self.give_up(|purpose| purpose != Purpose::Check);
@@ -279,7 +279,7 @@ impl BatchRead {
         effects
     }
 
-    /// Waits no more for the questions of these purposes, and gives those that it waited for.
+    /// Stops waiting for the messages with matching purposes, and returns them.
     fn give_up(&mut self, concerns: impl Fn(Purpose) -> bool) -> Vec<(NodeId, Attempt)> {
         let mut given_up = Vec::new();
         for (number, question) in self.questions.iter_mut().enumerate() {
@@ -291,7 +291,7 @@ impl BatchRead {
         given_up
     }
 
-    /// The number of the question that this message asks, if it is one and has no answer yet.
+    /// The index of this attempt's shared message, if that still awaits a reply.
     fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<usize> {
         let number = attempt.number as usize;
         let question = self.questions.get(number)?;
@@ -299,17 +299,17 @@ impl BatchRead {
     }
 }
 
-/// The message of a question.
+/// The attempt id of a shared message.
 fn own(number: usize) -> Attempt {
     Attempt {
         round: 0,
         part: OWN,
-        // There are fewer questions than keys times owners.
+        // There are fewer messages than keys times replicas.
         number: number as u32,
     }
 }
 
-/// What became of a question about so many keys: an answer for each, or else what holds for all.
+/// Splits a response into one answer per key, and a response for the keys that have none.
 fn each(response: Response, count: usize) -> (Vec<Answer>, Response) {
     match response {
         Ok(Answer::FoundMany(found)) => {
@@ -320,8 +320,8 @@ fn each(response: Response, count: usize) -> (Vec<Answer>, Response) {
     }
 }
 
-/// Whether the answer to the first question is a sound record whose head all others show, or all
-/// show nothing.
+/// Whether the first reply is a valid record and the others have its header, or no reply has a
+/// record.
 fn agree<'a>(
     core: &Core,
     (bucket, key): (u32, &[u8]),
@@ -344,12 +344,12 @@ fn agree<'a>(
     })
 }
 
-/// Whether an answer is of a value that was too long to come with it.
+/// Whether a reply omits a live value because of its size.
 fn lacks_value(answer: &Answer, now_ms: u64) -> bool {
     matches!(answer, Answer::FoundHead(head) if head.is_live(now_ms))
 }
 
-/// Whether values are so long that asking for them together is of no use.
+/// Whether the values are too large to gain from a shared message.
 fn are_long(answers: &[Answer], now_ms: u64) -> bool {
     let bytes = |answer: &Answer| match answer {
         Answer::Found(record) => record.value.len(),
@@ -483,7 +483,7 @@ impl Coordinator for BatchRead {
 }
 
 impl Parts for BatchRead {
-    /// A question is given up with the last of its keys.
+    /// A shared message is cancelled with the last of its keys.
     fn cancel_part(&mut self, place: usize) -> Effects<()> {
         if !self.parts.is_open(place) {
             return Effects::new();

@@ -21,40 +21,40 @@ use foldhash::HashMap;
 use std::iter;
 use std::sync::Arc;
 
-/// Most writes of a bundle: as many as a request has of those that go by themselves.
+/// The most writes in a bundle, the same as in a request of separate writes.
 const WRITES_MAX: usize = 128;
-/// Most bytes of their keys and values.
+/// The most bytes of keys and values in a bundle.
 const BYTES_MAX: usize = 64 << 10;
-/// Longer values gain nothing by company, and would be copied for each of their owners.
+/// Longer values gain nothing from a bundle, and would be copied for each replica.
 pub const VALUE_BYTES_MAX: usize = 4 << 10;
-/// What names a bundle where the messages of a write have the write's place.
+/// The [`Attempt::part`] of bundles. A write's own messages use the write's index.
 const OWN: u16 = (PARTS_MAX - 1) as u16;
 
 /// A batch of puts and deletes that share their messages.
 #[derive(Debug)]
 pub struct BatchWrite {
     parts: Batch<WriteOperation>,
-    /// By the numbers of their attempts; `None`: it is answered.
+    /// Indexed by attempt number; `None` once answered.
     bundles: Vec<Option<Bundle>>,
 }
 
 #[derive(Debug)]
 struct Bundle {
     node: NodeId,
-    /// What its writes call their messages, in order.
+    /// The attempt id of each write, in order.
     attempts: Vec<Attempt>,
 }
 
-/// Messages that may travel as one.
+/// Messages that can form one bundle.
 #[derive(Default)]
 struct Company<'a> {
-    /// Each with its place among the effects.
+    /// Each with its index in the effects.
     members: Vec<(usize, &'a Outgoing, &'a Write)>,
     bytes: usize,
 }
 
 impl BatchWrite {
-    /// These, fewer than [`PARTS_MAX`]: see [`Batch::new`].
+    /// A batch of fewer than [`PARTS_MAX`] writes. See [`Batch::new`].
     pub fn new(
         writes: impl ExactSizeIterator<Item = Result<Box<WriteOperation>>>,
         tell: Tell<WriteDone>,
@@ -66,7 +66,7 @@ impl BatchWrite {
         }
     }
 
-    /// Makes a bundle of these messages, and gives its own; `None`: there is only one.
+    /// Combines these messages into one. `None` if there is only one.
     fn bundle(&mut self, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
         let [(_, first, &Write { forward, .. }), _, ..] = members[..] else {
             return None;
@@ -92,7 +92,7 @@ impl BatchWrite {
         Some(send)
     }
 
-    /// The number of the bundle that this message is, and the bundle, if it has no answer yet.
+    /// This attempt's bundle and its index, if it still awaits a reply.
     fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
         let number = attempt.number as usize;
         let bundle = self.bundles.get(number)?.as_ref()?;
@@ -100,17 +100,17 @@ impl BatchWrite {
     }
 }
 
-/// The message of a bundle.
+/// The attempt id of a bundle.
 fn own(number: usize) -> Attempt {
     Attempt {
         round: 0,
         part: OWN,
-        // There are fewer bundles than writes times owners.
+        // There are fewer bundles than writes times replicas.
         number: number as u32,
     }
 }
 
-/// A message that a bundle can stand for.
+/// The effect's write, if it can be bundled.
 fn short_write(effect: &Effect<()>) -> Option<(&Outgoing, &Write)> {
     let Effect::Send(send) = effect else {
         return None;
@@ -122,8 +122,8 @@ fn short_write(effect: &Effect<()>) -> Option<(&Outgoing, &Write)> {
     (is_plain && write.record.value.len() <= VALUE_BYTES_MAX).then_some((send, write))
 }
 
-/// Which of these messages may travel as one: what may share a request. So what may make the server
-/// look for a newer epoch stays apart from what is not to wait for that.
+/// Groups the writes that may share a request. Those that may make the node fetch a newer epoch are
+/// grouped separately, so that they do not delay the rest.
 fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
     let (mut all, mut newest) = (Vec::<Company<'a>>::new(), HashMap::default());
     for (place, effect) in effects.iter().enumerate() {
@@ -147,7 +147,7 @@ fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
     all
 }
 
-/// What became of a bundle of so many writes, for each of them and without end.
+/// Splits a bundle's response into one per write. The iterator never ends.
 fn each(core: &Core, response: Response, count: usize) -> impl Iterator<Item = Response> + use<> {
     let (mut answers, others) = match response {
         Ok(Answer::WrittenMany(written)) => {

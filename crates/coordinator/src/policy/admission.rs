@@ -9,9 +9,9 @@
 
 use annulet_protocol::message::Operation;
 
-/// Values longer than this travel alone.
+/// Longer values get a request of their own.
 pub const ALONE_BYTES: usize = 64 << 10;
-/// How long it is believed what was seen of a queue.
+/// How long a measurement of a queue stays valid.
 const SEEN_MS: u64 = 1_000;
 
 /// A class of messages that share a queue.
@@ -21,17 +21,17 @@ pub enum Class {
     Read,
     /// Writes of short values.
     Write,
-    /// Writes of long values, one to a request.
+    /// Writes of long values, one per request.
     Large,
-    /// Waits for turns on hot keys, one to a request.
+    /// Requests for a turn on a hot key, one per request.
     Queue,
 }
 
 impl Class {
-    /// All of them.
+    /// All classes.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Large, Self::Queue];
 
-    /// Where a message belongs.
+    /// The class of a message.
     pub fn of(operation: &Operation) -> Self {
         match operation {
             Operation::Write(write) => Self::of_value(write.record.value.len()),
@@ -46,7 +46,7 @@ impl Class {
             Operation::WriteMany(_) => Self::Write,
             // They wait for disks and other nodes, and must not hold up reads.
             Operation::Pull(_) | Operation::Settle(_) => Self::Write,
-            // Who tells that a value is everywhere has just written, and mostly writes on.
+            // The sender of a `Spread` has just written, and usually writes again.
             Operation::Touch(_)
             | Operation::Compare(_)
             | Operation::Prepare(_)
@@ -61,7 +61,7 @@ impl Class {
         }
     }
 
-    /// Where a write of so many bytes belongs.
+    /// The class of a write of this size.
     pub fn of_value(bytes: usize) -> Self {
         match bytes > ALONE_BYTES {
             true => Self::Large,
@@ -77,19 +77,18 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Notes that the oldest waits since so long; 0: none waits.
+    /// Records the age of the oldest queued message; 0 if the queue is empty.
     pub fn note(&mut self, class: Class, waits_ms: u64, now_ms: u64) {
         self.seen[class as usize] = (waits_ms, now_ms);
     }
 
-    /// Up to when a message that came at this moment is known to have waited for its turn, while
-    /// the server answered others.
+    /// The time until which a message enqueued at `came_ms` is known to have been queued.
     pub fn waited_until_ms(&self, class: Class, came_ms: u64) -> u64 {
         let (waits_ms, at_ms) = self.seen[class as usize];
         (came_ms + waits_ms).min(at_ms)
     }
 
-    /// Whether what is sent now would wait for more than half of its time.
+    /// Whether a new message would spend more than half of its timeout in the queue.
     pub fn is_too_long(&self, class: Class, timeout_ms: u64, now_ms: u64) -> bool {
         let (waits_ms, at_ms) = self.seen[class as usize];
         waits_ms > timeout_ms / 2 && at_ms + SEEN_MS > now_ms

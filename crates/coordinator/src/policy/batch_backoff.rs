@@ -5,23 +5,23 @@
 
 use std::collections::BTreeMap;
 
-/// Calls that go apart before it is tried again.
+/// The number of batches for which sharing is suspended.
 const CALLS: u8 = 64;
 
 /// The buckets in which batched gets send one message per key for now.
 #[derive(Clone, Debug, Default)]
 pub struct BatchBackoff {
-    /// Calls that are still to go apart, by the number of their bucket.
+    /// The suspended batches that remain, by bucket number.
     left: BTreeMap<u32, u8>,
 }
 
 impl BatchBackoff {
-    /// Notes that it was of no use to send keys of this bucket in one message.
+    /// Suspends sharing in this bucket.
     pub fn note(&mut self, bucket: u32) {
         self.left.insert(bucket, CALLS);
     }
 
-    /// Whether the keys of this call go apart. It is counted.
+    /// Counts a batch, and returns whether its keys must be sent separately.
     pub fn take(&mut self, bucket: u32) -> bool {
         let Some(left) = self.left.get_mut(&bucket) else {
             return false;
@@ -33,7 +33,7 @@ impl BatchBackoff {
         true
     }
 
-    /// Forgets buckets that are no more.
+    /// Drops the entries of deleted buckets.
     pub fn retain(&mut self, is_there: impl Fn(u32) -> bool) {
         self.left.retain(|bucket, _| is_there(*bucket));
     }

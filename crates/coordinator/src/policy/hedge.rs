@@ -5,26 +5,26 @@
 //! for a few percent of extra load. The extra load is bounded: at most one read in twenty is
 //! hedged, and none while a node reports overload.
 
-/// Part of the answers that come sooner than a hedge, in percent.
+/// The latency percentile after which a read is hedged.
 const PERCENTILE: u64 = 95;
-/// Answers that must be known before anything is hedged.
+/// The samples needed before any read is hedged.
 const SAMPLES_MIN: u32 = 64;
-/// Answers after which older ones count half.
+/// At this many samples, all counts are halved.
 const SAMPLES_MAX: u32 = 4_096;
 /// Hundredths of a hedge that one read earns.
 const EARNED: u32 = 5;
 /// Hundredths of a hedge that one hedge costs.
 const COST: u32 = 100;
-/// Hundredths of a hedge that are saved at most.
+/// The budget's capacity, in hundredths of a hedge.
 const SAVED_MAX: u32 = 1_000;
-/// How long nothing is hedged after a server said that it has too much to do.
+/// How long hedging stops after a node reports overload.
 const QUIET_MS: u64 = 1_000;
-/// Shortest wait: what is sooner than this is not worth a second message.
+/// The shortest hedging delay. Less is not worth a second message.
 const DELAY_MS_MIN: u64 = 2;
-/// No peer has longer than this before it may have stopped, as busy or far as it may be.
+/// The longest wait before a node is suspected to be down, however busy or distant it is.
 const PATIENCE_MS_MAX: u64 = 500;
 
-/// Classes of peers: in the client's zone, in its region, elsewhere.
+/// The number of distance classes: the client's zone, its region, and elsewhere.
 pub const CLASSES: usize = 3;
 
 /// Recent read latencies and the remaining hedging budget of one client.
@@ -36,32 +36,32 @@ pub struct Hedging {
 }
 
 impl Hedging {
-    /// Notes how long an answer to a read took, from a peer of this class.
+    /// Records the latency of a read from a node in this distance class.
     pub fn note_answer(&mut self, class: u8, took_us: u64) {
         if let Some(times) = self.classes.get_mut(usize::from(class)) {
             times.note(took_us);
         }
     }
 
-    /// Notes that a server has too much to do.
+    /// Suspends hedging, because a node reported overload.
     pub fn note_overload(&mut self, now_ms: u64) {
         self.quiet_until_ms = now_ms + QUIET_MS;
     }
 
-    /// Notes that a read begins.
+    /// Credits the budget for one read.
     pub fn earn(&mut self) {
         self.saved = (self.saved + EARNED).min(SAVED_MAX);
     }
 
-    /// How long to wait for a peer of this class, in milliseconds, at most `most`. `None`: too
-    /// little is known yet.
+    /// The hedging delay for this distance class. `None` if there are too few samples, or the delay
+    /// would reach `most`.
     pub fn delay_ms(&self, class: u8, most: u64) -> Option<u64> {
         let ms = self.usual_ms(class)?;
         (ms < most).then(|| ms.max(DELAY_MS_MIN))
     }
 
-    /// How long a peer of this class has before it may have stopped, in milliseconds, at least
-    /// `least`: twice as long as most answers take, since those from far away always take long.
+    /// How long to wait before suspecting that a node in this distance class is down: twice the
+    /// usual latency, which allows for distant nodes, and at least `least`.
     pub fn patience_ms(&self, class: u8, least: u64) -> u64 {
         let twice = self.usual_ms(class).map_or(0, |ms| 2 * ms);
         twice.min(PATIENCE_MS_MAX).max(least)
@@ -73,7 +73,7 @@ impl Hedging {
         Some(us / 1_000 + 1)
     }
 
-    /// Whether there is a hedge in the budget, and it would not make an overload worse.
+    /// Whether the budget has a hedge, and no node has recently reported overload.
     pub fn may_spend(&self, now_ms: u64) -> bool {
         now_ms >= self.quiet_until_ms && self.saved >= COST
     }
@@ -86,9 +86,9 @@ impl Hedging {
     }
 }
 
-/// Buckets to an octave.
+/// Histogram buckets per doubling.
 const STEPS: u32 = 4;
-/// Octaves of microseconds: up to some minutes.
+/// Doublings from one microsecond, which cover a few minutes.
 const OCTAVES: u32 = 28;
 const BUCKETS: usize = (STEPS * OCTAVES) as usize;
 
@@ -97,7 +97,7 @@ const BUCKETS: usize = (STEPS * OCTAVES) as usize;
 struct Times {
     counts: [u32; BUCKETS],
     total: u32,
-    /// The percentile as of some answers ago.
+    /// The cached percentile, recomputed periodically.
     percentile_us: u64,
 }
 
@@ -141,7 +141,7 @@ impl Times {
     }
 }
 
-/// Where a time counts: its octave, and which quarter of it.
+/// The histogram bucket of a latency.
 fn bucket(us: u64) -> usize {
     let us = us.max(1);
     let octave = us.ilog2();
@@ -149,7 +149,7 @@ fn bucket(us: u64) -> usize {
     ((octave * STEPS + within) as usize).min(BUCKETS - 1)
 }
 
-/// The longest time that counts there.
+/// The upper bound of a histogram bucket.
 fn upper_us(bucket: usize) -> u64 {
     let (octave, within) = (bucket as u32 / STEPS, bucket as u32 % STEPS);
     (u64::from(STEPS + within + 1) << octave >> 2).saturating_sub(1)

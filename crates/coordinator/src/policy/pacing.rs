@@ -90,7 +90,7 @@ impl<W> Window<W> {
         true
     }
 
-    /// Starts the next waiting call if there is room. Calls of which `is_gone` holds are dropped.
+    /// Starts the next waiting call if there is room. Drops the calls that satisfy `is_gone`.
     pub fn start_next(&mut self, now_ms: u64, is_gone: impl Fn(&W) -> bool) -> Option<(W, Grant)> {
         while self.waiting.pop_front_if(|(.., w)| is_gone(w)).is_some() {}
         let Some(&(_, load, _)) = self.waiting.front() else {

@@ -19,23 +19,23 @@ use annulet_protocol::message::Load;
 use annulet_ring::quorum::Side;
 use smallvec::SmallVec;
 
-/// Weight of a new time in the mean, as a divisor.
+/// A new sample has weight 1 / `SMOOTHING` in the moving average.
 const SMOOTHING: u64 = 8;
-/// How long a reported load is believed.
+/// How long a reported load stays valid.
 const REPORT_MS: u64 = 1_000;
-/// How long the times of a peer that no longer answers anything are remembered.
+/// How long a latency stays valid without a new sample.
 const MEMORY_MS: u64 = 30_000;
-/// How long a peer that had no room for records of others is not offered more of them.
+/// How long a peer is assumed to stay full after it refused a hint, or a key at its quota.
 const FULL_MS: u64 = 10_000;
-/// How often a peer that is not asked otherwise is tried.
+/// The interval between probes of a peer that reads do not otherwise ask.
 const TRY_MS: u64 = 1_000;
-/// Shorter times count as this.
+/// Lower latencies are rounded up to this.
 const MICROS_MIN: u64 = 256;
-/// Operations under way at a peer, by its own report, that double its score.
+/// The number of operations in flight, as a peer reports it, that doubles its score.
 const REPORTED_FULL: u64 = 256;
-/// The same, by this client's count.
+/// The number of this client's reads in flight that doubles a peer's score.
 const OWN_FULL: u64 = 64;
-/// Steps of the scale of scores, doublings, from which on a peer is much slower than another one.
+/// The score difference, in doublings, at which one peer is much slower than another.
 const MUCH: u32 = 3;
 
 /// The latency, load and failure state of each node, as this client has observed them.
@@ -58,19 +58,19 @@ struct Peer {
     reported_ms: u64,
     /// The newest epoch that it has answered with; 0: none.
     epoch: u64,
-    /// Reads of this client under way.
+    /// This client's reads in flight.
     under_way: u64,
-    /// What waits to be sent to it.
+    /// The age of the send queues.
     waiting: Admission,
-    /// How much of each class it takes.
+    /// One throttle per message class.
     throttles: [Throttle; Class::ALL.len()],
     /// It failed, and has not answered since.
     failed: bool,
-    /// How long those who gave up waited for it since it last answered.
+    /// The total wait of cancelled requests since its last reply.
     given_up_us: u64,
-    /// When it was last tried.
+    /// When it was last probed.
     tried_ms: Option<u64>,
-    /// Until when it is taken to have no room for records of others.
+    /// Until when it is assumed to have no space for hints.
     full_until_ms: u64,
     /// The last bucket whose quota it has reached, and until when that is assumed.
     quota: (u32, u64),
@@ -79,7 +79,7 @@ struct Peer {
 /// The recent latency of one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
-    /// Recent mean; 0: not known.
+    /// The moving average; 0: unknown.
     us: u64,
     /// When it last answered.
     at_ms: u64,
@@ -88,25 +88,25 @@ struct Times {
 /// A node's sort key in the ranking. Lower is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Score {
-    /// By its times and its work, on a coarse scale, so that equal peers share the load.
+    /// log2 of latency times load. The coarse scale lets similar peers share the load.
     Known(u32),
-    /// Nothing is known of it.
+    /// No recent latency sample.
     Unknown,
 }
 
 impl Peers {
-    /// Notes that so many reads were sent to a peer.
+    /// Adds to a peer's reads in flight.
     pub fn note_sent(&mut self, node: NodeId, reads: u64) {
         self.peers.entry(node).or_default().under_way += reads;
     }
 
-    /// Notes that so many reads are no longer under way, answered or not.
+    /// Subtracts from a peer's reads in flight, whether or not they were answered.
     pub fn note_over(&mut self, node: NodeId, reads: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.under_way = peer.under_way.saturating_sub(reads);
     }
 
-    /// Notes how long an answer to reads, or to writes, took.
+    /// Records a read or write latency.
     pub fn note_time(&mut self, side: Side, node: NodeId, now_ms: u64, took_us: u64) {
         let peer = self.peers.entry(node).or_default();
         let times = match side {
@@ -136,7 +136,7 @@ impl Peers {
         peer.epoch = peer.epoch.max(epoch);
     }
 
-    /// Whether a peer has answered with older epochs than this only.
+    /// Whether a peer's newest known epoch is older than this one.
     pub fn is_behind(&self, node: NodeId, epoch: u64) -> bool {
         let known = self.peers.get(&node).map(|peer| peer.epoch);
         known.is_some_and(|known| (1..epoch).contains(&known))
@@ -151,14 +151,14 @@ impl Peers {
         }
     }
 
-    /// Up to when a read that came at this moment has waited for its turn at a peer that answers.
+    /// The time until which a read enqueued at `came_ms` is known to have been queued for this
+    /// peer.
     pub fn waited_until_ms(&self, node: NodeId, came_ms: u64) -> u64 {
         let peer = self.peers.get(&node);
         peer.map_or(0, |peer| peer.waiting.waited_until_ms(Class::Read, came_ms))
     }
 
-    /// Notes how many messages of a class a peer took, and how many it refused since it has too
-    /// much to do.
+    /// Records how many messages of a class a peer accepted, and how many it refused as overloaded.
     pub fn note_taken(
         &mut self,
         (node, class): (NodeId, Class),
@@ -177,8 +177,8 @@ impl Peers {
         now_ms < self.strained_ms
     }
 
-    /// Whether what is sent to a peer now may be too late: so much waits for it, or it refuses so
-    /// much that an operation that drew this number is held back.
+    /// Whether a peer's queue is too long for this timeout, or its throttle rejects this random
+    /// draw.
     pub fn is_busy(
         &mut self,
         node: NodeId,
@@ -197,16 +197,15 @@ impl Peers {
         self.peers.entry(node).or_default().failed = true;
     }
 
-    /// Notes that nobody waits for an answer of a peer any more, and for how long somebody did. One
-    /// that has answered nothing in so long a time has failed: callers with little patience would
-    /// ask it for ever.
+    /// Records the wait of a cancelled request. Enough of these without a reply mark the peer as
+    /// failed. Otherwise callers with short timeouts would keep choosing a dead node.
     pub fn note_given_up(&mut self, node: NodeId, waited_us: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.given_up_us = peer.given_up_us.saturating_add(waited_us);
         peer.failed |= peer.given_up_us >= SLOW_MS * 1_000;
     }
 
-    /// Whether a peer could not be reached or did not answer, the last time.
+    /// Whether a peer has failed and not replied since.
     pub fn is_away(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.failed)
     }
@@ -230,12 +229,12 @@ impl Peers {
         score.is_some_and(|score| other.is_some_and(|other| score >= other + MUCH))
     }
 
-    /// Notes that a peer has no room for records of others.
+    /// Records that a peer has no space for hints.
     pub fn note_full(&mut self, node: NodeId, now_ms: u64) {
         self.peers.entry(node).or_default().full_until_ms = now_ms + FULL_MS;
     }
 
-    /// Whether a peer had no room for records of others a moment ago.
+    /// Whether a peer recently had no space for hints.
     pub fn is_full(&self, node: NodeId, now_ms: u64) -> bool {
         let peer = self.peers.get(&node);
         peer.is_some_and(|peer| now_ms < peer.full_until_ms)
@@ -252,8 +251,7 @@ impl Peers {
         quota.is_some_and(|(full, until_ms)| full == bucket && now_ms < until_ms)
     }
 
-    /// Whether to try a peer that is not asked otherwise. If so, it is tried: not again for a
-    /// while.
+    /// Whether a probe of this peer is due. If so, records it as sent.
     pub fn take_try(&mut self, node: NodeId, now_ms: u64) -> bool {
         let peer = self.peers.entry(node).or_default();
         let Times { us, at_ms } = peer.reads;
@@ -271,8 +269,8 @@ impl Peers {
         self.peers.retain(|node, _| is_member(*node));
     }
 
-    /// Sorts candidates for a read or a write, the one to ask first at the front. `distance`: 0 in
-    /// the client's zone, 1 in its region, 2 elsewhere. `random` decides between equals.
+    /// Sorts candidates, best first. `distance`: 0 in the client's zone, 1 in its region, 2
+    /// elsewhere. `random` breaks ties.
     pub fn rank(
         &self,
         side: Side,
@@ -284,7 +282,7 @@ impl Peers {
         let place = |node: &NodeId| {
             let peer = self.peers.get(node);
             let score = peer.map_or(Score::Unknown, |peer| peer.score(side, now_ms));
-            // Twice, since the ids of neighbours differ in their lowest bits alone.
+            // Mix twice, because consecutive node ids differ only in their low bits.
             let mixed = (node.0 ^ random).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let tie = (mixed ^ (mixed >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let failed = peer.is_some_and(|peer| peer.failed);

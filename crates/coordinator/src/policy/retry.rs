@@ -10,18 +10,17 @@ use annulet_protocol::ids::OpId;
 const EARNED: u32 = 1;
 /// Tenths of a retry that one retry costs.
 const COST: u32 = 10;
-/// Tenths of a retry that are there at the start, and that the bucket holds at most.
+/// The budget's initial level and capacity, in tenths of a retry.
 const RESERVE: u32 = 1_000;
 /// Shortest wait before the second attempt.
 const BACKOFF_MS_MIN: u64 = 5;
 /// Longest wait between two attempts.
 const BACKOFF_MS_MAX: u64 = 500;
-/// Longest time for which no connection is opened to a server that could not be reached.
+/// The longest pause before reconnecting to an unreachable node.
 pub const AWAY_MS_MAX: u64 = 1_000;
-/// Messages that one owner gets at most for one operation under one view. With the waits between
-/// them they span one to two seconds, longer than [`AWAY_MS_MAX`], so that a server is tried at
-/// least once for every operation that needs it. An owner that cannot be reached for so long is
-/// given up, and the caller told, rather than held until the deadline.
+/// The most attempts per replica, for one operation under one view. Their backoff spans one to two
+/// seconds. That exceeds [`AWAY_MS_MAX`], so the operation tries to connect at least once. After
+/// that it gives up on the replica instead of waiting for the deadline.
 pub const TRIES_MAX: u32 = 11;
 
 /// The number of retries that a client may still make.
@@ -37,7 +36,7 @@ impl Default for RetryBudget {
 }
 
 impl RetryBudget {
-    /// Notes a first attempt.
+    /// Credits the budget for a first attempt.
     pub fn earn(&mut self) {
         self.tenths = (self.tenths + EARNED).min(RESERVE);
     }
@@ -54,8 +53,8 @@ impl RetryBudget {
     }
 }
 
-/// How long to wait before attempt `tries + 1`: doubling, between half and the whole of it by the
-/// operation's own number, so that clients refused together do not come back together.
+/// The backoff before attempt `tries + 1`: exponential, with up to half subtracted as jitter, and
+/// at least the `asked_ms` that the node requested.
 pub fn backoff_ms(op: &OpId, tries: u32, asked_ms: Option<u32>) -> u64 {
     let doubled = BACKOFF_MS_MIN.saturating_mul(1 << tries.saturating_sub(1).min(16));
     let whole = doubled.min(BACKOFF_MS_MAX);
@@ -63,7 +62,7 @@ pub fn backoff_ms(op: &OpId, tries: u32, asked_ms: Option<u32>) -> u64 {
     u64::from(asked_ms.unwrap_or(0)).max(whole - spread)
 }
 
-/// A number that looks random and is the same for the same operation and attempt.
+/// A pseudo-random number determined by the operation and the salt.
 pub fn mix(op: &OpId, salt: u32) -> u64 {
     let client = u128::from_be_bytes(op.client.0);
     let mut x = (client as u64) ^ ((client >> 64) as u64);

@@ -12,45 +12,43 @@
 
 use annulet_protocol::message::{Answer, Refusal, RefusalKind};
 
-/// How often it is judged what passes.
+/// The interval between adjustments of the admitted share.
 const STEP_MS: u64 = 100;
-/// What a draw, and what passes, is out of.
+/// The scale of shares and random draws.
 pub const WHOLE: u64 = 1_000;
-/// So much passes at least, so that it is found out when a server can take more.
+/// The lowest admitted share, which lets the client notice a recovery.
 const PASSES_MIN: u64 = 20;
-/// Refused parts up to this are no reason to hold back: a server that can take no more refuses
-/// some.
+/// The tolerated share of refusals. A node at full capacity always refuses some.
 const REFUSED_FINE: u64 = WHOLE / 16;
-/// What so many replies refuse counts for nothing when they come after a calm time. A server that
-/// has stood still refuses what came meanwhile, and where little is asked that is all there was.
+/// This many replies with refusals are ignored after a calm period. A node that stalled refuses its
+/// whole backlog, which at a low request rate may be every request.
 const REFUSED_FEW: u64 = 4;
-/// How long nothing must have been refused for that.
+/// The time without refusals that counts as a calm period.
 const CALM_MS: u64 = 1_000;
-/// Steps without an answer after which a server is taken to be well.
+/// Steps without a reply after which a node is assumed to be healthy.
 const SILENT_STEPS: u64 = 10;
-/// Steps in which little was refused after which what passes grows faster.
+/// Healthy steps after which the admitted share grows faster.
 const WELL_STEPS: u32 = 10;
-/// As many steps let everything pass.
+/// Enough growth steps to admit everything.
 const GROWTH_STEPS_MAX: u64 = 64;
 
 /// The admitted share and recent rejections for one node and one message class.
 #[derive(Clone, Copy, Debug)]
 pub struct Throttle {
-    /// Part of what is asked that passes.
+    /// The admitted share.
     passes: u64,
-    /// Messages since it was last judged.
+    /// Messages since the last adjustment.
     taken: u64,
     refused: u64,
     judged_ms: u64,
-    /// Steps since much was refused.
+    /// Steps since the last cut.
     well: u32,
-    /// Replies with refusals since the last calm time, and when the last one came.
+    /// Replies with refusals since the last calm period, and the time of the latest.
     in_a_row: u64,
     refused_ms: u64,
 }
 
-/// Of so many operations that a message stands for, how many this answer refuses since the server
-/// has too much to do.
+/// How many of a message's operations this answer refuses because of overload.
 pub fn refused(answer: &Answer, operations: usize) -> u64 {
     let too_much =
         |refusal: &&Refusal| matches!(refusal.kind, RefusalKind::Overloaded | RefusalKind::TooLate);
@@ -78,7 +76,7 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Notes the messages of a reply that were taken, and others that were refused as too much.
+    /// Records how many operations of a reply were accepted, and how many refused as overload.
     pub fn note(&mut self, taken: u64, refused: u64, now_ms: u64) {
         if refused > 0 {
             if now_ms >= self.refused_ms + CALM_MS {
@@ -94,7 +92,7 @@ impl Throttle {
         self.judge(now_ms);
     }
 
-    /// Whether to hold back an operation that drew this number below [`WHOLE`].
+    /// Whether to shed an operation with this random draw, which is below [`WHOLE`].
     pub fn holds(&mut self, draw: u64, now_ms: u64) -> bool {
         self.judge(now_ms);
         draw >= self.passes
@@ -103,7 +101,7 @@ impl Throttle {
     fn judge(&mut self, now_ms: u64) {
         let since_ms = now_ms.saturating_sub(self.judged_ms);
         let all = self.taken + self.refused;
-        // No answer says nothing, unless there has been none for long.
+        // Without replies, adjust only after a long silence.
         let steps = match since_ms / STEP_MS {
             steps if steps > SILENT_STEPS => steps,
             steps if all > 0 => steps.min(1),
@@ -114,7 +112,7 @@ impl Throttle {
         }
         let refused = self.refused * WHOLE / all.max(1);
         if refused > REFUSED_FINE {
-            // Answers come in clumps: what a few of them say is believed in part.
+            // Replies arrive in bursts, so the cut is damped.
             let cut = self.passes * refused / WHOLE / 4;
             self.passes = (self.passes - cut).max(PASSES_MIN);
             self.well = 0;
@@ -126,7 +124,7 @@ impl Throttle {
         (self.taken, self.refused, self.judged_ms) = (0, 0, now_ms);
     }
 
-    /// Slowly at first, as what is refused tells where the end is, then faster.
+    /// Grows the share slowly while it is near the node's capacity, and then faster.
     fn grow(&mut self) {
         self.well = self.well.saturating_add(1);
         let part = if self.well > WELL_STEPS { 8 } else { 40 };

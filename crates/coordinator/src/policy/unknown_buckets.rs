@@ -4,12 +4,12 @@
 use crate::error::Result;
 use std::collections::HashMap;
 
-/// How long after a look for a bucket the next one for the same begins at the earliest.
+/// The initial pause between lookups of one name.
 const AGAIN_MS: u64 = 1_000;
-/// The longest that this becomes. It doubles with each look in vain: a wrong name stays wrong, and
-/// every client of a fleet may have it.
+/// The longest pause. It doubles with each miss, because a whole fleet of clients may keep using a
+/// wrong name.
 const AGAIN_MS_MAX: u64 = 8_000;
-/// Most names that are remembered.
+/// The most names in the cache.
 const NAMES_MAX: usize = 1_024;
 
 /// Bucket names that a recent lookup did not find.
@@ -21,29 +21,29 @@ pub struct UnknownBuckets {
 /// The latest lookup of one bucket name.
 #[derive(Clone, Debug)]
 struct Look {
-    /// When the next one may begin.
+    /// When the next lookup may start.
     again_ms: u64,
-    /// How many have shown by now that there is none.
+    /// The number of lookups that confirmed its absence.
     vain: u32,
-    /// Whether enough servers said that they do not know it.
+    /// `Ok` if enough nodes confirmed its absence, and otherwise the lookup's error.
     told: Result<()>,
 }
 
 impl UnknownBuckets {
-    /// What was told of a bucket a moment ago; `None`: it is to be looked for.
+    /// The cached result of a recent lookup; `None`: a new lookup is due.
     pub fn told(&self, name: &str, now_ms: u64) -> Option<Result<()>> {
         let look = self.names.get(name)?;
         (now_ms < look.again_ms).then(|| look.told.clone())
     }
 
-    /// A bucket may be found from now on.
+    /// Removes a name from the cache.
     pub fn forget(&mut self, name: &str) {
         self.names.remove(name);
     }
 
     /// Notes that a bucket was not found.
     pub fn note(&mut self, name: String, told: Result<()>, now_ms: u64) {
-        // Looks count for a while after their time, unless others need the room.
+        // Keep expired entries for their miss counts, unless the cache is full.
         let kept_ms = match self.names.len() < NAMES_MAX {
             true => AGAIN_MS_MAX,
             false => 0,
@@ -52,9 +52,8 @@ impl UnknownBuckets {
             .retain(|_, look| now_ms < look.again_ms + kept_ms);
         let before = self.names.get(&name).map_or(0, |look| look.vain);
         let (vain, pause_ms) = match &told {
-            // From a second, doubling.
             Ok(()) => (before + 1, (AGAIN_MS << before.min(5)).min(AGAIN_MS_MAX)),
-            // Servers that say nothing may do so a moment later.
+            // An unanswered lookup does not increase the pause.
             Err(_) => (before, AGAIN_MS),
         };
         if self.names.len() < NAMES_MAX {

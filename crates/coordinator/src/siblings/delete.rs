@@ -20,11 +20,10 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A delete under this context: a write like any other.
+/// A delete of the values that this context covers.
 ///
 /// # Errors
-/// `InvalidInput` if the context is none of this key, or the level asks for more owners than there
-/// are; nothing was sent.
+/// `InvalidInput` if the context is not this key's, or the level needs more replicas than exist.
 pub fn under(start: OpContext, context: Bytes) -> Result<WriteOperation> {
     let refuse = |why: String| {
         let error = Error::new(ErrorKind::InvalidInput, why);
@@ -40,16 +39,16 @@ pub type SiblingsDelete = Sequence<Deleting>;
 /// The result of a successful delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteDone {
-    /// What was seen and deleted, sealed.
+    /// The checksummed context that was deleted.
     pub context: Bytes,
-    /// Whether there was anything.
+    /// Whether there was anything to delete.
     pub found: bool,
 }
 
 /// The [`Link`] from the read of a delete to its write.
 #[derive(Debug)]
 pub struct Deleting {
-    /// For the second part.
+    /// The context of the write phase.
     start: OpContext,
     /// What the session has seen of the key.
     seen: Siblings,
@@ -57,11 +56,11 @@ pub struct Deleting {
 }
 
 impl Sequence<Deleting> {
-    /// A delete of all that a read finds at level `quorum`, or at the delete's own level if that
-    /// asks more owners. `floor`: what its session has seen of the key.
+    /// A delete of everything that a read finds, at `quorum` or the delete's level if that is
+    /// higher. `floor` is the session's state of the key.
     ///
     /// # Errors
-    /// `InvalidInput` if the level asks for more owners than there are; nothing was sent.
+    /// `InvalidInput` if the level needs more replicas than exist.
     pub fn delete(start: OpContext, floor: Option<Known>) -> Result<Self> {
         let refuse = |error: Error| error.with_outcome(Outcome::NotApplied);
         let reading = before_overwrite(&start).map_err(refuse)?;
@@ -100,7 +99,7 @@ impl Link for Deleting {
         self.context = context.seal(self.start.bucket().number, &self.start.key);
         let nothing = shown.record.iter().len() == 0 && self.seen.iter().len() == 0;
         if nothing && both.agrees(&shown.record) {
-            // The owners know of every delete that the session has seen.
+            // The replicas already have every delete that the session has seen.
             return Joined::Over(Ok(DeleteDone {
                 context: self.context.clone(),
                 found: false,

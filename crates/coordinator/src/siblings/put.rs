@@ -29,11 +29,11 @@ use annulet_ring::quorum::{Quorum, Side};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// How long a minter has before another one is asked.
+/// How long to wait for the coordinating replica before asking another.
 const MINT_MS: u64 = 250;
-/// The same at level `available`.
+/// As `MINT_MS`, at level `available`.
 const FALL_BACK_AFTER_MS: u64 = 50;
-/// Fallbacks that are read off the view.
+/// The initial number of fallback candidates.
 const FALLBACKS: usize = 8;
 
 /// A put.
@@ -42,14 +42,14 @@ pub type SiblingsPut = Sequence<Putting>;
 /// The result of a successful put.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutDone {
-    /// What to hand back with the next write, if the value stands alone; if there are others, a
-    /// read gives it: a context that hides values would overwrite them.
+    /// The context for the next write. `None` if there are other siblings, because it would
+    /// overwrite values that the caller has not read.
     pub context: Option<Bytes>,
     /// How many concurrent values there are.
     pub siblings: usize,
-    /// The record of the minter.
+    /// The coordinating node's record.
     pub record: Siblings,
-    /// How many owners have it so far.
+    /// The number of replicas that have acknowledged so far.
     pub owners: usize,
 }
 
@@ -61,11 +61,11 @@ pub struct Putting {
 }
 
 impl Sequence<Putting> {
-    /// A put of `write` by a writer who has seen `context`, which is empty or opaque.
+    /// A put of `write` that replaces the values covered by `context`, which may be empty.
     ///
     /// # Errors
-    /// `InvalidInput` if the value is too long or not what the bucket's merge takes, the context is
-    /// none of this key, or the level asks for more owners than there are; nothing was sent.
+    /// `InvalidInput` if the value is too long or invalid for the bucket's merge, the context is
+    /// not this key's, or the level needs more replicas than exist.
     pub fn put(start: OpContext, write: Write, context: Bytes) -> Result<Self> {
         let refuse = |why: String| {
             let error = Error::new(ErrorKind::InvalidInput, why);
@@ -84,7 +84,7 @@ impl Sequence<Putting> {
     }
 }
 
-/// A context of another key, or a damaged one, is found before anything is sent.
+/// Rejects a context that is corrupt or belongs to another key.
 pub(super) fn check_context(start: &OpContext, context: &[u8]) -> std::result::Result<(), String> {
     if context.is_empty() {
         return Ok(());
@@ -98,8 +98,8 @@ pub(super) fn check_context(start: &OpContext, context: &[u8]) -> std::result::R
     }
 }
 
-/// A value that the bucket's merge cannot read would keep it from merging the others of its key:
-/// who takes the one that is shown for all there is, and writes it again, would drop them.
+/// Rejects a value that the bucket's merge cannot parse. It would prevent merging the key's other
+/// siblings, and a read-modify-write of the one value returned would then drop them.
 fn check_merge(start: &OpContext, write: &Write) -> Result<()> {
     let Some(merge) = start.bucket().merge else {
         return Ok(());
@@ -160,7 +160,7 @@ impl Link for Putting {
                 self.done = Some(done);
                 Joined::Second(send_on, effects)
             }
-            // Who keeps it for the owners hands it over: at `available` that is enough.
+            // The fallback delivers it as a hint, which satisfies `available`.
             false => Joined::Both(Ok(done), send_on, effects),
         }
     }
@@ -180,7 +180,7 @@ impl Link for Putting {
 /// The node that assigned the dot, and its resulting record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MintDone {
-    /// Who minted: an owner, or a fallback.
+    /// The replica or fallback that assigned the dot.
     pub minter: NodeId,
     /// The operation under which the value is stored.
     pub op: OpId,
@@ -196,12 +196,12 @@ pub struct MintOperation {
     context: Bytes,
     quorum: Quorum,
     owned: Nodes,
-    /// Owners, and at level `available` fallbacks behind them, in the order to ask them.
+    /// Replicas, then at level `available` fallbacks, in the order to ask them.
     order: Nodes,
     minters: Owners,
-    /// Nodes that may have minted although they did not say so.
+    /// Nodes that may have stored the value without acknowledging it.
     doubtful: Nodes,
-    /// How many fallbacks were read off the view.
+    /// The number of fallbacks requested from the view.
     fallbacks: usize,
     completed: bool,
 }
@@ -234,8 +234,7 @@ impl MintOperation {
     }
 
     fn patience_ms(&self) -> u64 {
-        // At `available` all owners are asked in turn, and then others: for them there is to be as
-        // much time.
+        // At `available`, leave as much time for the fallbacks as for all replicas in turn.
         let (least_ms, turns) = match self.is_available() {
             true => (FALL_BACK_AFTER_MS, 2 * self.start.owners().count()),
             false => (MINT_MS, 3),
@@ -244,8 +243,8 @@ impl MintOperation {
         patience_ms.min(self.start.timeout_ms / turns as u64).max(1)
     }
 
-    /// Sorts the owners: while there are two lists, who is in both is to mint, at every level. Its
-    /// word counts in each, and the record need not name one that is about to go.
+    /// Ranks the replicas. In a joint configuration, one in both sets is preferred at every level:
+    /// it counts in both quorums, and keeps an outgoing replica out of the version vector.
     fn rank(&mut self, core: &Core, now: Now) {
         let owners = self.start.owners();
         let one_of_each = self.start.quorum_at(Level::One, Side::Write, &owners);
@@ -253,7 +252,7 @@ impl MintOperation {
         core.rank(&self.start.op, quorum, &mut self.order, now);
     }
 
-    /// Asks another minter if nobody is asked, or whoever is takes long.
+    /// Asks the next node, unless a request is in flight and not slow.
     fn advance(&mut self, core: &mut Core, now: Now, effects: &mut Effects<MintDone>) {
         if self.completed {
             return;
@@ -278,8 +277,7 @@ impl MintOperation {
         }
     }
 
-    /// Adds whoever follows the owners and those that were added before: some at a time, since
-    /// mostly the first of them takes the write.
+    /// Adds the next few fallbacks. The first usually succeeds.
     fn fall_back(&mut self, core: &Core) {
         if self.fallbacks >= self.start.view.members.len() {
             return;
@@ -298,7 +296,7 @@ impl MintOperation {
     }
 
     fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<MintDone>) {
-        // At `available` any attempt may have a twin.
+        // At `available`, any attempt may be duplicated on another node.
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
         let again = again || self.elsewhere(node);
         let is_owner = self.owned.contains(&node);
@@ -341,7 +339,7 @@ impl MintOperation {
         self.minters.set(node, OwnerState::Idle);
     }
 
-    /// Whether another node is asked that has not answered.
+    /// Whether a request to another node is in flight.
     fn elsewhere(&self, node: NodeId) -> bool {
         let outstanding = self.minters.outstanding();
         outstanding.into_iter().any(|(other, _)| other != node)
@@ -364,7 +362,7 @@ impl MintOperation {
         self.completed = true;
         let (minter, op) = (node, self.write.op);
         effects.push(Effect::Complete(Ok(MintDone { minter, op, record })));
-        // Whoever else was asked has the same sibling, and sends it on by itself.
+        // Any other node that was asked stores the same sibling and replicates it itself.
         self.minters.restart([]);
     }
 
@@ -439,7 +437,7 @@ impl Coordinator for MintOperation {
                     self.restamp(node, closed, &mut effects);
                 }
                 if refusal.kind == RefusalKind::Conflict {
-                    // Every owner would say so, or soon will.
+                    // The other replicas would refuse too, now or soon.
                     let error = self.minters.failure(NOBODY);
                     self.fail(error, &mut effects);
                 }
@@ -511,7 +509,7 @@ impl Coordinator for MintOperation {
             core.note_failure(node);
         }
         for node in self.minters.due(now.mono_ms) {
-            // Idle again: it is asked if nobody else is.
+            // Idle again: it is asked if no other request is in flight.
             self.minters.set(node, OwnerState::Idle);
         }
         self.advance(core, now, &mut effects);

@@ -25,19 +25,19 @@ pub type SiblingsRead = Reading<Records>;
 pub struct SiblingsDone {
     /// The record, whole if values were asked for.
     pub record: Siblings,
-    /// What to hand back with the next write: all of this was seen.
+    /// The context for the next write, which covers the whole record.
     pub context: Bytes,
     /// The concurrent values that have not expired; empty if they were not asked for.
     pub values: Vec<Sibling>,
-    /// What the bucket's merge makes of them. `None`: there is no merge, or nothing to merge, or a
-    /// value is not what the merge takes.
+    /// The result of the bucket's merge. `None`: there is no merge, nothing to merge, or a value
+    /// that it cannot parse.
     pub merged: Option<Bytes>,
     /// Whether there is a value that has not expired.
     pub live: bool,
 }
 
 impl SiblingsDone {
-    /// What a reader is told of a record.
+    /// Builds a read's result from a record.
     pub fn of(record: Siblings, start: &OpContext, judged_ms: u64, with_values: bool) -> Self {
         let bucket = start.bucket();
         let lives = |one: &&Sibling| !one.write.is_expired(judged_ms);
@@ -62,7 +62,7 @@ impl SiblingsDone {
 #[derive(Debug, Default)]
 pub struct Records {
     shown: Vec<One>,
-    /// What the reader has seen before, without values.
+    /// The record that the session has seen, without values.
     must_show: Siblings,
 }
 
@@ -75,17 +75,17 @@ struct One {
 }
 
 impl Records {
-    /// All records together, with every value that anybody sent.
+    /// The merge of all records, with every value received.
     fn together(&self) -> Siblings {
         let whole = self.shown.iter().filter(|one| !one.bare);
         let bare = self.shown.iter().filter(|one| one.bare);
-        // Of two equal siblings the first one's value stays.
+        // Whole records go first, because a merge keeps the first of two equal siblings.
         let all = whole.chain(bare).map(|one| &one.record);
         let all = all.fold(Siblings::default(), |merged, record| merged.merge(record));
         all.merge(&self.must_show)
     }
 
-    /// Whether somebody sent this sibling's value.
+    /// Whether any reply has this sibling's value.
     fn has_value(&self, sibling: &Sibling) -> bool {
         let mut whole = self.shown.iter().filter(|one| !one.bare);
         whole.any(|one| one.record.sibling(&sibling.write.op).is_some())
@@ -131,8 +131,7 @@ impl Replies for Records {
         }
     }
 
-    /// What is known to be overwritten is left out by the merge; what is known to stand must have
-    /// been shown by somebody.
+    /// Each sibling that the session has seen must be in a reply, or be known to be overwritten.
     fn meets_floor(&self) -> bool {
         let together = self.together();
         let seen = self.must_show.iter().map(|one| one.write.op);

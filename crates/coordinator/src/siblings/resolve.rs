@@ -23,26 +23,25 @@ pub struct Resolution {
 }
 
 impl Resolution {
-    /// Begins with what a read found.
+    /// Wraps the result of a read.
     pub fn new(done: SiblingsDone) -> Self {
         Self { done }
     }
 
-    /// The concurrent values that nobody has merged, in an order that is the same for every reader;
-    /// `None`: there is one value, or none, or the bucket's own merge has made one of them.
+    /// The siblings to merge, in the same order for every reader. `None` if there are fewer than
+    /// two, or they are already merged.
     pub fn unmerged(&self) -> Option<Vec<Bytes>> {
         let stands = self.done.merged.is_none() && self.done.values.len() > 1;
         let values = self.done.values.iter();
         stands.then(|| values.map(|one| one.write.value.clone()).collect())
     }
 
-    /// Takes what the application made of them. It is what this reader sees; the next write under
-    /// the same context makes it what is stored.
+    /// Sets the merged value. It is stored only if the application writes it with this context.
     pub fn merge(&mut self, value: Bytes) {
         self.done.merged = Some(value);
     }
 
-    /// What was found, with what was made of it.
+    /// The read's result, including the merged value.
     pub fn finish(self) -> SiblingsDone {
         self.done
     }

@@ -14,22 +14,22 @@ use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use annulet_ring::quorum::Side;
 use foldhash::HashMap;
 
-/// Longer values are shown by their heads, and read one by one.
+/// For longer values only the header is returned, and the key is read separately.
 pub(super) const VALUE_BYTES_MAX: usize = ALONE_BYTES;
-/// So are those that might make an answer longer than this: other reads wait behind it.
+/// The reply size limit, which lowers the value limit. Other reads queue behind a large reply.
 const ANSWER_BYTES_MAX: usize = KEYS_MAX * DIGEST_BYTES as usize;
 
-/// Whom to ask about keys that have the same owners.
+/// The nodes to ask for keys that have the same replicas.
 #[derive(Debug)]
 pub(super) struct Route {
-    /// The owners, the one to ask first at the front.
+    /// The replicas, best first.
     pub(super) order: Nodes,
-    /// As many of them as the level needs.
+    /// Those that are asked first: as many as the level needs.
     asked: Nodes,
 }
 
 impl Route {
-    /// Whether these are its owners, and none of them is about to go.
+    /// Whether it has exactly these replicas, and they are not in a joint configuration.
     fn is_of(&self, owners: &ReplicaSet) -> bool {
         let lists = owners.regions.iter().map(|region| &region.nodes[..]);
         let are_among = |nodes: &[NodeId]| nodes.iter().all(|node| self.order.contains(node));
@@ -44,33 +44,32 @@ impl Route {
 pub(super) enum Purpose {
     /// Whole records.
     Values,
-    /// The same, of which long ones are shown by their heads.
+    /// Records for comparison, with small values only.
     Digests,
-    /// Heads of keys that have their results.
+    /// Headers for background read repair.
     Check,
-    /// To find out how an owner is that nobody asks otherwise. Nobody waits for it.
+    /// A latency probe, which no caller waits for.
     Trial,
 }
 
-/// One message.
+/// One shared read message.
 #[derive(Debug)]
 pub(super) struct Question {
     pub(super) node: NodeId,
     pub(super) purpose: Purpose,
-    /// The place of each of its keys, and which of that key's questions it is.
+    /// For each key, its index in the batch and this message's index in the key's `questions`.
     pub(super) keys: Vec<(usize, usize)>,
-    /// The newest epoch that set owners of them.
+    /// The newest epoch that set the replicas of any of its keys.
     epoch: u64,
-    /// When it was sent, as far as that is known, or when the answer should be here, if that is
-    /// long and on its way.
+    /// The estimated send time, or the expected end of a large reply that has started to arrive.
     pub(super) since_ms: u64,
-    /// How long to wait before its keys are hedged; `None`: they are not, or were.
+    /// The hedging delay; `None`: hedging is off or has been done.
     pub(super) hedge_after_ms: Option<u64>,
-    /// How long its server has before it may have stopped.
+    /// How long to wait before suspecting that the node is down.
     patience_ms: u64,
-    /// That time is over: its keys go on by themselves.
+    /// That time has passed, and its keys were detached.
     pub(super) is_overdue: bool,
-    /// It has no answer yet, and was not given up.
+    /// It is neither answered nor cancelled.
     pub(super) is_open: bool,
 }
 
@@ -87,19 +86,19 @@ impl Question {
         self.since_ms + self.patience_ms
     }
 
-    /// When keys of it are to go on by themselves.
+    /// When to detach its keys.
     pub(super) fn next_wake_ms(&self) -> Option<u64> {
         let waits = self.is_open && self.makes_results() && !self.is_overdue;
         waits.then(|| self.since_ms + self.hedge_after_ms.unwrap_or(self.patience_ms))
     }
 }
 
-/// Questions that are not sent yet: their numbers by server, by purpose, and by whether they may
-/// make the server look for a newer epoch, which other keys are not to wait for.
+/// The indexes of unsent messages, by node, purpose, and whether the node may have to fetch a newer
+/// epoch, which must not delay other keys.
 type Unsent = HashMap<(NodeId, Purpose, bool), usize>;
 
 impl BatchRead {
-    /// Whether there can be such a key. If not, that is its result.
+    /// Validates a key. An error becomes the key's result.
     pub(super) fn is_possible(&mut self, place: usize, effects: &mut Effects<()>) -> bool {
         let checked = check_key(&self.keys[place].key);
         checked.map_err(|why| self.give(place, Err(why), effects)) == Ok(())
@@ -108,7 +107,7 @@ impl BatchRead {
     /// Sends the first messages.
     pub(super) fn ask_first(&mut self, core: &mut Core, now: Now, effects: &mut Effects<()>) {
         let (mut routes, mut unsent) = (HashMap::default(), Unsent::default());
-        // The last key whose questions were looked for, and the epoch that set its owners.
+        // The last key that was routed, and the epoch of its replicas.
         let mut last: Option<(usize, u64)> = None;
         for place in 0..self.keys.len() {
             if !self.is_possible(place, effects) {
@@ -123,7 +122,7 @@ impl BatchRead {
                 self.ask_with(other, place);
                 continue;
             }
-            // In which order they own a key changes nothing, unless some are about to go.
+            // The replicas' order matters only in a joint configuration.
             let mut nodes: Nodes = owners.all().collect();
             nodes.sort_unstable();
             let mut find = || self.add_route(core, now, (place, &owners), &mut unsent);
@@ -153,7 +152,8 @@ impl BatchRead {
         self.send(0, now, effects);
     }
 
-    /// Adds a key to the questions of another one, whose owners it has. In a small cluster all do.
+    /// Adds a key to the messages of another key with the same replicas. In a small cluster, all
+    /// keys have the same.
     fn ask_with(&mut self, other: usize, place: usize) {
         self.keys[place].route = self.keys[other].route;
         for nth in 0..self.keys[other].questions.len() {
@@ -163,7 +163,7 @@ impl BatchRead {
         }
     }
 
-    /// Asks the other owners of those of these keys that have their results.
+    /// Asks the remaining replicas for the headers of those keys that have their results.
     pub(super) fn ask_others(
         &mut self,
         core: &Core,
@@ -188,10 +188,9 @@ impl BatchRead {
         }
     }
 
-    /// Time that a question waits in this client behind others, which its server answers, is no
-    /// silence. Else a client with much to do would ask for all keys again, one by one, and have
-    /// several times as much. There must be time left to ask others, and none of them may be much
-    /// quicker.
+    /// Discounts the time that a message spent in this client's queue while its node was answering.
+    /// A busy client would otherwise resend each key separately and multiply its load. The discount
+    /// leaves time to ask other replicas, and does not apply if one of them is much faster.
     pub(super) fn allow_for_queue(&mut self, core: &Core, now: Now, number: usize) {
         let question = &mut self.questions[number];
         let (true, Some((place, _))) = (question.makes_results(), question.keys.first()) else {
@@ -211,8 +210,8 @@ impl BatchRead {
         question.since_ms = question.since_ms.max(sent_ms.min(latest_ms));
     }
 
-    /// Finds whom to ask about a key of these owners, and gives the route's place. One of the
-    /// others is tried now and then, as by a get.
+    /// Adds a route for these replicas, and returns its index. May add a probe, as a single get
+    /// does.
     fn add_route(
         &mut self,
         core: &mut Core,
@@ -236,7 +235,7 @@ impl BatchRead {
         Ok(self.routes.len() - 1)
     }
 
-    /// Adds a key to a question that is not sent yet, and gives the question's number.
+    /// Adds a key to an unsent message, and returns the message's index.
     fn add(
         &mut self,
         core: &Core,
@@ -269,11 +268,11 @@ impl BatchRead {
         number
     }
 
-    /// Sends the questions from this number on.
+    /// Sends the messages from index `first` on.
     fn send(&self, first: usize, now: Now, effects: &mut Effects<()>) {
         for (number, question) in (first..).zip(&self.questions[first..]) {
             let keys = question.keys.iter();
-            // Each has one, and none is too long.
+            // Cannot fail: each message has a key, and all keys were validated.
             let Some(keys) = Keys::new(keys.map(|(place, _)| &self.keys[*place].key[..])) else {
                 continue;
             };
