@@ -3,37 +3,37 @@
 //!
 //! Sources: Lamport, "Paxos made simple", 2001; Rystsov, "CASPaxos", arXiv 1802.07000. An accept
 //! may carry the prepare of the proposer's next round, as in section 2.2.1 there ("one round
-//! trip"): the ballot so reserved is promised at once and stored with the accepted value as `next`.
+//! trip"). That reserved ballot is promised at once, and stored with the accepted value as `next`.
 //!
-//! What is here must be durable before it is answered.
+//! The caller must make each state change durable before it answers.
 
 use annulet_protocol::ballot::Ballot;
 
-/// What an acceptor remembers. `V`: a value, or enough to tell values apart.
+/// An acceptor's state. `V` is a value, or enough of one to tell values apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acceptor<V> {
     promised: Ballot,
     accepted: Option<Accepted<V>>,
 }
 
-/// A value that an acceptor took.
+/// An accepted proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accepted<V> {
-    /// The round.
+    /// The ballot of its round.
     pub ballot: Ballot,
     /// The value.
     pub value: V,
-    /// The ballot that its proposer reserved with it. It may be used only if this very accept was
-    /// taken by a quorum, and for a value that follows this one.
+    /// The ballot that the proposer reserved. It may be used only if a quorum took this exact
+    /// accept, and only for a successor of this value.
     pub next: Option<Ballot>,
 }
 
-/// Why nothing was promised or accepted.
+/// Why a prepare or an accept was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
-    /// This higher ballot, or the same one, was promised before.
+    /// This equal or higher ballot was already promised.
     Promised(Ballot),
-    /// Another value was accepted under this very ballot: a fault of its proposer.
+    /// A different value was accepted at the same ballot, which is a bug in the proposer.
     Contradiction(Ballot),
 }
 
@@ -47,26 +47,26 @@ impl<V> Default for Acceptor<V> {
 }
 
 impl<V: PartialEq> Acceptor<V> {
-    /// One that remembers this.
+    /// Restores an acceptor from its state.
     pub fn new(promised: Ballot, accepted: Option<Accepted<V>>) -> Self {
         Self { promised, accepted }
     }
 
-    /// The highest ballot that it promised: it accepts nothing under lower ones.
+    /// The highest promised ballot. Nothing lower is accepted.
     pub fn promised(&self) -> Ballot {
         self.promised
     }
 
-    /// What it accepted under the highest ballot so far.
+    /// The accepted proposal with the highest ballot.
     pub fn accepted(&self) -> Option<&Accepted<V>> {
         self.accepted.as_ref()
     }
 
-    /// Promises a ballot, which must be above every earlier promise: a second prepare of one ballot
-    /// might come from a proposer that forgot what it proposed.
+    /// Promises a ballot, which must exceed every earlier promise. A repeated prepare is rejected,
+    /// because its proposer may have forgotten what it proposed.
     ///
     /// # Errors
-    /// [`Rejection::Promised`]; then nothing changes.
+    /// [`Rejection::Promised`], which leaves the state unchanged.
     pub fn prepare(&mut self, ballot: Ballot) -> Result<(), Rejection> {
         if ballot <= self.promised {
             return Err(Rejection::Promised(self.promised));
@@ -75,12 +75,12 @@ impl<V: PartialEq> Acceptor<V> {
         Ok(())
     }
 
-    /// Accepts a value, unless a higher ballot was promised; also without a prepare, which may have
-    /// been lost. The same accept again is the same again; where it reserved no ballot, until a
-    /// higher one was promised.
+    /// Accepts a value unless a higher ballot was promised. It needs no prepare, which may have
+    /// been lost. A duplicate succeeds, unless no ballot was reserved and a higher one has been
+    /// promised.
     ///
     /// # Errors
-    /// [`Rejection`]; then nothing changes.
+    /// A [`Rejection`], which leaves the state unchanged.
     pub fn accept(&mut self, accept: Accepted<V>) -> Result<(), Rejection> {
         let ballot = accept.ballot;
         let same = self.accepted.as_ref().filter(|a| a.ballot == ballot);
@@ -89,8 +89,8 @@ impl<V: PartialEq> Acceptor<V> {
             if *value != accept.value || differs {
                 return Err(Rejection::Contradiction(ballot));
             }
-            // What was learned from another acceptor has no reservation. If that was against a
-            // promise, its own accept, which comes now, is refused: it was promised not to take it.
+            // A learned value has no reserved ballot, and may have been learned despite a higher
+            // promise. That promise still forbids acknowledging the accept.
             if next.is_none() && self.promised > ballot {
                 return Err(Rejection::Promised(self.promised));
             }
@@ -107,9 +107,9 @@ impl<V: PartialEq> Acceptor<V> {
         Ok(())
     }
 
-    /// Takes what another acceptor accepted, be it by repair or by a copy of the whole. A higher
-    /// promise stays, and a reserved ballot is not taken over: it is its proposer's to use only
-    /// where the accept itself arrived. Says whether anything changed.
+    /// Adopts another acceptor's value, through repair or streaming, and returns whether anything
+    /// changed. A higher promise stays. A reserved ballot is not adopted, because it is valid only
+    /// where the accept itself arrived.
     pub fn learn(&mut self, ballot: Ballot, value: V) -> bool {
         let known = self.accepted.as_ref().map(|accepted| accepted.ballot);
         if known.is_some_and(|known| known >= ballot) {
@@ -125,7 +125,7 @@ impl<V: PartialEq> Acceptor<V> {
         true
     }
 
-    /// Takes over what another acceptor promised: whoever takes its place keeps its word.
+    /// Adopts another acceptor's promise, which a replacement must honour.
     pub fn promise_too(&mut self, promised: Ballot) {
         self.promised = self.promised.max(promised);
     }

@@ -1,24 +1,24 @@
-//! What a replica answers to each operation.
+//! How a replica answers each operation.
 //!
 //! | rule | where |
 //! |---|---|
-//! | only the owners of the view answer, at an epoch that knows their lists | `place` |
-//! | a record is checked before it is merged or kept | `Replica::admit` |
-//! | the fresher record stays, whatever the order of arrival | `merge` |
-//! | what is damaged is refused, never taken for absent | `decode_stored` |
-//! | records for owners that could not be reached are kept within bounds | `hints` |
+//! | only a key's replicas answer, and only under the current preference lists | `place` |
+//! | a record is verified before it is merged or stored as a hint | `Replica::admit` |
+//! | the newer record wins, whatever the order of arrival | `merge` |
+//! | corrupt data is refused, never treated as absent | `decode_stored` |
+//! | hints for unreachable replicas are stored, up to a limit | `hints` |
 //! | a write is stored together with its forwarding hints | `forward` |
-//! | concurrent values are minted, merged and compared | `siblings` |
-//! | an arc is read in pages | `page` |
-//! | an arc is copied to those who are to own it | `rebalance` |
-//! | what is owned no more, or not yet, goes | `drop_range` |
+//! | siblings are assigned dots, merged and compared | `siblings` |
+//! | a token range is scanned in pages | `page` |
+//! | a token range is streamed to its next replicas | `rebalance` |
+//! | lost ranges are dropped, and gained ones cleared | `drop_range` |
 //! | a write at or below the `closed` mark is not stored | `late` |
 //! | writes that are not handed off yet are reported to the replicas | `pending` |
 //! | a bucket at its quota does not grow | `quota` |
 //! | replicas compare ranges and exchange records | `anti_entropy` |
-//! | promises and what is accepted of a strong bucket's keys | `strong` |
+//! | a replica of a strong key is a Paxos acceptor | `strong` |
 //!
-//! What they change is named in `mutation`.
+//! `mutation` defines the changes that they decide.
 
 mod anti_entropy;
 mod draft;
@@ -76,7 +76,7 @@ pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
 pub(crate) use strong::can_read_register;
 
-/// Whether a rule is broken on purpose.
+/// Whether a deliberate fault is enabled.
 macro_rules! breaks {
     ($replica:expr, $fault:ident) => {{
         #[cfg(feature = "faults")]
@@ -91,88 +91,86 @@ macro_rules! breaks {
 }
 use breaks;
 
-/// One server's rules.
+/// One node's identity and limits, under which it answers operations.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// The server's own id.
+    /// This node's id.
     pub node: NodeId,
-    /// Drawn at random at this start of the server: dots of different starts differ.
+    /// Random at each startup, so that dots from different runs never collide.
     pub incarnation: Incarnation,
-    /// Furthest that a first-hand stamp may lie ahead of the server's clock, in milliseconds.
+    /// How far a client write's timestamp may be ahead of this node's clock, in milliseconds.
     pub skew_ms_max: u64,
-    /// Most bytes that all records kept for others may take.
+    /// Maximum total size of the stored hints.
     pub hint_bytes_max: u64,
-    /// A put at a key with so many concurrent values leaves out those that are over.
+    /// A put drops the expired siblings of a key that has at least this many.
     pub siblings_tidied: usize,
-    /// A rule that is broken on purpose, so that tests can show that they would notice.
+    /// A deliberate fault, for tests.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
 }
 
-/// Furthest that a stamp or a ballot may lie ahead of the server's clock wherever it comes from, in
-/// milliseconds (a year): numbers must not be used up.
+/// How far any timestamp or ballot may be ahead of this node's clock: one year. It keeps the number
+/// space from being exhausted.
 const AHEAD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 
-/// Records that are read together: a disk gains nothing by more.
+/// Records per batched read. Larger batches gain nothing on disk.
 const READ_AT_ONCE: usize = 32;
 
-/// Bytes that records kept for others may take, unless configured (1 GiB).
+/// Default for [`Replica::hint_bytes_max`] (1 GiB).
 pub const HINT_BYTES_MAX: u64 = 1 << 30;
 
-/// What an answer depends on besides the store.
+/// The context of a request: everything that an answer depends on besides the store.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment<'a> {
     /// Cluster time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Safe time, by which everything is decided that cannot be undone. 0: there is none yet.
+    /// Safe time, which decides everything irreversible. 0 if there is none yet.
     pub safe_ms: u64,
     /// The cluster time at which this node started.
     pub started_ms: u64,
-    /// The first of as many stamps as there are mutations, above all that this start of the server
-    /// was given before.
+    /// The first of a run of timestamps, one per mutation, above all earlier ones since startup.
     pub stamp: Stamp,
     /// Whether the node's own clock agrees with the peers' clocks.
     pub clock_trusted: bool,
-    /// Whether the disk is so full that only deletes, repairs and what frees room are taken.
+    /// Whether the disk is so full that only deletes, repairs and writes that free space pass.
     pub disk_full: bool,
     /// The quotas that this node's shares have reached.
     pub full_quotas: &'a [FullQuota],
-    /// The server's view.
+    /// This node's view.
     pub view: &'a View,
-    /// What that gives the server to own and what it has still to empty.
+    /// The gained token ranges that are not yet cleared.
     pub unready: &'a [OwnershipChange],
-    /// The server's purge marks.
+    /// This node's purge marks.
     pub marks: &'a RangeMarks,
 }
 
-/// Answers to reads, and what they rest on.
+/// Answers to reads, and the keys whose sync they must wait for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReadAnswers {
     /// One for each read, in order.
     pub answers: Vec<Answer>,
     /// The keys read in buckets whose writes are durable before they are acknowledged.
     pub touched: Vec<KeyHash>,
-    /// Storage keys of records that were found damaged.
+    /// Storage keys of the corrupt records that were found.
     pub damaged: Vec<Bytes>,
 }
 
-/// What to do about a batch of mutations, and what to answer once it is durable.
+/// The changes for a batch of mutations, and the answers to send once they are durable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decided {
-    /// One for each mutation, in order; tasks are answered as written.
+    /// One for each mutation, in order. A successful task is answered as written.
     pub answers: Vec<Answer>,
     /// The changes to apply.
     pub batch: Batch,
-    /// The keys answered about in buckets whose writes are durable before they are acknowledged.
+    /// The keys involved, in buckets whose writes are durable before they are acknowledged.
     pub touched: Vec<KeyHash>,
-    /// Whether the batch changes one of them, so that the answers wait for a sync.
+    /// Whether the batch makes a change that must be synced before the answers are sent.
     pub needs_sync: bool,
-    /// Storage keys of records that were found damaged.
+    /// Storage keys of the corrupt records that were found.
     pub damaged: Vec<Bytes>,
-    /// The bucket of each write that left a key with more concurrent values than anybody should
-    /// have.
+    /// The bucket of each write that left a key with more than [`SIBLINGS_WARNED`] siblings.
     pub crowded: Vec<u32>,
-    /// What the server has emptied by this batch, and answers about once that is durable.
+    /// The ranges that the batch clears. They are served once it is durable.
     pub ready: Vec<OwnershipChange>,
     /// The records that the batch changes one by one.
     pub replaced: Vec<Replaced>,
@@ -189,8 +187,8 @@ impl Decided {
         }
     }
 
-    /// Notes the batch at the gate; call it before the batch is written. Returns what its answers
-    /// wait for.
+    /// Registers the batch with the barrier, and returns the sync that its answers wait for. Call
+    /// it before the batch is written.
     pub fn enter(&self, gate: &mut DurabilityBarrier) -> SyncPoint {
         match self.needs_sync {
             true => gate.begin(self.touched.iter().copied()),
@@ -199,13 +197,13 @@ impl Decided {
     }
 }
 
-/// A mutation that passed [`Replica::admit`], and the storage key it is about.
+/// A mutation that passed [`Replica::admit`], with its storage key.
 struct Admitted<'a> {
     storage_key: Bytes,
-    /// Where it lies; a task has its key only.
+    /// The bucket and ring position. `None` for most tasks.
     place: Option<Place<'a>>,
     mutation: &'a Mutation,
-    /// The concurrent values, or the context, that it brings.
+    /// The decoded siblings of a merge, or the context of a put.
     brought: Option<Siblings>,
 }
 
@@ -217,12 +215,11 @@ impl Admitted<'_> {
     }
 }
 
-/// Modes of buckets whose records are read, merged and kept without agreement.
+/// The bucket modes that merge records without consensus.
 const MERGED: &[Mode] = &[Mode::Lww, Mode::Siblings];
 
 impl Replica {
-    /// The rules of the server of this id, with the usual bounds. `incarnation`: drawn at random
-    /// for this start of it.
+    /// Creates a replica with the default limits. `incarnation` must be random at each startup.
     pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
             node,
@@ -249,8 +246,8 @@ impl Replica {
         let mut keys = Vec::with_capacity(count);
         for (epoch, read) in reads {
             let asked = (epoch, MERGED);
-            // What is left here of a key that this server does not own, or not yet, is no answer:
-            // it may have been deleted since.
+            // Local data for a key that this node does not serve may have been deleted since, so a
+            // hinted read uses only the hint.
             let placed = self.place(moment, asked, read.bucket, &read.key);
             let readable = |place| match self.is_cache_in_recovery(moment, place) {
                 true => Ok(place),
@@ -314,7 +311,7 @@ impl Replica {
         read
     }
 
-    /// Answers those who copy arcs, each with the epoch of its request.
+    /// Answers streaming page requests, each with the epoch of its request.
     pub fn copy<'a>(
         &self,
         store: &impl Store,
@@ -334,10 +331,10 @@ impl Replica {
         }
     }
 
-    /// Decides a batch of mutations, each with the epoch of its request, as if one after the other.
+    /// Decides a batch of mutations in order, each with the epoch of its request.
     ///
     /// # Errors
-    /// [`StoreError::Failed`]: nothing may be acknowledged any more.
+    /// [`StoreError::Failed`], after which the node must acknowledge nothing more.
     pub fn decide<'a>(
         &self,
         store: &impl Store,
@@ -351,7 +348,7 @@ impl Replica {
         let keys = admitted.iter().flatten();
         let keys = keys.filter(|a| family_of(a.mutation) == Family::Records);
         let keys: Vec<_> = keys.map(|a| a.storage_key.clone()).collect();
-        // As they are needed: all of them may be longer than there is memory.
+        // Read lazily, because the records may not all fit in memory.
         let groups = keys.chunks(READ_AT_ONCE);
         let mut records = groups.flat_map(|keys| store.read(Family::Records, keys));
         let mut draft = Draft::new(admitted.len());
@@ -383,7 +380,7 @@ impl Replica {
         Ok(draft.finish(repair::siblings::note(moment.stamp, self.incarnation)))
     }
 
-    /// Decides a mutation of this server's own records, of which the store has `found`.
+    /// Decides a mutation other than of a hint. `found` is the stored entry.
     fn decide_own(
         &self,
         store: &impl Store,
@@ -408,13 +405,13 @@ impl Replica {
             (Mutation::Task(Task::Quarantine { key, digest }), _) => {
                 self.quarantine(store, moment, (key, *digest), found, draft)
             }
-            // It is of no bucket any more, or another one's to own.
+            // The bucket was deleted, or this node is not a next replica of the key.
             (Mutation::Task(Task::Copied { .. }), None) => Ok(Answer::Written(Written::default())),
             (Mutation::Task(task), _) if drop_range::is_about(task) => {
                 Ok(self.vacate(moment, task, found, draft))
             }
-            // It was found out while the key was owned here. What is handed over, or emptied, must
-            // neither change on its way nor come back.
+            // The task dates from when this node served the key. A record that is being drained or
+            // cleared must not change or reappear.
             (
                 Mutation::Task(
                     Task::Expire { key, .. }
@@ -434,8 +431,8 @@ impl Replica {
         }
     }
 
-    /// Checks a mutation by itself. What depends on what is stored, as the stamp of a first-hand
-    /// write does, is checked where that is known.
+    /// Validates a mutation without reading the store. Checks that need the stored record, such as
+    /// that of a client write's timestamp, come later.
     fn admit<'a>(
         &self,
         moment: Moment<'a>,
@@ -507,7 +504,7 @@ impl Replica {
         })
     }
 
-    /// Checks what the server itself found out.
+    /// Validates a task.
     fn admit_task<'a>(
         &self,
         moment: Moment<'a>,
@@ -532,8 +529,8 @@ impl Replica {
         place.bucket.durability == Durability::Group && !self.acks_before_sync()
     }
 
-    /// Checks the head of a record whose value is gone: it must have expired, by its own word and
-    /// by this server's clock.
+    /// Validates a record sent without its value. It must have expired by this node's clock, and
+    /// must not be a client write.
     fn admit_gone(&self, moment: Moment<'_>, write: &Write) -> Result<(), Refusal> {
         let Write {
             bucket,
@@ -551,7 +548,7 @@ impl Replica {
         Err(Refusal::new(RefusalKind::BadChecksum, why))
     }
 
-    /// Checks a record by itself.
+    /// Checks a record's size and checksum.
     fn admit_record(
         &self,
         moment: Moment<'_>,
@@ -576,12 +573,12 @@ fn bad(damage: Damage) -> Refusal {
     Refusal::new(RefusalKind::BadChecksum, damage.to_string())
 }
 
-/// Whether it was refused since what is stored there cannot be read.
+/// Whether an answer is a refusal because the stored data is corrupt or unreadable.
 pub(crate) fn is_damage(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Damaged)
 }
 
-/// Reads an entry of the store. What cannot be read is damaged, not absent.
+/// Decodes an `lww` entry. An undecodable entry is corrupt, not absent.
 fn decode_stored(
     entry: Result<Option<Bytes>, StoreError>,
     bucket: u32,
@@ -596,7 +593,7 @@ fn decode_stored(
     Ok(Some(stored))
 }
 
-/// Answers one read from its entry, and from what is kept for others if that is asked for.
+/// Answers one read from its entry, and from the key's hint if the read asks for hints.
 fn answer_read(
     store: &impl Store,
     (read, place): (&Read, Place<'_>),
@@ -653,7 +650,7 @@ fn answer_read(
     }
 }
 
-/// What is said of an entry that was read: its value may have gone in the meantime.
+/// The answer for a fetched record, whose value may have been swept meanwhile.
 fn found((head, value): (Head, Option<Bytes>)) -> Answer {
     match value {
         Some(value) => Answer::Found(Record { head, value }),
@@ -661,7 +658,7 @@ fn found((head, value): (Head, Option<Bytes>)) -> Answer {
     }
 }
 
-/// What is said of a key that the store could not give.
+/// The refusal for a store error.
 fn refusal(error: StoreError) -> Refusal {
     match error {
         StoreError::Damaged(why) | StoreError::Unreadable(why) => {
@@ -675,18 +672,18 @@ fn refusal(error: StoreError) -> Refusal {
     }
 }
 
-/// When to come back to a store that had no room for the answer: some replies later.
+/// The retry delay when the store is busy, long enough for a few replies to free their memory.
 const BUSY_RETRY_MS: u32 = 50;
 
-/// Completes an entry by its value, if it has one. A value that lies apart may be replaced between
-/// the two reads: then both are read again.
+/// Fetches a record's value, if it has one. If the record was replaced between reading its entry
+/// and its separately stored value, both reads are repeated.
 fn fetch_value(
     store: &impl Store,
     (bucket, key): (u32, &[u8]),
     storage_key: &Bytes,
     mut stored: Stored,
 ) -> Result<(Head, Option<Bytes>), StoreError> {
-    /// One replacement after each read would need a writer faster than this loop, each time.
+    /// To exhaust these, a writer would have to replace the record during every attempt.
     const ATTEMPTS: usize = 8;
     let keys = std::slice::from_ref(storage_key);
     let mut why = String::new();

@@ -17,13 +17,13 @@ use std::collections::BTreeSet;
 /// A column family of the store. All families are written together and lost together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
-    /// Records: heads, and the values that are small.
+    /// Record headers, with small values inline.
     Records,
-    /// Values that are too long to be rewritten whenever their heads are touched.
+    /// Large values, stored separately so that a header change does not rewrite them.
     Values,
-    /// Records kept for owners that could not be reached.
+    /// Hints for unreachable replicas.
     Hints,
-    /// What the server notes for itself: the hints of each owner, and how many there are.
+    /// Node-local bookkeeping, such as the hint index and streaming progress.
     Notes,
 }
 
@@ -35,11 +35,11 @@ impl Family {
 /// One change in a [`Batch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Put this under the key, in place of what was there.
+    /// Writes a key and value.
     Put(Family, Bytes, Bytes),
-    /// Remove what is under the key.
+    /// Deletes a key.
     Delete(Family, Bytes),
-    /// Remove all from the first key on, up to the second, which stays; `None`: to the end.
+    /// Deletes from the first key (inclusive) to the second (exclusive). `None`: to the end.
     DeleteRange(Family, Bytes, Option<Bytes>),
     /// Remove every entry of a bucket from [`Family::Records`]. Its separate values and its hints
     /// are not ordered by bucket on disk, so they are deleted key by key.
@@ -52,19 +52,18 @@ pub type Batch = Vec<Change>;
 /// Why a store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// What is stored under this key is damaged; other keys may be well.
+    /// The data under this key is corrupt. Other keys may be intact.
     #[error("stored data is corrupt: {0}")]
     Damaged(String),
-    /// What is stored under this key cannot be read now. It may be well: a disk may fail for a
-    /// moment, and no file can be opened while there are too many.
+    /// The data cannot be read now but may be intact, as after a transient disk error or with too
+    /// many open files.
     #[error("cannot read stored data: {0}")]
     Unreadable(String),
-    /// What is stored is well, but cannot be had now, for want of memory for one: the sender may
-    /// come back.
+    /// The data is intact, but a resource such as memory is exhausted. The sender may retry.
     #[error("{0}")]
     Busy(String),
-    /// The store failed. After a failed write or sync nothing it says can be trusted: the server
-    /// stops acknowledging and exits.
+    /// The store has failed, and cannot be trusted after a failed write or sync. The node stops
+    /// acknowledging and exits.
     #[error("the store failed: {0}")]
     Failed(String),
 }
@@ -76,18 +75,18 @@ pub struct Span {
     /// that bucket holds. `None`: all buckets, interleaved in storage key order, which costs a seek
     /// for each bucket and fails if the next record of any of them is unreadable.
     pub bucket: Option<u32>,
-    /// First key, if it is there.
+    /// The inclusive lower bound.
     pub from: Bytes,
-    /// Keys from this one on are not read; `None`: to the end.
+    /// The exclusive upper bound. `None`: to the end.
     pub until: Option<Bytes>,
-    /// Most entries to read, at least 1.
+    /// Maximum entries to read, at least 1.
     pub entries_max: usize,
-    /// Once so many bytes were read, no further entry is.
+    /// Reading stops once this many bytes have been read.
     pub bytes_max: usize,
 }
 
 impl Span {
-    /// All entries whose keys begin so, as far as the limits allow.
+    /// The span of all keys with a prefix.
     pub fn prefix(prefix: &[u8], entries_max: usize, bytes_max: usize) -> Self {
         Self {
             bucket: None,
@@ -98,7 +97,7 @@ impl Span {
         }
     }
 
-    /// All storage keys of an arc, as far as the limits allow.
+    /// The span of all storage keys in a token range.
     pub fn arc(from: KeyHash, until: KeyHash, entries_max: usize, bytes_max: usize) -> Self {
         let end = until.0.checked_add(1).map(u64::to_be_bytes);
         Self {
@@ -117,10 +116,10 @@ impl Span {
         Self { bucket, ..self }
     }
 
-    /// The same, beginning after this key.
+    /// The same span, starting after `key`.
     #[must_use]
     pub fn after(self, key: &[u8]) -> Self {
-        // No key lies between one and the same with a zero behind it.
+        // A key's immediate successor is the key followed by a zero byte.
         let from = Bytes::from([key, &[0]].concat());
         Self {
             from: self.from.max(from),
@@ -129,7 +128,7 @@ impl Span {
     }
 }
 
-/// The first key after all that begin so; `None`: there is none.
+/// The first key after all keys with a prefix, if there is one.
 pub fn after_prefix(prefix: &[u8]) -> Option<Bytes> {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut after = prefix[..=kept].to_vec();
@@ -145,27 +144,27 @@ pub fn bucket_of(key: &[u8]) -> Option<u32> {
 /// The entries read from a span.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slice {
-    /// Keys and what is under them, in order of keys.
+    /// Keys and values, in key order.
     pub entries: Vec<(Bytes, Bytes)>,
-    /// Whether a limit ended it, so that there may be more.
+    /// Whether a limit was reached, so that more entries may follow.
     pub cut: bool,
 }
 
 /// A key-value store with atomic batches. Writes are durable only after [`Store::sync`].
 pub trait Store {
-    /// What is under each key, in order; what was written before is seen at once, durable or not.
-    /// Each key is read as of a moment of its own.
+    /// Reads the value of each key, in order. Earlier writes are visible even before they are
+    /// durable. The keys are not read from one snapshot.
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Result<Option<Bytes>, StoreError>>;
 
-    /// The entries of a span, as of one moment; but in a span over the records of all buckets, each
-    /// record is read as of a moment of its own. What the limits leave out need not be readable.
+    /// Reads a span from one snapshot, except that a span over the records of all buckets may see
+    /// each record at a different time. Entries beyond the limits need not be readable.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] or [`StoreError::Unreadable`] if a part of the rest cannot be read.
+    /// [`StoreError::Damaged`] or [`StoreError::Unreadable`] for an entry within the limits.
     fn range(&self, family: Family, span: &Span) -> Result<Slice, StoreError>;
 
-    /// Whether certainly nothing lies in a span. It is a quick look: where much was deleted, or
-    /// something cannot be read, it may say no although nothing is there.
+    /// Whether a span is certainly empty. The check is cheap, and may return `false` for an empty
+    /// span that has many deletions or unreadable data.
     fn is_surely_empty(&self, family: Family, span: &Span) -> bool {
         let slice = self.range(family, span);
         slice.is_ok_and(|slice| slice.entries.is_empty())
@@ -174,10 +173,10 @@ pub trait Store {
     /// The numbers of the buckets that have records, in ascending order. It may also list a bucket
     /// whose records are all gone, until [`Change::DeleteBucket`] removes that bucket.
     ///
-    /// The default reads every record, so a store of any size overrides it.
+    /// The default reads every record, so a large store should override it.
     ///
     /// # Errors
-    /// As those of [`Store::range`].
+    /// See [`Store::range`].
     fn buckets(&self) -> Result<Vec<u32>, StoreError> {
         let all = self.range(Family::Records, &Span::prefix(&[], usize::MAX, usize::MAX))?;
         let buckets = all.entries.iter().filter_map(|(key, _)| bucket_of(key));

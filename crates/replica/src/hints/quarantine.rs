@@ -33,17 +33,16 @@ use bytes::Bytes;
 /// The progress of a pass over the quarantined hints.
 #[derive(Clone, Debug, Default)]
 pub struct QuarantineReview {
-    /// The last note that was looked at.
+    /// The last index entry scanned.
     after: Bytes,
 }
 
 impl QuarantineReview {
-    /// The next records to compare with what all of their owners have, this server among them if
-    /// it is one. After the last record it starts over. A value counts as expired only if it had
-    /// expired by `safe_ms`.
+    /// The next hints to compare with all their replicas, which may include this node. It starts
+    /// over after the last hint. A value counts as expired only if it had expired by `safe_ms`.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read.
     pub fn round(
         &mut self,
         store: &impl Store,
@@ -56,7 +55,7 @@ impl QuarantineReview {
         for (note, key) in notes {
             let kept = store::read(store, std::slice::from_ref(&key)).pop();
             let kept = match kept.unwrap_or(Ok(None)) {
-                // What cannot be read cannot be compared.
+                // Skip an unreadable hint.
                 Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
                 kept => kept?,
             };
@@ -132,7 +131,7 @@ fn release(key: &Bytes, hint: &StoredHint) -> Vec<Task> {
 }
 
 impl Round {
-    /// Adds a record that was set aside; one of a bucket that is no more just goes.
+    /// Adds a quarantined hint, or discards it if its bucket was deleted.
     fn review(&mut self, view: &View, key: Bytes, kept: StoredHint, safe_ms: u64) {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
             return;

@@ -17,15 +17,15 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Most records in a parcel.
+/// Maximum hints per batch.
 const PARCEL_MAX: usize = 128;
-/// Bytes of keys and values after which a parcel is full.
+/// The size of keys and values at which a batch is full.
 const PARCEL_BYTES: usize = 256 << 10;
-/// The same of records that this server takes itself, which are in memory at once as well.
+/// The same limit for hints that this node applies to itself, which are also held in memory.
 const OWN_BYTES: usize = 4 << 20;
-/// Shortest wait after an owner did not take a parcel.
+/// The base of the retry backoff, and the delay between passes.
 const PAUSE_MS_MIN: u64 = 500;
-/// Longest wait after an owner did not take a parcel, again and again.
+/// The cap on the retry backoff.
 const PAUSE_MS_MAX: u64 = 30_000;
 
 /// The state of hint delivery to each target.
@@ -36,17 +36,17 @@ pub struct Replayer {
 
 #[derive(Clone, Debug)]
 struct Route {
-    /// Storage key of the last record that was looked at in this pass.
+    /// The last storage key scanned in this pass.
     after: Bytes,
-    /// The same before the parcel that is on the way.
+    /// The value of `after` before the batch in flight.
     before: Bytes,
-    /// Most records of the next parcel.
+    /// Maximum hints in the next batch.
     most: usize,
-    /// Whether a parcel is on the way.
+    /// Whether a batch is in flight.
     busy: bool,
-    /// Parcels that were not taken, in a row.
+    /// Consecutive batches of which nothing was accepted.
     failures: u32,
-    /// When to go on.
+    /// When the next batch is due.
     due_ms: u64,
 }
 
@@ -66,19 +66,19 @@ impl Default for Route {
 /// Hints in flight to one target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HintBatch {
-    /// Where they go.
+    /// The target.
     pub owner: NodeId,
-    /// The records; empty: nothing is to be sent now.
+    /// The hints to send, possibly none.
     pub items: Vec<Item>,
-    /// What was found out about others on the way, for [`Replica::decide`].
+    /// Tasks that reroute or discard other hints, for [`Replica::decide`].
     ///
     /// [`Replica::decide`]: crate::rules::Replica::decide
     pub tasks: Vec<Task>,
-    /// Records that this server itself has become an owner of, for the same.
+    /// Mutations that apply hints locally, for keys of which this node has become a replica.
     pub own: Vec<Mutation>,
-    /// Bytes of keys and values of these.
+    /// The size of the keys and values in `own`.
     own_bytes: usize,
-    /// Kept records that cannot be read.
+    /// The number of unreadable hints.
     pub damaged: usize,
 }
 
@@ -87,14 +87,14 @@ pub struct HintBatch {
 pub struct Item {
     /// Storage key.
     pub key: Bytes,
-    /// What the owner is sent.
+    /// The write to send.
     pub operation: Operation,
-    /// What that is of the kept record.
+    /// The version that it carries.
     pub sent: Sent,
 }
 
 impl Replayer {
-    /// Owners that a parcel can go to now.
+    /// The targets for which a batch is due.
     pub fn due(&mut self, tally: &Tally, now_ms: u64) -> Vec<NodeId> {
         self.routes
             .retain(|owner, route| route.busy || tally.waiting.contains_key(owner));
@@ -103,7 +103,7 @@ impl Replayer {
             route.is_none_or(|route| !route.busy && route.due_ms <= now_ms)
         };
         let mut due: Vec<_> = tally.waiting.keys().filter(idle).copied().collect();
-        // Few are served at a time: those that are away must not keep the others waiting.
+        // Only a few targets are served at a time, so unreachable ones go last.
         let turn = |owner: &NodeId| {
             let route = self.routes.get(owner);
             route.map(|route| (route.failures, route.due_ms))
@@ -124,16 +124,16 @@ impl Replayer {
         Some(Self { routes })
     }
 
-    /// Takes back what [`Replayer::part`] gave.
+    /// Merges back a replayer that [`Replayer::part`] split off.
     pub fn join(&mut self, part: Self) {
         self.routes.extend(part.routes);
     }
 
-    /// The next parcel for an owner; [`Replayer::handle_answers`] must follow, also if it is empty.
-    /// `own`: the id of this server.
+    /// Builds the next batch for target `owner`. `own` is this node. [`Replayer::handle_answers`]
+    /// must follow, even if the batch is empty.
     ///
     /// # Errors
-    /// What the store says; then no parcel is on the way.
+    /// If the store cannot be read. No batch is then in flight.
     pub fn parcel(
         &mut self,
         store: &impl Store,
@@ -158,8 +158,8 @@ impl Replayer {
         for Waiting { key, .. } in waiting {
             let laden = parcel.own_bytes >= OWN_BYTES;
             full |= bytes >= PARCEL_BYTES || parcel.items.len() >= route.most || laden;
-            // What is for others by now must not wait until this owner has taken the rest: it may
-            // be gone for good.
+            // Keep rerouting hints after the batch is full. They must not wait for this target,
+            // which may never return.
             if laden || full && is_owner(view, owner, &key) {
                 continue;
             }
@@ -174,14 +174,14 @@ impl Replayer {
                 Err(error) => return Err(error),
             }
         }
-        // A pass begins anew where nothing follows: what was refused is tried again.
+        // After the last hint, start a new pass to retry those that were refused.
         route.after = if ended && !full { Bytes::new() } else { after };
         route.busy = true;
         Ok(parcel)
     }
 
-    /// Takes what became of a parcel: the answers to its writes, in order, or `None` if there were
-    /// none. Gives what is to be noted. `random` spreads the servers that try again.
+    /// Handles the answers to a batch, in order, or `None` if the request failed. Returns the tasks
+    /// that record deliveries and quarantines. `random` adds jitter to the backoff.
     pub fn handle_answers(
         &mut self,
         parcel: &HintBatch,
@@ -201,14 +201,14 @@ impl Replayer {
         let over = route.after.is_empty();
         let pause_ms = match (stuck, over) {
             (true, _) => (PAUSE_MS_MIN << route.failures.min(10)).min(PAUSE_MS_MAX),
-            // Whatever is left was refused.
+            // The pass is over, and any remaining hints were refused.
             (false, true) => PAUSE_MS_MIN,
             (false, false) => 0,
         };
         route.due_ms = now_ms + pause_ms / 2 + random % (pause_ms / 2 + 1);
         match (answers, parcel.items.len()) {
             (Some(_), _) => route.most = (2 * route.most).min(PARCEL_MAX),
-            // The same records again, fewer at a time; one that is not taken alone is passed over.
+            // Retry the same hints in a smaller batch. A single hint that fails is skipped.
             (None, count) if count > 1 => {
                 route.most = count / 2;
                 route.after = route.before.clone();
@@ -231,7 +231,7 @@ impl Replayer {
         items.filter_map(delivered).collect()
     }
 
-    /// An owner was heard of: what waits for it can go at once.
+    /// Resets the backoff of a target that has been heard from.
     pub fn handle_sign_of_life(&mut self, owner: NodeId) {
         if let Some(route) = self.routes.get_mut(&owner) {
             route.failures = 0;
@@ -241,7 +241,7 @@ impl Replayer {
 }
 
 impl HintBatch {
-    /// Adds a kept record, or finds out what else is to be done with it. Gives the bytes added.
+    /// Adds a hint to the batch, or reroutes or discards it. Returns the bytes added to `items`.
     fn pack(&mut self, view: &View, own: NodeId, key: Bytes, kept: StoredHint) -> usize {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
             self.damaged += 1;
@@ -267,7 +267,7 @@ impl HintBatch {
             });
             return bytes;
         }
-        // It is an owner no more: those that are get the record in its place.
+        // The target is no longer a replica, so the hint goes to the current replicas instead.
         if let (true, Demand::Change(mutation)) = (owners.contains(own), operation.into()) {
             self.own.push(mutation);
             self.own_bytes += bytes;
@@ -276,7 +276,7 @@ impl HintBatch {
         let (from, alone) = (self.owner, to.is_empty());
         let reroute = Task::Reroute { key, from, to };
         match alone {
-            // Nobody else gets it: it goes only if it was taken here, right before.
+            // This node is the only replica. Drop the hint only if the preceding write succeeds.
             true => self.own.push(Mutation::Task(reroute)),
             false => self.tasks.push(reroute),
         }
@@ -291,7 +291,7 @@ pub(crate) fn is_rejected_for_good(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(refusal) if matches!(refusal.kind, BadChecksum | Closed))
 }
 
-/// Whether a node is an owner of a storage key.
+/// Whether a node is a replica of a storage key.
 fn is_owner(view: &View, node: NodeId, key: &[u8]) -> bool {
     let owned = parse_storage_key(key).and_then(|(hash, number, _)| {
         let bucket = view.bucket(number)?;

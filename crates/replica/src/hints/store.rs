@@ -25,15 +25,15 @@ use annulet_protocol::siblings::Siblings;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 
-/// Format byte of a kept record.
+/// The format byte of a hint.
 const FORMAT: u8 = 1;
 const ASIDE: u8 = 1;
-/// What a kept record takes besides its key and value, roughly: its heads and its notes.
+/// The approximate size of a hint's headers and index entries.
 const OVERHEAD_BYTES: u64 = 200;
 
-/// Tag of a note that a record waits for an owner.
+/// The tag of a pending hint's index entries.
 const WAITING: u8 = 1;
-/// Tag of a note that a record was set aside.
+/// The tag of a quarantined hint's index entries.
 const SET_ASIDE: u8 = 2;
 /// The key of the tally.
 const TALLY: &[u8] = &[0];
@@ -41,13 +41,13 @@ const TALLY: &[u8] = &[0];
 /// A hint: a record stored for replicas that were unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredHint {
-    /// When it was taken, by this server's clock.
+    /// When the hint was accepted, by this node's clock.
     pub since_ms: u64,
-    /// The epoch whose owners it was for.
+    /// The epoch at that time.
     pub epoch: u64,
     /// A replica rejected it, so it is not replayed: see [`crate::hints::quarantine`].
     pub aside: bool,
-    /// Owners that have not got it, each once.
+    /// The distinct targets that have not received it yet.
     pub owners: Vec<NodeId>,
     /// The record.
     pub record: HintRecord,
@@ -56,19 +56,19 @@ pub struct StoredHint {
 /// The record inside a hint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HintRecord {
-    /// Of a last-write-wins bucket.
+    /// An `lww` record.
     Lww(Record),
-    /// Of a bucket that keeps concurrent writes.
+    /// A `siblings` record.
     Siblings {
         /// The record.
         record: Siblings,
-        /// When this server began to keep the key: takes the place of the epoch in its actor.
+        /// When this node first stored a hint for the key. It replaces the epoch in its actor id.
         tenure: Stamp,
     },
 }
 
 impl HintRecord {
-    /// The record of a last-write-wins bucket.
+    /// The record, if it is an `lww` one.
     pub fn lww(&self) -> Option<&Record> {
         match self {
             Self::Lww(record) => Some(record),
@@ -76,7 +76,7 @@ impl HintRecord {
         }
     }
 
-    /// Its version; of concurrent values the newest stamp and the fingerprint.
+    /// The record's version. For siblings, it is the newest timestamp and the fingerprint.
     pub fn version(&self) -> Version {
         match self {
             Self::Lww(record) => record.head.version,
@@ -103,7 +103,7 @@ impl HintRecord {
         }
     }
 
-    /// What an owner that was sent it has of it.
+    /// The version that a target has once it receives this record.
     pub fn sent(&self) -> Sent {
         match self {
             Self::Lww(record) => Sent::Head(record.head),
@@ -111,7 +111,7 @@ impl HintRecord {
         }
     }
 
-    /// Bytes of what may be long in it.
+    /// The size of the record's variable-length part.
     fn long_bytes(&self) -> usize {
         match self {
             Self::Lww(record) => record.value.len(),
@@ -152,8 +152,8 @@ impl HintRecord {
 }
 
 impl StoredHint {
-    /// This record in place of the one that is kept already, for the owners of both: who waited for
-    /// the older one needs this as well.
+    /// A hint with `record` that replaces `current`. It keeps the old targets too, because they
+    /// need the newer record.
     pub fn join(
         current: Option<&Self>,
         record: HintRecord,
@@ -176,7 +176,7 @@ impl StoredHint {
         kept
     }
 
-    /// It as it is stored.
+    /// Encodes the hint for storage.
     pub fn encode(&self) -> Bytes {
         let record = self.record.encode();
         let mut bytes = BytesMut::with_capacity(40 + 8 * self.owners.len() + record.len());
@@ -192,10 +192,10 @@ impl StoredHint {
         layout::seal(bytes)
     }
 
-    /// Reads what is stored.
+    /// Decodes a stored hint.
     ///
     /// # Errors
-    /// If it is damaged, or of a newer version of this program.
+    /// If it is corrupt, or was written by a newer release.
     pub fn decode(mut bytes: Bytes) -> Result<Self, String> {
         let read = |e: bytes::TryGetError| format!("a stored hint is truncated: {e}");
         layout::unseal(&mut bytes)?;
@@ -225,12 +225,12 @@ impl StoredHint {
         })
     }
 
-    /// Bytes that it counts for.
+    /// The size that counts against the hint limit.
     pub fn bytes(&self, storage_key: &[u8]) -> u64 {
         OVERHEAD_BYTES + (storage_key.len() + self.record.long_bytes()) as u64
     }
 
-    /// Its notes, keys and values.
+    /// The keys and values of the hint's index entries.
     pub fn notes(&self, storage_key: &[u8]) -> impl Iterator<Item = (Bytes, Bytes)> {
         let tag = if self.aside { SET_ASIDE } else { WAITING };
         let since = Bytes::copy_from_slice(&self.since_ms.to_be_bytes());
@@ -242,9 +242,9 @@ impl StoredHint {
 /// An index entry: one hint that waits for one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// Storage key of the kept record.
+    /// The hint's storage key.
     pub key: Bytes,
-    /// When the record was taken, by this server's clock.
+    /// When the hint was accepted, by this node's clock.
     pub since_ms: u64,
 }
 
@@ -259,19 +259,19 @@ fn note(tag: u8, owner: NodeId, storage_key: &[u8]) -> Bytes {
 /// Hint counts, in total and per target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Bytes of all kept records, those set aside among them.
+    /// The size of all hints, including quarantined ones.
     pub bytes: u64,
-    /// Records that were set aside.
+    /// The number of quarantined hints.
     pub aside: u64,
-    /// Records that wait for each owner; an owner without any is left out.
+    /// The number of pending hints for each target that has any.
     pub waiting: BTreeMap<NodeId, u64>,
 }
 
 impl Tally {
-    /// The tally of a store.
+    /// Loads the counts.
     ///
     /// # Errors
-    /// What the store says. A tally that cannot be read is damage: what is kept would be forgotten.
+    /// If they are unreadable or corrupt. Assuming zero would leave hints undelivered.
     pub fn of(store: &impl Store) -> Result<Self, StoreError> {
         let found = store.read(Family::Notes, &[Self::key()]).pop();
         match found.unwrap_or(Ok(None))? {
@@ -280,12 +280,12 @@ impl Tally {
         }
     }
 
-    /// Where it lies among the notes.
+    /// The key of the counts in [`Family::Notes`].
     pub fn key() -> Bytes {
         Bytes::from_static(TALLY)
     }
 
-    /// It as it is stored.
+    /// Encodes the counts for storage.
     pub fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(32 + 16 * self.waiting.len());
         bytes.put_u8(FORMAT);
@@ -298,10 +298,10 @@ impl Tally {
         layout::seal(bytes)
     }
 
-    /// Reads what is stored.
+    /// Decodes stored counts.
     ///
     /// # Errors
-    /// If it is damaged, or of a newer version of this program.
+    /// If they are corrupt, or were written by a newer release.
     pub fn decode(mut bytes: Bytes) -> Result<Self, String> {
         let read = |e: bytes::TryGetError| format!("the stored hint counts are truncated: {e}");
         layout::unseal(&mut bytes)?;
@@ -324,7 +324,7 @@ impl Tally {
         Ok(tally)
     }
 
-    /// Takes a kept record into account.
+    /// Adds a hint to the counts.
     pub fn add(&mut self, storage_key: &[u8], kept: &StoredHint) {
         self.bytes += kept.bytes(storage_key);
         match kept.aside {
@@ -337,7 +337,7 @@ impl Tally {
         }
     }
 
-    /// Takes a kept record out of account.
+    /// Removes a hint from the counts.
     pub fn remove(&mut self, storage_key: &[u8], kept: &StoredHint) {
         self.bytes = self.bytes.saturating_sub(kept.bytes(storage_key));
         if kept.aside {
@@ -353,10 +353,10 @@ impl Tally {
     }
 }
 
-/// Records that wait for an owner, those after this storage key, in order.
+/// Lists up to `most` pending hints for a target, in storage key order, starting after `after`.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn waiting_for(
     store: &impl Store,
     owner: NodeId,
@@ -367,10 +367,10 @@ pub fn waiting_for(
     listed(store, span.after(&note(WAITING, owner, after)))
 }
 
-/// Storage keys of records that were set aside, the first of them, each once.
+/// The distinct storage keys in the first `most` index entries of quarantined hints.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn set_aside(store: &impl Store, most: usize) -> Result<Vec<Bytes>, StoreError> {
     let notes = set_aside_after(store, &[], most)?;
     let mut keys: Vec<_> = notes.into_iter().map(|(_, key)| key).collect();
@@ -379,11 +379,11 @@ pub fn set_aside(store: &impl Store, most: usize) -> Result<Vec<Bytes>, StoreErr
     Ok(keys)
 }
 
-/// Keys of the notes that records were set aside, those after this one, in order, each with the
-/// storage key of its record. A record has a note for each of its owners.
+/// Lists the index entries of quarantined hints after `after`, as pairs of index key and storage
+/// key. A hint has one entry per target.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn set_aside_after(
     store: &impl Store,
     after: &[u8],
@@ -402,16 +402,16 @@ fn listed(store: &impl Store, span: Span) -> Result<Vec<Waiting>, StoreError> {
     let slice = store.range(Family::Notes, &span)?;
     let read = |(note, since): (Bytes, Bytes)| Waiting {
         key: note.slice(NOTE_BYTES.min(note.len())..),
-        // A note without its time is as old as can be.
+        // An entry without a valid time counts as the oldest.
         since_ms: since.clone().try_get_u64().unwrap_or(0),
     };
     Ok(slice.entries.into_iter().map(read).collect())
 }
 
-/// Tag and owner in front of the storage key.
+/// The length of the tag and target that precede the storage key.
 const NOTE_BYTES: usize = 9;
 
-/// Reads kept records. One that cannot be read is damaged.
+/// Reads hints by storage key. An undecodable hint is reported as corrupt.
 pub fn read(store: &impl Store, keys: &[Bytes]) -> Vec<Result<Option<StoredHint>, StoreError>> {
     let found = store.read(Family::Hints, keys).into_iter();
     let kept = |entry: Result<Option<Bytes>, StoreError>| {

@@ -42,71 +42,71 @@ use digest::RecordDigest;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Most records that are compared at a time: what an owner can look for in its memory at once,
-/// where no client waits for it.
+/// Maximum records compared per round: as many as a replica can look up in memory without delaying
+/// clients.
 pub(super) const ROUND_MAX: usize = 256;
-/// The same where values are read for that: concurrent ones by their owners, where nobody can write
-/// meanwhile, and by this server what it had set aside.
+/// The lower limit for rounds that read values. Replicas read siblings while writes are blocked,
+/// and this node reads its quarantined hints.
 pub(crate) const ROUND_VALUES_MAX: usize = 128;
-/// Most bytes of records that are compared, or brought, at a time, unless one alone has more.
+/// Maximum bytes compared or sent per round, unless a single record is larger.
 const ROUND_BYTES: usize = 1 << 20;
-/// How long to wait after a record could not be handed over.
+/// The delay after a round that failed to drain a record.
 const PAUSE_MS: u64 = 2_000;
-/// So long an owner that did not answer is not asked again where the others do without it: each
-/// round would wait until it cannot be reached in time.
+/// How long an unresponsive replica is skipped if the others form a quorum. Otherwise every round
+/// would wait for its timeout.
 const SILENT_MS: u64 = 10_000;
 
 /// The progress of draining the lost token ranges.
 #[derive(Clone, Debug, Default)]
 pub struct Drain {
-    /// How far each arc was looked at that was begun and is not at its end.
+    /// The position in each partly scanned range.
     begun: BTreeMap<OwnershipChange, Look>,
-    /// What was looked at last.
+    /// The range of the last round.
     last: Option<OwnershipChange>,
-    /// What was found damaged in part when it was looked at before.
+    /// The ranges in which an earlier scan hit a corrupt gap.
     damaged: BTreeSet<OwnershipChange>,
-    /// Owners that did not answer, and until when that counts.
+    /// Unresponsive replicas, and until when each is skipped.
     silent: BTreeMap<NodeId, u64>,
-    /// A round is on the way.
+    /// A round is in flight.
     busy: bool,
     due_ms: u64,
-    /// Broken on purpose: what was lost goes at once.
+    /// A deliberate fault: drops lost records without comparing them.
     #[cfg(feature = "faults")]
     pub drops_early: bool,
 }
 
-/// How far an arc was looked at.
+/// The progress of a scan of one range.
 #[derive(Clone, Debug, Default)]
 struct Look {
-    /// The epoch that set the lists under which it is.
+    /// The epoch that set the range's preference lists.
     since: u64,
-    /// The storage key up to which it was.
+    /// The last storage key scanned.
     after: Bytes,
-    /// A record of it could not be handed over.
+    /// A record in the range failed to drain.
     stuck: bool,
 }
 
 /// A batch of records to compare with their replicas and send to those that lack them.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
-    /// What was lost, if that is what it is about, and the epoch that set its lists.
+    /// The lost range and the epoch that set its lists. `None` for quarantined hints.
     holding: Option<(OwnershipChange, u64)>,
     entries: Vec<Entry>,
-    /// What each owner is asked, by the places of the entries.
+    /// The indexes of the entries in each replica's request.
     asked: BTreeMap<NodeId, Vec<usize>>,
-    /// Owners that have answered since, and whether with more than that their disk is full.
+    /// The replicas that have answered, each with whether any answer was other than "disk full".
     answered: BTreeMap<NodeId, bool>,
-    /// Owners that were asked and did not answer.
+    /// The replicas that did not answer.
     silent: BTreeSet<NodeId>,
-    /// The source that the records carry, once they are sent themselves.
+    /// The source that the repair writes carry. `None` while the round is still comparing.
     sends: Option<Source>,
-    /// What is to be done besides.
+    /// Tasks to run when the round ends, besides those of its entries.
     pub(crate) tasks: Vec<Task>,
-    /// Storage keys of damaged records, which stay here.
+    /// Storage keys of corrupt records, which stay in place.
     damaged: Vec<Bytes>,
-    /// Where nothing can be read.
+    /// A part of the range that cannot be read.
     unreadable: Option<Box<Gap>>,
-    /// Something of it cannot be handed over now.
+    /// Part of the round cannot be drained now.
     stuck: bool,
 }
 
@@ -115,13 +115,13 @@ pub(crate) struct Entry {
     pub(crate) bucket: u32,
     pub(crate) name: Bytes,
     pub(crate) standing: RecordDigest,
-    /// Storage key of what is read only when it is to be brought.
+    /// The storage key of a record that is read only if it must be sent.
     pub(crate) unread: Option<Bytes>,
-    /// All of it, once it was read.
+    /// The full record, once it has been read.
     pub(crate) brought: Option<StreamedEntry>,
-    /// Bytes of all of it, with what lies apart.
+    /// The record's size, including separately stored values.
     pub(crate) bytes: usize,
-    /// It is gone, or stays since it is damaged: either way it holds nothing up.
+    /// The record is gone or corrupt, so it does not block the drain.
     pub(crate) passed_over: bool,
     pub(crate) quorum: Quorum,
     pub(crate) owners: Nodes,
@@ -129,20 +129,19 @@ pub(crate) struct Entry {
     pub(crate) lacks: Nodes,
     /// Set for a quarantined hint, which is sent only after all replicas have answered.
     pub(crate) review: Option<Evidence>,
-    /// Whether nobody can have forgotten a delete of it.
+    /// No replica can have purged a tombstone that supersedes the record.
     pub(crate) known: bool,
     /// A replica rejected it as older than its `closed` mark.
     pub(crate) late: bool,
-    /// What is to be done once a quorum has it.
+    /// The tasks to run once a quorum has the record.
     pub(crate) done: Vec<Task>,
 }
 
-/// Whether nothing is left that a server owned once and may be the only one to have, nor anything
-/// that it keeps for others: a write may have been acknowledged because it does. Only then a server
-/// that owns nothing can be gone.
+/// Whether all lost ranges are drained and no hints are waiting. Either may hold the only copy of
+/// an acknowledged write, so a decommissioned node can be removed only when this is true.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn is_over(store: &impl Store) -> Result<bool, StoreError> {
     let owned = RangeOwnership::load(store)?.lost;
     Ok(owned.is_empty() && Tally::of(store)?.waiting.is_empty())
@@ -156,11 +155,11 @@ impl Drain {
         false
     }
 
-    /// The next records to compare; `None`: none now. [`Round::end`] and [`Drain::handle_end`]
-    /// must follow. What is to be emptied anyway is not handed over.
+    /// Starts the next round, if one is due. [`Round::end`] and [`Drain::handle_end`] must follow.
+    /// Ranges that are about to be cleared are not drained.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read.
     pub fn round(
         &mut self,
         store: &impl Store,
@@ -179,7 +178,7 @@ impl Drain {
         };
         self.last = Some(holding);
         let since = holding.lists_epoch(view);
-        // Under other lists all of it is looked at anew: it may have been gained meanwhile.
+        // Restart the scan if the lists have changed: the range may have been regained meanwhile.
         let look = self.begun.remove(&holding);
         let look = look.filter(|look| look.since == since).unwrap_or_default();
         let part = unreadable::read_on(store, holding, &look.after, (ROUND_MAX, ROUND_BYTES))?;
@@ -193,8 +192,8 @@ impl Drain {
             ..Round::default()
         };
         if let Some(gap) = gap {
-            // Damage, too, may have been read of a disk that fails for a moment only: so all of the
-            // arc is looked at once more before it is forgotten.
+            // A transient disk failure can look like corruption, so the range is scanned once more
+            // before it is dropped.
             let is_damage = matches!(gap.why, StoreError::Damaged(_));
             round.stuck = !is_damage || self.damaged.insert(holding);
             round.unreadable = Some(Box::new(gap));
@@ -211,9 +210,9 @@ impl Drain {
                 };
                 self.begun.insert(holding, look);
             }
-            // All of the arc is looked at again before it is forgotten.
+            // Some records remain, so the range is scanned again.
             None if look.stuck => {}
-            // The round may still fail: then the note stays, and all is looked at once more.
+            // If the round fails, `handle_end` discards this task and the range is scanned again.
             None => round.tasks.push(Task::Handed {
                 holding,
                 note: holding.lost_note(),
@@ -224,8 +223,8 @@ impl Drain {
         Ok(Some(round))
     }
 
-    /// The arc to look at next. Each is looked at up to its end; but one that nobody takes now must
-    /// not hold the others up, so they have their turns in between.
+    /// Picks the range to scan next. A range is scanned to its end unless it is stuck, in which
+    /// case it takes turns with the others.
     fn turn(&mut self, noted: &RangeOwnership) -> Option<OwnershipChange> {
         let stays = |lost: &&OwnershipChange| {
             let mut unready = noted.unready.iter();
@@ -239,7 +238,7 @@ impl Drain {
         self.last.filter(goes_on).or(next.copied())
     }
 
-    /// Adds what lies under a key to a round, if it is to be handed over.
+    /// Adds a record to a round, if it needs draining.
     fn look(
         &self,
         (view, own): (&View, NodeId),
@@ -277,9 +276,9 @@ impl Drain {
         };
         let is_given_up = is_lost(view, own) || view.member(own).is_none();
         if matches!(standing, RecordDigest::Register(_)) && is_given_up {
-            // The others went on without what this server had promised and accepted: a ballot of
-            // its own may be above theirs, and its value older. If it was away until it was gone,
-            // the first that it hears is that it is no member any more.
+            // The other replicas have continued without this node's Paxos state, so it may hold an
+            // older value under a higher ballot. A node that was down until its removal never sees
+            // itself as lost, only as no longer a member.
             round.tasks.push(done);
             return;
         }
@@ -310,8 +309,8 @@ impl Drain {
         });
     }
 
-    /// A round is over. `tasks`: what it came to; `stuck`: something of it could not be handed
-    /// over. Gives what is to be done.
+    /// Finishes a round and returns the tasks to run. If the round was stuck, its range stays
+    /// marked as lost and the next round is delayed.
     pub fn handle_end(&mut self, ended: Ended, now_ms: u64) -> Vec<Task> {
         let Ended {
             mut tasks,
@@ -344,7 +343,7 @@ impl Drain {
 /// The result of a round.
 #[derive(Clone, Debug, Default)]
 pub struct Ended {
-    /// What is to be done, of what was lost only as [`Drain::handle_end`] says.
+    /// The tasks to run. For a lost range, run those that [`Drain::handle_end`] returns instead.
     pub tasks: Vec<Task>,
     stuck: bool,
     silent: BTreeSet<NodeId>,
@@ -353,14 +352,14 @@ pub struct Ended {
 }
 
 impl Ended {
-    /// Storage keys of records that are damaged: they cannot be handed over and tell nobody
-    /// anything, so they stay where they are, and hold nothing else up.
+    /// Storage keys of corrupt records. They cannot be sent, so they stay in place without blocking
+    /// the drain.
     pub fn damaged(&self) -> &[Bytes] {
         &self.damaged
     }
 
-    /// From which position of the ring up to which one nothing can be read, and why. What is
-    /// damaged stays there, and holds nothing else up; what may be well is tried again.
+    /// The token range that could not be read, and why. Corrupt data stays in place without
+    /// blocking the drain. Other failures are retried.
     pub fn unreadable(&self) -> Option<((KeyHash, KeyHash), &StoreError)> {
         let gap = self.unreadable.as_ref()?;
         Some((gap.at, &gap.why))
@@ -368,14 +367,14 @@ impl Ended {
 }
 
 impl Round {
-    /// Whether another record of so many bytes may join: all of it may go to one owner in one
-    /// request. One that is too long by itself goes alone.
+    /// Whether a record of this size fits in the round, all of which may go to one replica in one
+    /// request. An oversized record gets a round to itself.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let others: usize = self.entries.iter().map(|entry| entry.bytes).sum();
         self.entries.is_empty() || others + bytes <= ROUND_BYTES
     }
 
-    /// That something damaged stays in an arc: if that is gained again, it is to be emptied.
+    /// The task that marks a range as holding corrupt leftovers, so that it is cleared if regained.
     fn damage_note(&self) -> Option<Task> {
         let is_damage = |gap: &Gap| matches!(gap.why, StoreError::Damaged(_));
         let stays = !self.damaged.is_empty() || self.unreadable.as_deref().is_some_and(is_damage);
@@ -396,12 +395,12 @@ impl Round {
         self.entries.push(entry);
     }
 
-    /// Whether nobody is asked anything.
+    /// Whether the round has no requests to send.
     pub fn is_empty(&self) -> bool {
         self.asked.is_empty()
     }
 
-    /// What to ask each owner.
+    /// The operations to send to each replica.
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> {
         self.asked.iter().map(|(owner, places)| {
             let entries = places.iter().map(|place| &self.entries[*place]);
@@ -416,7 +415,7 @@ impl Round {
         })
     }
 
-    /// Takes the answers of an owner, in order.
+    /// Handles a replica's answers, in request order.
     pub fn take(&mut self, owner: NodeId, answers: &[Answer]) {
         let places = self.asked.get(&owner).cloned().unwrap_or_default();
         let takes = self.answered.entry(owner).or_default();
@@ -441,11 +440,11 @@ impl Round {
         }
     }
 
-    /// No more answers come: the next round if something is to be brought, which is read now; else
-    /// what it came to.
+    /// Ends the wait for answers. If replicas lack records, reads them and returns the round that
+    /// sends them.
     ///
     /// # Errors
-    /// What it came to.
+    /// `Err` is not a failure: it carries the result when nothing is left to send.
     pub fn end(mut self, store: &impl Store, view: &View) -> Result<Self, Ended> {
         if self.sends.is_none() {
             let held_back = self.entries.iter_mut().filter(|entry| !entry.may_go());
@@ -455,7 +454,7 @@ impl Round {
             .holding
             .is_some_and(|(holding, since)| holding.lists_epoch(view) != since)
         {
-            // Others own it by now, or this server again: it is looked at anew.
+            // The replicas have changed, and may include this node again, so rescan the range.
             self.entries
                 .iter_mut()
                 .for_each(|entry| entry.lacks.clear());
@@ -463,7 +462,7 @@ impl Round {
         }
         self.pass_over_who_takes_nothing();
         self.asked = BTreeMap::new();
-        // A disk that is full still takes deletes, and what is short goes together.
+        // Smallest first: a full disk still accepts deletes, and small records batch well.
         self.entries.sort_by_key(|entry| entry.bytes);
         while self.asked.is_empty() && self.entries.iter().any(|e| !e.lacks.is_empty()) {
             self.fill(store, view);
@@ -496,8 +495,7 @@ impl Round {
         })
     }
 
-    /// Brings no more to those whose disk is full, or who are away: all that they lack would be
-    /// read, and sent, in vain.
+    /// Stops sending to replicas that are full or unresponsive, to avoid wasted reads and requests.
     fn pass_over_who_takes_nothing(&mut self) {
         let answered = std::mem::take(&mut self.answered);
         for owner in self.asked.keys() {
@@ -513,8 +511,8 @@ impl Round {
         }
     }
 
-    /// Reads what is to be brought next, as much as goes into a request: all of it may go to one
-    /// owner. What was brought before is let go.
+    /// Reads the next records to send, up to the size of one request, since one replica may need
+    /// them all. Frees the records that were sent before.
     fn fill(&mut self, store: &impl Store, view: &View) {
         let mut bytes = 0;
         for (place, entry) in self.entries.iter_mut().enumerate() {
@@ -540,7 +538,7 @@ impl Round {
                         entry.passed_over = true;
                         self.damaged.push(key.clone());
                     }
-                    // It may be well. Unless a quorum has it, it is looked at again.
+                    // The failure may be transient. The record is retried unless a quorum has it.
                     Err(_) => {}
                 }
             }
@@ -553,7 +551,7 @@ impl Round {
     }
 }
 
-/// Leaves for the next round what would have too many values read at a time.
+/// Truncates a scan to [`ROUND_VALUES_MAX`] sibling records, leaving the rest for the next round.
 fn with_few_values(view: &View, mut part: Part) -> Part {
     let entries = part.entries.iter().enumerate();
     let mut read = entries.filter(|(_, (key, _))| mode_of(view, key) == Mode::Siblings);
@@ -565,7 +563,7 @@ fn with_few_values(view: &View, mut part: Part) -> Part {
     part
 }
 
-/// All of a record; `None`: it is gone.
+/// Reads a record with its values. Returns `None` if it is gone.
 fn read(store: &impl Store, view: &View, key: &Bytes) -> Result<Option<StreamedEntry>, StoreError> {
     let Some(entry) = stored(store, view, key)? else {
         return Ok(None);
@@ -586,7 +584,7 @@ impl Entry {
         }
     }
 
-    /// Whether it may be brought to those who lack it.
+    /// Whether the record may be sent to the replicas that lack it.
     fn may_go(&self) -> bool {
         let answered = self.has.len() + self.lacks.len();
         self.review.is_none() || self.known && answered == self.owners.len()

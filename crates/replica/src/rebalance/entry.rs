@@ -20,19 +20,19 @@ use bytes::Bytes;
 /// The decoded content of a stored entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StreamedEntry {
-    /// A head, with its value unless that has expired long ago.
+    /// An `lww` record's header and value. The value is `None` if it has expired and been swept.
     Record(Head, Option<Bytes>),
-    /// Concurrent values.
+    /// A key's siblings.
     Siblings(Siblings),
-    /// What was promised, and what was accepted with its value.
+    /// A strong key's promised ballot, and its accepted ballot, register and value.
     Register(Ballot, Option<(Ballot, StoredRegister, Bytes)>),
 }
 
 impl StreamedEntry {
-    /// Reads an entry of a bucket of this mode, and checks all of it.
+    /// Decodes an entry and verifies its checksums.
     ///
     /// # Errors
-    /// Why it is none.
+    /// If the entry is corrupt or its value is missing.
     pub fn read(mode: Mode, copied: &CopiedEntry) -> Result<Self, String> {
         let CopiedEntry { key, entry, value } = copied;
         let (_, bucket, name) = parse_storage_key(key).ok_or("invalid storage key")?;
@@ -45,7 +45,7 @@ impl StreamedEntry {
         }
     }
 
-    /// What brings it to an owner of the key, as any repair does.
+    /// The repair operation that sends the entry to a replica.
     pub fn brings(&self, bucket: u32, key: Bytes, source: Source) -> Operation {
         match self {
             Self::Record(head, value) => Operation::Write(Write {
@@ -78,7 +78,7 @@ impl StreamedEntry {
                     value: value.clone(),
                 }))
             }
-            // Whoever owns it now need not keep a promise of what nobody accepted.
+            // The new replicas need not inherit a promise under which nothing was accepted.
             Self::Register(_, None) => RecordDigest::from(self).compares(bucket, key),
         }
     }

@@ -7,13 +7,13 @@ use super::stream::Streamer;
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// What one owner has told is taken for all.
+    /// One source suffices to complete a stream.
     OneCopy,
-    /// An owner that stays does not compare.
+    /// A replica that stays does not compare.
     StayerSkips,
-    /// A majority of the list is asked, and not of each prefix of it.
+    /// A stream needs a majority of the whole preference list, instead of each prefix.
     ListMajority,
-    /// What was copied for another next list counts for this one.
+    /// Progress made under an earlier next list counts for the current one.
     OldCopy,
 }
 

@@ -23,12 +23,11 @@ use annulet_protocol::placement::Table;
 use annulet_protocol::view::View;
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Tags of notes about what was gained and is to be emptied, what was lost, and what was lost and
-/// left something damaged.
+/// Key tags for ranges that are gained but not cleared, lost, and lost with corrupt leftovers.
 const GAINED: [u8; 2] = *b"Ag";
 const LOST: [u8; 2] = *b"Al";
 const DAMAGED: [u8; 2] = *b"Ad";
-/// Of a server that is no owner in any bucket.
+/// The result of [`first`] for a node that is not a replica at any replication factor.
 const NEVER: u16 = u8::MAX as u16 + 1;
 
 /// A token range, and the buckets for which a node gains or loses it. A position further back in a
@@ -39,14 +38,14 @@ pub struct OwnershipChange {
     pub from: KeyHash,
     /// Last position.
     pub until: KeyHash,
-    /// Least replicas of the buckets.
+    /// The lowest replication factor of the affected buckets.
     pub least: u8,
-    /// Most replicas of the buckets.
+    /// The highest replication factor of the affected buckets.
     pub most: u8,
 }
 
 impl OwnershipChange {
-    /// A position of the ring, in all buckets.
+    /// A single ring position, in all buckets.
     pub fn at(hash: KeyHash) -> Self {
         Self {
             from: hash,
@@ -56,43 +55,42 @@ impl OwnershipChange {
         }
     }
 
-    /// Whether a key of a bucket is in it.
+    /// Whether the change affects a key of a bucket.
     pub fn covers(&self, bucket: &Bucket, hash: KeyHash) -> bool {
         (self.from..=self.until).contains(&hash)
             && (self.least..=self.most).contains(&bucket.replicas)
     }
 
-    /// Whether a part of it lies in this arc.
+    /// Whether the range overlaps `from..=until`.
     pub fn meets(&self, from: KeyHash, until: KeyHash) -> bool {
         self.from <= until && from <= self.until
     }
 
-    /// The epoch that set the lists of the partition that its arc begins in.
+    /// The epoch that set the preference lists of the partition in which the range begins.
     pub fn lists_epoch(&self, view: &View) -> u64 {
         let partition = self.from.partition(view.table.partitions);
         view.table.lists_epoch(partition)
     }
 
-    /// Whether nothing in the arc is owned besides.
+    /// Whether the change covers everything that the node holds in the range.
     pub fn is_whole(&self) -> bool {
         self.most == u8::MAX
     }
 
-    /// Whether all of its arc lies in that of another.
+    /// Whether the range is contained in that of `other`.
     pub fn lies_in(&self, other: &Self) -> bool {
         other.from <= self.from && self.until <= other.until
     }
 
-    /// Whether another one has to be emptied before. What was gained as a whole goes at once, and
-    /// with it whatever else lies in its arc: had a part of that been emptied before, it might
-    /// have taken something by then. Nothing in it was owned before, so it is all of an earlier
-    /// time, whichever was gained first.
+    /// Whether `other` must be cleared first. Clearing a whole range deletes everything in it,
+    /// including new writes to a subrange that was cleared earlier. The node held nothing in a
+    /// whole range before, so all its data is stale, whichever was gained first.
     pub fn waits_for(&self, other: &Self) -> bool {
         let together = self.is_whole() && other.lies_in(self);
         other.is_whole() && self.lies_in(other) && !together
     }
 
-    /// All storage keys in its arc.
+    /// The span of all storage keys in the range.
     pub fn span(&self, entries_max: usize, bytes_max: usize) -> Span {
         Span::arc(self.from, self.until, entries_max, bytes_max)
     }
@@ -106,17 +104,17 @@ impl OwnershipChange {
         key.freeze()
     }
 
-    /// The note that it is to be emptied.
+    /// The key that marks the range as gained and not yet cleared.
     pub fn gained_note(&self) -> Bytes {
         self.note(GAINED)
     }
 
-    /// The note that it was lost.
+    /// The key that marks the range as lost.
     pub fn lost_note(&self) -> Bytes {
         self.note(LOST)
     }
 
-    /// The note that it was lost and left something damaged.
+    /// The key that marks the range as lost with corrupt leftovers.
     pub fn damaged_note(&self) -> Bytes {
         self.note(DAMAGED)
     }
@@ -138,17 +136,17 @@ impl OwnershipChange {
 /// The recorded gains and losses of token ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeOwnership {
-    /// What was gained and is still to be emptied: nothing is answered about it before.
+    /// Gained ranges, which are not served until they are cleared.
     pub unready: Vec<OwnershipChange>,
-    /// What was lost and is still there.
+    /// Lost ranges that are not yet drained.
     pub lost: Vec<OwnershipChange>,
 }
 
 impl RangeOwnership {
-    /// Reads what is noted.
+    /// Loads the recorded gains and losses.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read, or an entry is corrupt.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         Ok(Self {
             unready: read(store, GAINED)?,
@@ -156,7 +154,7 @@ impl RangeOwnership {
         })
     }
 
-    /// What changes for a server from one view to the next, which is the very next.
+    /// A node's gains and losses between two consecutive views.
     pub fn between(before: &View, after: &View, node: NodeId) -> Self {
         let mut changed = Self::default();
         let own = |view: &View| {
@@ -169,7 +167,7 @@ impl RangeOwnership {
             let then = first(&before.table, was, partition / doublings.max(1));
             let now = first(&after.table, is, partition);
             let (from, until) = KeyHash::arc(partition, after.table.partitions);
-            // They are at most `u8::MAX`: `NEVER` is one above.
+            // Both fit in a `u8`, because `NEVER` is `u8::MAX + 1`.
             let holding = |least: u16, beyond: u16| OwnershipChange {
                 from,
                 until,
@@ -186,26 +184,26 @@ impl RangeOwnership {
         changed
     }
 
-    /// Leaves as it is what is gained where something is still to be handed over, by what is
-    /// `noted` so far: a write that fewer than a majority took may be there alone. It is merged
-    /// with what the others have, as handing it over would, so nothing more can come back by it.
-    /// So is what is gained in buckets of few replicas only, which is empty unless something
-    /// `damaged` was left there.
+    /// Removes from `unready` the gained ranges that need no clearing:
+    /// - Those that overlap an undrained range in `noted`, which may hold the only copy of a write.
+    ///   Merging that data resurrects nothing that draining it would not.
+    /// - Those gained only for buckets with few replicas, which are empty unless they overlap
+    ///   `damaged`.
     pub fn keep(&mut self, noted: &[&Self], damaged: &[OwnershipChange]) {
         let is_kept = |gained: &OwnershipChange| {
             let meets = |other: &&OwnershipChange| other.meets(gained.from, gained.until);
             let mut lost = noted.iter().flat_map(|noted| noted.lost.iter());
             let unready = noted.iter().flat_map(|noted| noted.unready.iter());
             let is_empty = !gained.is_whole() && !damaged.iter().any(|left| meets(&left));
-            // What is still to be emptied as a whole has taken nothing since it was gained, and
-            // takes with it whatever lies there.
+            // A whole range that awaits clearing has accepted no writes since it was gained, and
+            // clearing it deletes everything in it.
             let is_wiped = unready.filter(meets).any(OwnershipChange::is_whole);
             !is_wiped && (is_empty || lost.any(|lost| meets(&lost)))
         };
         self.unready.retain(|gained| !is_kept(gained));
     }
 
-    /// What notes them.
+    /// The batch that records these gains and losses.
     pub fn notes(&self) -> Batch {
         let unready = self.unready.iter().map(OwnershipChange::gained_note);
         let lost = self.lost.iter().map(OwnershipChange::lost_note);
@@ -213,7 +211,7 @@ impl RangeOwnership {
         unready.chain(lost).map(put).collect()
     }
 
-    /// Adds others, each once.
+    /// Adds the ranges of `others`, without duplicates.
     pub fn join(&mut self, others: Self) {
         let add = |all: &mut Vec<OwnershipChange>, more: Vec<OwnershipChange>| {
             for holding in more {
@@ -227,10 +225,10 @@ impl RangeOwnership {
     }
 }
 
-/// What was lost and left something damaged.
+/// Loads the lost ranges that have corrupt leftovers.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read, or an entry is corrupt.
 pub fn damaged(store: &impl Store) -> Result<Vec<OwnershipChange>, StoreError> {
     read(store, DAMAGED)
 }
@@ -259,15 +257,14 @@ pub(crate) fn changed_partitions(view: &View) -> impl Iterator<Item = u32> {
     all.chain(some.map(|changed| changed.partition))
 }
 
-/// The least replicas of the buckets in which a server owns a partition, be it now or when its next
-/// list is closed.
+/// The lowest replication factor at which a node is a current or next replica of a partition.
 pub(crate) fn first(table: &Table, own: Option<usize>, partition: u32) -> u16 {
     let Some(own) = own else { return NEVER };
     let current = table.regions.iter();
     let current = current.filter_map(|region| region.list(partition).position(|o| o == own));
     let next = table.joint(partition);
     let next = next.and_then(|joint| joint.next.iter().position(|o| *o as usize == own));
-    // Lists have at most `REPLICAS_MAX` owners.
+    // A list has at most `REPLICAS_MAX` nodes.
     current.chain(next).min().map_or(NEVER, |at| at as u16 + 1)
 }
 

@@ -15,39 +15,39 @@ use annulet_ring::placement::replicas::{Lists, ReplicaSet};
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Most entries looked at for one page, those that are not copied among them.
+/// Maximum entries scanned per page, including those that are skipped.
 const EXAMINED_MAX: usize = 4_096;
 /// Entries read from the store at a time.
 const STEP: usize = 256;
-/// Entries of a page that are looked for at first; if there is room for more, twice as many then.
-/// How much lies apart is seen only in the entries.
+/// The size of a page's first batch of entries. It doubles while the page has room, because the
+/// sizes of separately stored values are known only from their entries.
 const FIRST: usize = 16;
 
-/// What the store has under a key.
+/// The result of reading one key.
 type Found = Result<Option<Bytes>, StoreError>;
 
 /// The source and target of a stream, and the view that applies.
 #[derive(Clone, Copy, Debug)]
 pub struct Between<'a> {
-    /// The view of both.
+    /// The view that both nodes share.
     pub view: &'a View,
-    /// Who owns it.
+    /// The current replica that sends.
     pub source: NodeId,
-    /// Who is to own it.
+    /// The next replica that receives.
     pub target: NodeId,
 }
 
 /// The part of a token range that was read for one page.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gathered {
-    /// Storage keys and entries, without what lies apart.
+    /// Storage keys and entries, without separately stored values.
     pub entries: Vec<(Bytes, Bytes)>,
-    /// The storage key up to which was looked; `None`: to the end.
+    /// The last storage key scanned. `None` at the end of the range.
     pub reached: Option<Bytes>,
 }
 
 impl Between<'_> {
-    /// Whether a key is owned by the one and to be owned by the other.
+    /// Whether the source is a current replica of a key, and the target a next replica.
     fn takes(&self, bucket: &Bucket, hash: KeyHash) -> bool {
         let owners = ReplicaSet::of(self.view, bucket, hash);
         let owns = |lists: &Lists, node| lists.iter().any(|list| list.nodes.contains(&node));
@@ -55,11 +55,11 @@ impl Between<'_> {
         owns(&owners.regions, self.source) && owns(next, self.target)
     }
 
-    /// What is in an arc after one storage key, up to another, as far as so many entries and bytes
-    /// go.
+    /// Reads a range's entries after `after` and up to `last` (unbounded if empty), within the
+    /// given limits.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read, or a storage key is corrupt.
     pub fn gather(
         &self,
         store: &impl Store,
@@ -105,19 +105,18 @@ impl Between<'_> {
         }
     }
 
-    /// The digest of entries: the same where nothing would change if one were merged into the
-    /// other.
+    /// Hashes entries, so that two replicas get the same digest if merging them would change
+    /// nothing.
     ///
     /// # Errors
-    /// If one of them is damaged.
+    /// If an entry is corrupt.
     pub fn digest(&self, entries: &[(Bytes, Bytes)]) -> Result<u64, StoreError> {
         let mut digest = Xxh3::new();
         for (key, entry) in entries {
             digest.update(&(key.len() as u64).to_be_bytes());
             digest.update(key);
             let bucket = parse_storage_key(key).and_then(|(_, number, _)| self.view.bucket(number));
-            // Which operations were overwritten is not compared, nor what a server notes for
-            // itself.
+            // The log of overwritten operations and node-local state are not compared.
             let mode = bucket.map(|bucket| bucket.mode);
             let fingerprint = match mode {
                 Some(Mode::Siblings) => {
@@ -132,11 +131,11 @@ impl Between<'_> {
         Ok(digest.digest())
     }
 
-    /// Answers whoever copies an arc. `damaged` gets the storage key of what cannot be read.
+    /// Answers a page request. The storage key of an unreadable record is added to `damaged`.
     ///
     /// # Errors
-    /// What the store says. What is damaged refuses the page: what it would leave out must not be
-    /// taken for absent.
+    /// If the store cannot be read. A corrupt record fails the whole page, because the target would
+    /// take an omitted record to be absent.
     pub fn page(
         &self,
         store: &impl Store,
@@ -154,7 +153,7 @@ impl Between<'_> {
                 (Some(reached), false) => *reached == asked.last,
                 (Some(_), true) => false,
             };
-            // What is damaged has no digest; below it is found by its key.
+            // Corrupt entries have no digest. The loop below finds their keys.
             if whole && asked.digest == self.digest(&entries).ok() {
                 let entries = Vec::new();
                 return Ok(Copied { entries, reached });
@@ -198,8 +197,8 @@ impl Between<'_> {
         }
     }
 
-    /// Reads at once what lies apart of entries, as far as so many bytes go: one by one, each would
-    /// have to be looked for anew. `None`: it was not read.
+    /// Reads the entries' separately stored values, up to `bytes_max`, in one batch to save
+    /// lookups. The result has `None` for each entry whose value was not read.
     fn read_apart(
         &self,
         store: &impl Store,
@@ -210,7 +209,7 @@ impl Between<'_> {
         let asked: Vec<_> = entries
             .iter()
             .map(|(key, entry)| {
-                // What is damaged is found out when it is its turn.
+                // `complete` reports a corrupt entry later.
                 let apart = apart_bytes(mode_of(self.view, key), entry).unwrap_or(0);
                 let is_asked = apart > 0 && bytes < bytes_max as u64;
                 bytes += (key.len() + entry.len()) as u64 + apart;
@@ -226,8 +225,8 @@ impl Between<'_> {
     }
 }
 
-/// What decides whether one acceptor takes anything from another one. The ballot that a proposer
-/// reserved does not: no copy has it.
+/// Hashes an acceptor's promised and accepted ballots. A proposer's reserved ballot is left out,
+/// because it is never streamed.
 fn ballots(entry: Bytes) -> Result<u64, String> {
     let stored = register_layout::decode(entry)?;
     let accepted = stored.accepted().map(|accepted| accepted.ballot);
@@ -239,10 +238,10 @@ fn ballots(entry: Bytes) -> Result<u64, String> {
     Ok(digest.digest())
 }
 
-/// One entry with what lies apart; `None`: there is nothing under the key.
+/// Reads one entry with its separately stored value. Returns `None` if the key is absent.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read, or the record is corrupt.
 pub fn stored(
     store: &impl Store,
     view: &View,
@@ -255,14 +254,14 @@ pub fn stored(
     }
 }
 
-/// Adds what lies apart, which was `found` already or is read now. It may be replaced between the
-/// two reads: then both are read again. `None`: there is nothing any more.
+/// Adds an entry's separately stored value, from `found` or from the store. If the record was
+/// replaced between the two reads, both are repeated. Returns `None` if the record is gone.
 fn complete(
     (store, view): (&impl Store, &View),
     (key, mut entry): (Bytes, Bytes),
     mut found: Option<Found>,
 ) -> Result<Option<CopiedEntry>, StoreError> {
-    /// One replacement after each read would need a writer faster than this loop, each time.
+    /// To exhaust these, a writer would have to replace the record during every attempt.
     const ATTEMPTS: usize = 8;
     let mode = mode_of(view, &key);
     let keys = [key.clone()];
@@ -279,14 +278,14 @@ fn complete(
             entry,
             value: value.unwrap_or(Ok(None))?,
         };
-        // All of it is checked, as by whoever is told: who has it is to notice damage, too.
+        // Verify the record as the target will, so that the source detects its own corruption.
         match StreamedEntry::read(mode, &complete) {
             Ok(_) => return Ok(Some(complete)),
             Err(damage) => why = damage,
         }
         let again = store.read(Family::Records, &keys).pop();
         match again.unwrap_or(Ok(None))? {
-            // Nobody has replaced it: another look would find the same.
+            // The entry is unchanged, so a retry would fail too.
             Some(again) if again == complete.entry => break,
             Some(again) => entry = again,
             None => return Ok(None),
@@ -301,10 +300,10 @@ pub(super) fn mode_of(view: &View, key: &[u8]) -> Mode {
     bucket.map_or(Mode::Lww, |bucket| bucket.mode)
 }
 
-/// Bytes of what lies apart of an entry of a bucket of this mode; 0: it is whole.
+/// The size of an entry's separately stored value, or 0 if it has none.
 ///
 /// # Errors
-/// If it is damaged.
+/// If the entry is corrupt.
 pub(crate) fn apart_bytes(mode: Mode, entry: &Bytes) -> Result<u64, StoreError> {
     let entry = entry.clone();
     let bytes = match mode {

@@ -7,29 +7,29 @@ use annulet_protocol::status::CopyState;
 use annulet_protocol::view::View;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Over how long it is measured.
+/// The period over which the rate is averaged.
 const WINDOW_MS: u64 = 60_000;
-/// Shortest time between two samples, and shortest time that says anything.
+/// The minimum time between samples, and the shortest period that yields a rate.
 const SAMPLE_MS: u64 = 1_000;
-/// After so long without any progress what was before says nothing about what comes.
+/// Samples are discarded after this long without progress.
 const IDLE_MS: u64 = 20_000;
-/// A whole copy of a partition.
+/// One whole partition, in parts per million.
 const WHOLE_PPM: u64 = 1_000_000;
 
 /// Progress samples from the last minute.
 #[derive(Clone, Debug, Default)]
 pub struct RateMeter {
     samples: VecDeque<Sample>,
-    /// When there was progress last.
+    /// The time of the last progress.
     moved_ms: u64,
-    /// Partitions that are on their way here, by the view that was followed last.
+    /// The partitions that are moving to this node, as of the last view.
     coming: BTreeSet<u32>,
     partitions: u32,
-    /// Copies that are here since the start, in parts per million.
+    /// Partitions received since startup, in millionths of a partition.
     here_ppm: u64,
 }
 
-/// What was there at one time.
+/// Cumulative progress at one time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Sample {
     at_ms: u64,
@@ -40,14 +40,14 @@ struct Sample {
 /// Streaming progress per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rate {
-    /// Copies of partitions, in parts per million of one.
+    /// Millionths of a partition.
     pub copied_ppm: u64,
     /// Bytes.
     pub bytes: u64,
 }
 
 impl RateMeter {
-    /// Takes notice of a view: what was on its way may be here.
+    /// Handles a new view, counting the incoming partitions that have arrived.
     pub fn follow(&mut self, view: &View, own: NodeId) {
         let joint = view.table.joint.iter();
         let comes = joint.filter(|joint| {
@@ -56,7 +56,7 @@ impl RateMeter {
         let coming = comes.map(|joint| joint.partition).collect();
         let before = std::mem::replace(&mut self.coming, coming);
         if std::mem::replace(&mut self.partitions, view.table.partitions) != self.partitions {
-            // Copies of halves are other ones than copies of wholes.
+            // Samples from before a partition split are in a different unit.
             self.samples.clear();
             return;
         }
@@ -64,8 +64,8 @@ impl RateMeter {
         self.here_ppm += before.iter().filter(is_here).count() as u64 * WHOLE_PPM;
     }
 
-    /// Takes a sample, if it is time for one. `states`: how far copies are; `bytes`: how much was
-    /// copied since the start. `now_ms`: by a clock that only rises.
+    /// Takes a sample if one is due. `states` gives the progress per partition, `bytes` is the
+    /// total streamed since startup, and `now_ms` is monotonic.
     pub fn sample(&mut self, now_ms: u64, states: impl FnOnce() -> Vec<CopyState>, bytes: u64) {
         let last = self.samples.back().copied();
         if last.is_some_and(|last| now_ms < last.at_ms + SAMPLE_MS) {
@@ -80,7 +80,7 @@ impl RateMeter {
             bytes,
         };
         match last {
-            // A move was given up.
+            // A move was cancelled.
             Some(last) if sample.copied_ppm < last.copied_ppm => self.samples.clear(),
             Some(last) if (sample.copied_ppm, bytes) == (last.copied_ppm, last.bytes) => {
                 if now_ms > self.moved_ms + IDLE_MS {
@@ -96,9 +96,9 @@ impl RateMeter {
         }
     }
 
-    /// What is got in a second, of late; nothing while nothing comes.
+    /// The recent rate, or zero if nothing is streaming.
     pub fn rate(&self) -> Rate {
-        // What was before anything began to move slows nothing down.
+        // Idle time before the first progress does not count.
         let began = self.samples.iter().zip(self.samples.iter().skip(1));
         let mut began = began
             .filter(|(one, next)| (one.copied_ppm, one.bytes) != (next.copied_ppm, next.bytes));

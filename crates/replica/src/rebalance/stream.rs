@@ -50,65 +50,64 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Pages that are on the way at a time, unless configured.
+/// Default for [`Streamer::under_way_max`].
 const UNDER_WAY_MAX: usize = 16;
-/// Of these, pages of one owner.
+/// Maximum page requests in flight to one source.
 const OF_ONE_MAX: usize = 8;
-/// Bytes of a page, unless one record alone has more: short enough that no request of a client
-/// waits long for one, and long enough that what a page costs besides hardly counts.
+/// Page size, unless a single record is larger. It is small enough not to delay client requests,
+/// and large enough to amortise the overhead per page.
 pub const PAGE_BYTES: usize = 256 << 10;
-/// The pause, unless configured.
+/// Default for [`Streamer::pause_ms`].
 const PAUSE_MS: u64 = 500;
-/// The failures, unless configured.
+/// Default for [`Streamer::failures_max`].
 const FAILURES_MAX: u32 = 3;
-/// After so long what could not be read is asked for first of all.
+/// After this long, a page that was corrupt is retried ahead of all others.
 const DAMAGED_AGAIN_MS: u64 = 60_000;
 
 /// The state of the streams that this node receives, per token range and source.
 #[derive(Clone, Debug)]
 pub struct Streamer {
-    /// Pages that are on the way at a time.
+    /// Maximum page requests in flight.
     pub under_way_max: usize,
-    /// How long to wait after an owner told nothing, or what it told could not be taken, in
-    /// milliseconds.
+    /// The delay before a failed page is retried, in milliseconds.
     pub pause_ms: u64,
-    /// So often an owner is asked in vain before a majority of the others will do.
+    /// Consecutive failures after which a stream may complete without a source, given a majority of
+    /// the replicas.
     pub failures_max: u32,
     /// The token ranges that are streamed first.
     pub rebuilds: Rebuilds,
     jobs: BTreeMap<Job, Progress>,
-    /// Owners that are asked and lie in other regions.
+    /// The sources in other regions.
     far: BTreeSet<NodeId>,
     /// For each local move by its first position, the sets of replicas of which a majority is read.
     majorities: BTreeMap<KeyHash, Vec<Nodes>>,
     /// The sources whose last request has failed.
     failing: BTreeSet<NodeId>,
-    /// A rule that is broken on purpose, so that tests can show that they would notice.
+    /// A deliberate fault, for tests.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
 }
 
-/// One owner to ask for one arc.
+/// The stream of one token range from one source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Job {
     from: KeyHash,
     until: KeyHash,
-    /// The epoch that set the lists.
+    /// The epoch that set the preference lists.
     since: u64,
     source: NodeId,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Progress {
-    /// The storage key up to which it was asked.
+    /// The last storage key reached.
     after: Bytes,
     over: bool,
     busy: bool,
     failures: u32,
-    /// Who could not read what it has when this was tried last: the owner that was asked, or this
-    /// server.
+    /// The node whose corrupt data failed the last attempt: the source, or this node.
     damaged: Option<NodeId>,
-    /// When it may be tried again; 0: it was not tried yet, or its last page came.
+    /// The earliest time for a retry. 0 if the stream has not started or its last page succeeded.
     due_ms: u64,
 }
 
@@ -116,9 +115,9 @@ struct Progress {
 /// [`Streamer::handle_failure`], [`Streamer::handle_damage`] or [`Streamer::put_off`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct PageRequest {
-    /// Whom to ask.
+    /// The source replica.
     pub owner: NodeId,
-    /// What to ask.
+    /// The request to send.
     pub asked: CopyArc,
 }
 
@@ -146,10 +145,10 @@ impl Job {
 }
 
 impl Streamer {
-    /// One that goes on where its notes say.
+    /// Loads the stored progress, so that streams resume after a restart.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         let mut copier = Self::default();
         for (job, after, over) in progress::load(store)? {
@@ -163,7 +162,7 @@ impl Streamer {
         Ok(copier)
     }
 
-    /// Brings what is to be asked in line with a view. Gives what is to be noted no more.
+    /// Updates the streams for a new view. Returns tasks that delete obsolete progress entries.
     pub fn follow(&mut self, view: &View, own: NodeId) -> Vec<Task> {
         self.rebuilds.follow(view, own);
         let before = std::mem::take(&mut self.jobs);
@@ -176,7 +175,7 @@ impl Streamer {
             }
             for job in self.wanted(view, own, joint) {
                 let known = before.get(&job).cloned();
-                // The halves of a partition go on where the whole was.
+                // After a partition splits, its halves inherit its progress.
                 let inherited = || {
                     let wholes = before.iter().filter(|(whole, _)| {
                         let same = whole.since == job.since || self.takes_old_copies();
@@ -205,7 +204,7 @@ impl Streamer {
         .collect()
     }
 
-    /// Whom to ask for a partition that this server is to own.
+    /// The streams that this node needs for a joint partition, one per source.
     fn wanted(&self, view: &View, own: NodeId, joint: &Joint) -> Vec<Job> {
         let partition = joint.partition;
         if !is_streaming(view, own, joint) {
@@ -232,13 +231,13 @@ impl Streamer {
         others.into_iter().map(job).collect()
     }
 
-    /// Whom to ask next. One owner of an arc is asked at a time, to the end: what the next one has
-    /// is then only compared. Different arcs are begun with different owners, and with those in
-    /// other regions last: see [`Self::comes_from_near`].
+    /// Picks the stream to advance next. Each range is read from one source at a time, to the end,
+    /// so later sources only need comparing. Different ranges start with different sources, and
+    /// other regions come last: see [`Self::comes_from_near`].
     ///
-    /// Who told nothing comes last. But what was damaged may be well long before all else is
-    /// copied, and people are told of it until it was read; who still cannot read it says so at
-    /// once.
+    /// Failing sources come last too, except for a periodic retry of corrupt pages. Corruption may
+    /// be repaired long before the other streams finish, and it is reported until a read succeeds.
+    /// The retry is cheap, because a source that is still corrupt refuses at once.
     fn due(&self, unready: &[OwnershipChange], now_ms: u64) -> Option<Job> {
         let (mut busy, mut asked) = (BTreeSet::new(), BTreeMap::<_, usize>::new());
         for (job, _) in self.jobs.iter().filter(|(_, progress)| progress.busy) {
@@ -248,7 +247,7 @@ impl Streamer {
         if busy.len() >= self.under_way_max {
             return None;
         }
-        // One that is slow must not keep those from being asked that are not.
+        // A slow source must not take all the request slots.
         let is_free = |source| asked.get(&source).is_none_or(|n| *n < OF_ONE_MAX);
         let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
         let due = self.jobs.iter().filter(|(job, progress)| {
@@ -289,8 +288,8 @@ impl Streamer {
             .any(|set| set.contains(&job.source) && is_open(set))
     }
 
-    /// Whether an owner in another region is not to be asked yet: one in this region tells of the
-    /// same arc, or will when it is asked. Should nothing come of that, it stands in nobody's way.
+    /// Whether a source in another region should wait, because one in this region is streaming the
+    /// same range or is about to. A local source that fails does not block it.
     fn comes_from_near(&self, job: &Job) -> bool {
         let is_near = |job: &Job| !self.far.contains(&job.source);
         let of = |source| Job {
@@ -304,8 +303,8 @@ impl Streamer {
         !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && goes_on(progress))
     }
 
-    /// The next page to ask for; `None`: none just now. `unready`: what has to be emptied before it
-    /// is copied. [`PageRequest::compare`] is to follow.
+    /// Returns the next page request, if one is due. Call [`PageRequest::compare`] before sending
+    /// it. Ranges in `unready` are skipped, because they must be cleared first.
     pub fn next(
         &mut self,
         own: NodeId,
@@ -332,9 +331,9 @@ impl Streamer {
         })
     }
 
-    /// Takes what an owner told. Gives what is to be done about it, all of it together, the last
-    /// of it only if all else of it was: how far that owner was asked must not be noted of a page
-    /// of which something is lacking. [`Streamer::handle_done`] must follow.
+    /// Turns a page into tasks, to be applied as one batch and followed by
+    /// [`Streamer::handle_done`]. The last task records the progress. It depends on all the others,
+    /// so that a partly applied page is not skipped.
     pub fn handle_answer(&self, errand: &PageRequest, page: Copied) -> Vec<Task> {
         let asked = &errand.asked;
         let over = page.reached.is_none();
@@ -352,7 +351,7 @@ impl Streamer {
         copied.chain([noted]).collect()
     }
 
-    /// Takes what became of these tasks: the answers to them, in order.
+    /// Handles the answers to the tasks from [`Streamer::handle_answer`], in task order.
     pub fn handle_done(&mut self, errand: &PageRequest, tasks: &[Task], answers: &[Answer]) {
         let taken = |answer: &Answer| matches!(answer, Answer::Written(_));
         if answers.len() != tasks.len() || !answers.iter().all(taken) {
@@ -375,21 +374,21 @@ impl Streamer {
         }
     }
 
-    /// Nothing came of it, and no owner is to blame.
+    /// Postpones a request without counting a failure against its source.
     pub fn put_off(&mut self, errand: &PageRequest, now_ms: u64) {
         if let Some(progress) = self.jobs.get_mut(&errand.job()) {
             progress.busy = false;
-            // It may have been on its way for long: others have their turn now.
+            // The request may have been in flight for long, so let other streams go first.
             progress.due_ms = now_ms + self.pause_ms;
         }
     }
 
-    /// An owner told nothing, or what it told could not be taken.
+    /// Records that the source did not answer, or that its page could not be applied.
     pub fn handle_failure(&mut self, errand: &PageRequest) {
         self.fail(errand, None);
     }
 
-    /// An owner cannot read what it has there. Says whether that is news.
+    /// Records that the source's data is corrupt. Returns whether that is newly detected.
     pub fn handle_damage(&mut self, errand: &PageRequest) -> bool {
         self.fail(errand, Some(errand.owner))
     }
@@ -405,9 +404,9 @@ impl Streamer {
         damaged.is_some() && damaged != before
     }
 
-    /// Owners that cannot read a part of what this server is to own, and without whom the others
-    /// are too few to know all of it: the move waits until they can, or their loss is accepted. And
-    /// this server, if it cannot merge what it is told into what it has.
+    /// The nodes whose corruption blocks a move to this node: corrupt sources without which there
+    /// is no majority, and this node if it cannot merge a page into its own data. The move waits
+    /// until the data is repaired or the loss is accepted.
     pub fn damaged(&self, view: &View, own: NodeId) -> BTreeSet<NodeId> {
         let mut found = BTreeSet::new();
         for joint in &view.table.joint {
@@ -425,7 +424,7 @@ impl Streamer {
         found
     }
 
-    /// Partitions of which this server has all that it is to own.
+    /// The partitions that this node has finished streaming.
     pub fn done(&self, view: &View, own: NodeId) -> Vec<ListPlace> {
         let joint = view.table.joint.iter();
         let owned = joint.filter(|joint| is_next_owner(view, own, joint));
@@ -470,7 +469,8 @@ impl Streamer {
         self.are_enough(view, own, joint, |node| has(&node))
     }
 
-    /// Whether those for which `has` holds know all that a server is to own of a partition.
+    /// Whether the sources that satisfy `has` together hold all that this node needs of a
+    /// partition.
     fn are_enough(
         &self,
         view: &View,
@@ -494,15 +494,15 @@ impl Streamer {
                     true => u8::MAX,
                     false => layout.replicas,
                 };
-                // A lost replica that has returned does not stand in for one that is left.
+                // A lost replica that has returned does not count in place of a survivor.
                 let is_lost = |node| is_lost(view, node);
                 sources.are_enough(Layout { replicas, ..layout }, &lists, &has, is_lost)
             })
     }
 
-    /// How far each partition is that this server is to own, be it new there or not. A new owner
-    /// gets nearly all from the first that it asks, and only compares with the others; one that
-    /// stays compares with all.
+    /// The progress of each joint partition of which this node is a next replica. A new replica
+    /// gets nearly all data from one source, so its furthest stream counts. A replica that stays
+    /// compares with every source, so the mean counts.
     pub fn states(&self, view: &View, own: NodeId) -> Vec<CopyState> {
         let mut parts = BTreeMap::<(u32, u64), Vec<f64>>::new();
         for (job, progress) in &self.jobs {
@@ -520,7 +520,7 @@ impl Streamer {
             let part = match parts.get(&(partition, since)) {
                 Some(parts) if stays(partition) => parts.iter().sum::<f64>() / parts.len() as f64,
                 Some(parts) => parts.iter().copied().fold(0.0, f64::max),
-                // There is nobody to ask.
+                // There are no sources.
                 None => f64::from(u8::from(over)),
             };
             CopyState {
@@ -535,22 +535,22 @@ impl Streamer {
 }
 
 impl Progress {
-    /// A time that is far ahead is of a clock that was ahead, and has been set right.
+    /// A due time more than one pause ahead means that the clock was set back, and is ignored.
     fn is_due(&self, now_ms: u64, pause_ms: u64) -> bool {
         self.due_ms <= now_ms || self.due_ms > now_ms + pause_ms
     }
 
-    /// Whether there is more to come, and nothing is known to be in the way.
+    /// Whether the stream is unfinished, with no request in flight and no retry pending.
     fn goes_on(&self) -> bool {
         !self.over && self.due_ms == 0
     }
 
-    /// Whether it could not be read when it was tried last, and that is a while ago.
+    /// Whether the last attempt hit corruption, long enough ago that it may have been repaired.
     fn may_be_well(&self, now_ms: u64) -> bool {
         self.damaged.is_some() && self.due_ms.saturating_add(DAMAGED_AGAIN_MS) <= now_ms
     }
 
-    /// The part of an arc that was asked for: keys lie evenly on the ring.
+    /// The fraction of the range that is done, assuming that keys are spread evenly on the ring.
     fn part(&self, job: &Job) -> f64 {
         if self.over {
             return 1.0;
@@ -565,10 +565,11 @@ impl Progress {
 }
 
 impl PageRequest {
-    /// Adds what this server has already: an owner that stays has mostly all of it.
+    /// Adds a digest of this node's copy of the page, so that the source can omit a page that
+    /// matches. A replica that stays already has most of the data.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store fails. Corrupt or unreadable data is not an error.
     pub fn compare(&mut self, store: &impl Store, view: &View) -> Result<(), StoreError> {
         let asked = &mut self.asked;
         let between = Between {
@@ -588,8 +589,8 @@ impl PageRequest {
                 asked.digest = Some(digest);
                 asked.last = reached.unwrap_or_default();
             }
-            // What cannot be read here cannot be compared: then all of it is told. Its keys are
-            // found damaged one by one, and restored.
+            // Without a digest, the source sends the whole page. Applying it finds the corrupt keys
+            // one by one, and they are then repaired.
             Ok(None) | Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => {}
             Err(error) => return Err(error),
         }
@@ -606,7 +607,7 @@ impl PageRequest {
     }
 }
 
-/// What is done of a part of an arc of which so much is done.
+/// The progress of a subrange, derived from that of the range that contains it.
 fn part(job: &Job, whole: &Progress) -> Progress {
     let end = job.until.0.checked_add(1).map(u64::to_be_bytes);
     let past = end.is_some_and(|end| whole.after[..] >= end[..]);
@@ -625,13 +626,13 @@ fn further(one: &Progress, other: &Progress) -> std::cmp::Ordering {
     (one.over, &one.after).cmp(&(other.over, &other.after))
 }
 
-/// Whether nobody is to wait any more for what only this member has.
+/// Whether an operator has accepted the loss of a node, so that nothing waits for its data.
 pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
     let member = view.member(node);
     member.is_some_and(|member| member.state == MemberState::Lost)
 }
 
-/// All owners of a partition as its lists are, in every region.
+/// The current replicas of a partition, in all regions.
 pub(crate) fn current_owners(view: &View, partition: u32) -> Nodes {
     current_lists(view, partition)
         .into_iter()
@@ -639,7 +640,7 @@ pub(crate) fn current_owners(view: &View, partition: u32) -> Nodes {
         .collect()
 }
 
-/// Whether a server is an owner by the lists to be.
+/// Whether a node is in the next preference lists of a joint partition.
 pub(crate) fn is_next_owner(view: &View, own: NodeId, joint: &Joint) -> bool {
     next_lists(view, joint)
         .iter()

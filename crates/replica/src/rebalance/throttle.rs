@@ -16,9 +16,9 @@
 #[cfg(test)]
 mod tests;
 
-/// What pages move at to begin with, in bytes a second.
+/// The initial rate, in bytes per second.
 const RATE_FIRST: f64 = 32e6;
-/// They move at least so fast, unless configured.
+/// The default minimum rate.
 pub const BYTES_PER_SECOND_MIN: u64 = 4_000_000;
 /// The default minimum rate during a rebuild.
 pub const REBUILD_BYTES_PER_SECOND_MIN: u64 = 16_000_000;
@@ -28,66 +28,66 @@ const REBUILD_LASTS_US: u64 = 3_000_000;
 const BESIDE_REBUILD: f64 = 0.125;
 /// Replaces [`SLOWER`] during a rebuild.
 const SLOWER_REBUILDING: f64 = 2.5;
-/// Pages that are behind the least rate catch up at so many times that.
+/// The multiple of the minimum rate at which streaming catches up after falling behind it.
 const CATCHING_UP: f64 = 2.0;
-/// They catch up with so much time at most: there may have been nothing to move.
+/// Caps the backlog to catch up on, because there may have been nothing to stream.
 const BEHIND_MOST_US: f64 = 2e6;
-/// More than any machine moves.
+/// A rate that no machine reaches.
 const RATE_MAX: f64 = 20e9;
-/// Pages that wait are let go so much ahead of the rate, or its timers would slow it down.
+/// Pages are admitted this much early, so that timer granularity does not lower the rate.
 const AHEAD_US: u64 = 5_000;
-/// Longest time that a page which was longer than expected keeps the others waiting.
+/// The longest that an oversized page can delay the following pages.
 const DEBT_MOST_US: f64 = 2e6;
-/// The part of a page that is paid for even if it told nothing: it was read and compared.
+/// A page costs at least its maximum size divided by this, because even a matching page was read.
 const COMPARED: usize = 8;
-/// Shortest time over which requests are looked at.
+/// The minimum length of a measurement window.
 const WINDOW_US: u64 = 200_000;
-/// Longest time, where there are few of them.
+/// The maximum length of a window, reached when requests are few.
 const WINDOW_MOST_US: u64 = 2_000_000;
-/// The same of a pause: what is lacking then comes from the next ones.
+/// The maximum length of a pause. Later pauses supply any missing samples.
 const PAUSE_MOST_US: u64 = 800_000;
-/// How long a page waits once more if a pause is longer than it might be.
+/// The retry delay for a page while a pause runs past its minimum length.
 const PAUSED_AGAIN_US: u64 = 50_000;
-/// So many requests say something about the slowest of them.
+/// The minimum number of samples for a percentile.
 const ENOUGH: usize = 30;
-/// Requests that are looked at in a window; more say nothing more.
+/// Maximum samples per window and request kind.
 const SAMPLES_MAX: usize = 8_192;
 /// Time between two pauses.
 const BETWEEN_PAUSES_US: u64 = 6_000_000;
-/// Pages that were under way are over after so much of a pause.
+/// The time at the start of a pause for pages in flight to finish.
 const SETTLING_US: u64 = 100_000;
-/// Without any page for so long, what was measured before is forgotten.
+/// Measurements are discarded after this long without a page.
 const FORGOTTEN_US: u64 = 10_000_000;
-/// The part of requests that may be slower than what is compared: a 95th percentile.
+/// The tail fraction: latencies are compared at the 95th percentile.
 const SLOWEST: f64 = 0.05;
-/// Requests may take so much of what they take while no page moves.
+/// The allowed latency, as a multiple of the baseline.
 const SLOWER: f64 = 1.5;
-/// And so much more: less is nothing that anyone notices.
+/// Additional allowed latency, too small to notice.
 const SLOWER_US: f64 = 1_000.0;
-/// What requests take while no page moves is believed to rise by so much from pause to pause: what
-/// pages leave behind goes on in a pause, and must not be taken for what it is without them.
+/// The largest factor by which the baseline rises per pause. The after-effects of streaming last
+/// into a pause, and must not inflate the baseline.
 const BASE_RISE: f64 = 1.5;
-/// What becomes of the rate at most where nobody asks for anything.
+/// The rate's growth factor per window without client requests.
 const GROWTH_IDLE: f64 = 2.0;
-/// The same until requests were too slow for the first time.
+/// The maximum growth factor before the first slow window.
 const GROWTH_FIRST: f64 = 1.25;
-/// And later.
+/// The maximum growth factor after it.
 const GROWTH: f64 = 1.1;
-/// What becomes of it at least.
+/// The minimum factor, which limits how fast the rate falls.
 const FALL: f64 = 0.7;
-/// How much of it is done at once: windows differ even where nothing changes, and one that is slow
-/// by chance must weigh no more than one that is fast by chance.
+/// The exponent that damps each adjustment. Windows are noisy, and one that is slow by chance must
+/// weigh no more than one that is fast by chance.
 const GAIN: f64 = 0.25;
-/// After so many windows in a row in which they were, it is looked at once more what they take
-/// while no page moves: it may be something else that makes them slow.
+/// Consecutive slow windows after which the baseline is measured again, because streaming may not
+/// be the cause.
 const SLOW_MAX: u32 = 4;
 
 /// A class of client requests. Each class has its own typical latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It changes something, so it waits for the disk.
+    /// A write, which waits for the disk.
     Write,
-    /// It does not.
+    /// A read.
     Read,
 }
 
@@ -100,7 +100,7 @@ pub enum Priority {
     Normal,
 }
 
-/// What requests took, in microseconds, by their kinds.
+/// Request latencies in microseconds, indexed by [`Kind`].
 type Took = [Vec<u32>; 2];
 
 /// An adaptive limit on a node's streaming rate. All times are in microseconds on a monotonic
@@ -108,7 +108,7 @@ type Took = [Vec<u32>; 2];
 #[derive(Clone, Debug)]
 pub struct Throttle {
     rate: f64,
-    /// What the rate is at least, and by how many bytes pages are behind that.
+    /// The minimum rate in effect. `behind` is the shortfall against it, in bytes.
     least: f64,
     behind: f64,
     /// The configured minimum rates.
@@ -117,51 +117,51 @@ pub struct Throttle {
     /// Until when a rebuild counts as running, and when it next lets another page through.
     rebuild_until_us: u64,
     normal_free_us: u64,
-    /// When the pages that were let go are paid for.
+    /// When the admitted pages will have been paid for.
     free_us: u64,
-    /// When a page was let go last.
+    /// When a page last asked for a permit.
     last_us: Option<u64>,
     phase: Phase,
-    /// When the window began, and the bytes of pages that were let go in it.
+    /// The start of the window. `bytes` counts the pages admitted in it.
     began_us: u64,
     bytes: f64,
-    /// Of this window; of a kind of which there were not enough, of those before it, too.
+    /// Samples taken while streaming. They carry over to the next window if there are too few.
     moving: Took,
-    /// The same of this pause, and those before it.
+    /// Samples taken during pauses, carried over likewise.
     paused: Took,
-    /// What requests take while no page moves, by their kinds.
+    /// The baseline latency of each request kind.
     base: [Option<f64>; 2],
-    /// Requests were too slow since it was last seen what they take otherwise.
+    /// A window has been slow since the baseline last rose sharply.
     met: bool,
-    /// Windows in a row in which they were.
+    /// Consecutive slow windows.
     slow: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// No page is let go.
+    /// No page is admitted.
     Paused,
-    /// Pages move, until the next pause.
+    /// Pages are admitted until the next pause.
     Moving { until_us: u64 },
 }
 
-/// What a window says.
+/// The outcome of a measurement window.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Seen {
-    /// Nobody asked for anything.
+    /// There were no client requests.
     Nobody,
-    /// There are requests under way, and none of them ended.
+    /// Requests are in flight, but none finished.
     Stuck,
-    /// What the slowest took at least, where that is known.
+    /// The tail latency of each request kind that has enough samples.
     Some([Option<f64>; 2]),
 }
 
 /// The throttle's decision for one page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permit {
-    /// It may move: [`Throttle::moved`] must follow.
+    /// The page may proceed. [`Throttle::moved`] must follow.
     Go,
-    /// It is to ask again after so many microseconds.
+    /// Ask again after this many microseconds.
     Wait(u64),
 }
 
@@ -190,20 +190,20 @@ impl Throttle {
         }
     }
 
-    /// Until when it matters what requests take, if no page comes any more.
+    /// The time until which latencies need observing, if no more pages come.
     pub fn active_until_us(&self) -> u64 {
         self.last_us.map_or(0, |last| last + FORGOTTEN_US)
     }
 
-    /// What pages may move at, in bytes a second.
+    /// The current rate limit, in bytes per second.
     pub fn rate(&self) -> f64 {
         self.rate
     }
 
-    /// A request of a client took so long, or was given up after so long.
+    /// Records the latency of a client request that finished or was abandoned.
     pub fn observe(&mut self, kind: Kind, took_us: u64, now_us: u64) {
         let took = match self.phase {
-            // One that began while pages moved says nothing about a pause.
+            // A request that began while pages were in flight would distort the baseline.
             Phase::Paused if now_us < took_us + self.began_us + SETTLING_US => return,
             Phase::Paused => &mut self.paused[kind as usize],
             Phase::Moving { .. } => &mut self.moving[kind as usize],
@@ -213,8 +213,8 @@ impl Throttle {
         }
     }
 
-    /// Whether a page of at most so many bytes may move. `waiting`: requests of clients are under
-    /// way.
+    /// Asks to transfer a page of at most `bytes`. `waiting` is whether client requests are in
+    /// flight.
     pub fn turn(&mut self, bytes: usize, priority: Priority, waiting: bool, now_us: u64) -> Permit {
         if now_us >= self.active_until_us() {
             *self = Self::new(self.normal_min, self.rebuild_min);
@@ -258,8 +258,8 @@ impl Throttle {
         Permit::Go
     }
 
-    /// A page that was let go for `most` bytes had so many, which may be more: a record is told as
-    /// a whole.
+    /// Records the actual size of a page that was admitted for `most` bytes. It may be larger,
+    /// because records are never split.
     pub fn moved(&mut self, priority: Priority, most: usize, bytes: usize, now_us: u64) {
         let more = bytes.max(most / COMPARED) as f64 - most as f64;
         let more_us = more / self.pace() * 1e6;
@@ -274,12 +274,12 @@ impl Throttle {
         self.behind = (self.behind - most as f64 - more).max(0.0);
     }
 
-    /// Whether pages have moved at less than the least rate, by more than a window's worth.
+    /// Whether streaming is more than one window behind the minimum rate.
     fn is_behind(&self) -> bool {
         self.behind > self.least * WINDOW_US as f64 / 1e6
     }
 
-    /// What pages move at just now.
+    /// The effective rate, including any catching up.
     fn pace(&self) -> f64 {
         match self.is_behind() {
             true => self.rate.max(CATCHING_UP * self.least),
@@ -287,12 +287,12 @@ impl Throttle {
         }
     }
 
-    /// How long a window lasts at least and at most.
+    /// The minimum and maximum length of the current window.
     fn lasts_us(&self) -> (u64, u64) {
         match self.phase {
             Phase::Moving { .. } => (WINDOW_US, WINDOW_MOST_US),
             Phase::Paused => {
-                // Most requests that begin in it are to end in it.
+                // Long enough for most requests that begin in the pause to finish in it.
                 let base = self.base.iter().flatten().fold(0.0, |a: f64, b| a.max(*b));
                 let least_us = SETTLING_US + WINDOW_US.max(2 * base as u64);
                 (least_us.min(PAUSE_MOST_US), PAUSE_MOST_US)
@@ -300,7 +300,7 @@ impl Throttle {
         }
     }
 
-    /// Ends a window if it is time, and goes on from what was seen in it.
+    /// Ends the current window if it is due, and updates the baseline or the rate.
     fn look(&mut self, waiting: bool, now_us: u64) {
         let lasted_us = now_us.saturating_sub(self.began_us);
         let took = match self.phase {
@@ -322,7 +322,7 @@ impl Throttle {
             (true, true) => Seen::Stuck,
             (false, _) => Seen::Some([0, 1].map(|kind| slowest(&took[kind]))),
         };
-        // Where there were not enough, they count for the next window.
+        // Too few samples carry over to the next window.
         took.iter_mut()
             .filter(|t| t.len() >= ENOUGH)
             .for_each(Vec::clear);
@@ -347,12 +347,13 @@ impl Throttle {
         }
     }
 
-    /// Takes what requests took in a pause.
+    /// Updates the baseline from the tail latencies of a pause.
     fn rebase(&mut self, slowest: [Option<f64>; 2]) {
         for (base, now) in self.base.iter_mut().zip(slowest) {
             let Some(now) = now else { continue };
             let before = base.unwrap_or(now);
-            // How far the rate fell, it fell for something else.
+            // If the baseline rose sharply, streaming was not the cause, so allow fast growth
+            // again.
             self.met &= now <= before * SLOWER;
             *base = Some(now.min(before * BASE_RISE));
         }
@@ -381,21 +382,21 @@ impl Throttle {
         self.slow = if is_slow { self.slow + 1 } else { 0 };
         let factor = match (seen, worst) {
             (Seen::Nobody, _) => GROWTH_IDLE,
-            // What is not known yet is no reason to go faster.
+            // Hold the rate until there is a latency to compare.
             (_, None) => 1.0,
             (_, Some(worst)) => {
                 let most = if self.met { GROWTH } else { GROWTH_FIRST };
                 worst.max(f64::MIN_POSITIVE).powf(-GAIN).clamp(FALL, most)
             }
         };
-        // What is not used up says nothing about more.
+        // Raise the rate only if it is being used.
         if is_slow || used > self.rate / 2.0 {
             self.rate = (self.rate * factor).clamp(self.least, RATE_MAX);
         }
     }
 }
 
-/// What the slowest of enough requests took at least.
+/// The tail latency, or `None` if there are too few samples.
 fn slowest(took: &[u32]) -> Option<f64> {
     if took.len() < ENOUGH {
         return None;

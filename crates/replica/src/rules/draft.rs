@@ -1,4 +1,4 @@
-//! What a batch has decided so far. Later mutations of the batch see what earlier ones changed.
+//! A write batch under construction. Later mutations in it see the changes of earlier ones.
 
 use super::Decided;
 use crate::hints::forward::queue::Queued;
@@ -20,10 +20,10 @@ use annulet_protocol::siblings::{Dot, Siblings};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Stored bytes that a batch finds before the rest has to come again: they are copied and told.
+/// The stored bytes that a batch may load, to bound its memory. Mutations beyond that must retry.
 const FOUND_BYTES_MAX: usize = 16 << 20;
 
-/// See the module.
+/// The changes and answers of a batch so far.
 pub(super) struct Draft {
     found_bytes: usize,
     pub(super) answers: Vec<Answer>,
@@ -35,22 +35,22 @@ pub(super) struct Draft {
     ready: Vec<OwnershipChange>,
     batch: Batch,
     replaced: Vec<Replaced>,
-    /// Storage keys at which something was minted, with the last stamp.
+    /// Storage keys that were assigned a dot, each with the latest timestamp.
     minted: BTreeMap<Bytes, Stamp>,
-    /// Records as the batch leaves them.
+    /// The changed `lww` records.
     records: BTreeMap<Bytes, Stored>,
-    /// Concurrent values as the batch leaves them.
+    /// The changed `siblings` records.
     siblings: BTreeMap<Bytes, Held>,
-    /// Acceptors as the batch leaves them.
+    /// The changed acceptors.
     registers: BTreeMap<Bytes, register::Stored>,
-    /// Kept records as the batch leaves them; `None`: removed.
+    /// The changed hints. `None`: removed.
     kept: BTreeMap<Bytes, Option<StoredHint>>,
-    /// The tally as the batch leaves it, once it was asked for.
+    /// The updated hint counts, loaded on first use.
     tally: Option<Tally>,
     tally_changed: bool,
 }
 
-/// A record of concurrent values with all its values, and how it is stored.
+/// A `siblings` record with its values loaded, and its storage metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) record: Siblings,
@@ -81,10 +81,10 @@ impl Draft {
         }
     }
 
-    /// Counts stored bytes that a mutation needs in memory.
+    /// Counts stored bytes that a mutation loads into memory.
     ///
     /// # Errors
-    /// [`StoreError::Busy`] if the batch has found too much already.
+    /// [`StoreError::Busy`] if the batch is already over its limit.
     pub(super) fn take_found(&mut self, bytes: usize) -> Result<(), StoreError> {
         if bytes > 0 {
             self.has_room()?;
@@ -93,10 +93,10 @@ impl Draft {
         Ok(())
     }
 
-    /// Whether more may be found. Else it need not be read, which may take long.
+    /// Checks the memory limit up front, to avoid a slow read that would be refused anyway.
     ///
     /// # Errors
-    /// As those of [`Self::take_found`].
+    /// See [`Self::take_found`].
     pub(super) fn has_room(&self) -> Result<(), StoreError> {
         if self.found_bytes > FOUND_BYTES_MAX {
             let why = "the stored records for this write batch exceed the memory limit";
@@ -110,7 +110,8 @@ impl Draft {
         self.batch.len()
     }
 
-    /// Notes for the fingerprints how the changes after the first `changes` left a record.
+    /// Records a key's entry before and after the changes from index `changes` on, for updating the
+    /// fingerprints.
     pub(super) fn note_replaced(
         &mut self,
         key: &Bytes,
@@ -131,18 +132,18 @@ impl Draft {
         }
     }
 
-    /// The record as the batch left it, if it changed it.
+    /// The `lww` record, if this batch changed it.
     pub(super) fn record(&self, key: &Bytes) -> Option<&Stored> {
         self.records.get(key)
     }
 
-    /// The acceptor as the batch left it, if it changed it.
+    /// The acceptor, if this batch changed it.
     pub(super) fn register(&self, key: &Bytes) -> Option<&register::Stored> {
         self.registers.get(key)
     }
 
-    /// Writes an acceptor over what is stored; a value that lies apart only if it is another one.
-    /// `value`: that of what was accepted, unless it is the one that was there before.
+    /// Writes an acceptor. A separately stored value is rewritten only if it changed, in which case
+    /// `value` must be given.
     pub(super) fn put_register(
         &mut self,
         key: &Bytes,
@@ -167,18 +168,18 @@ impl Draft {
                     .push(Change::Put(Family::Values, key.clone(), entry));
             }
             (Some(_), None, _) => self.remove_value(key),
-            // An acceptor that changed its value was given one.
+            // A changed value always comes with `value`.
             (_, Some(_), None) | (None, None, _) => {}
         }
         self.registers.insert(key.clone(), after);
     }
 
-    /// The kept record as the batch left it, if it changed it.
+    /// The hint, if this batch changed it. `Some(None)`: removed.
     pub(super) fn kept(&self, key: &Bytes) -> Option<Option<&StoredHint>> {
         self.kept.get(key).map(Option::as_ref)
     }
 
-    /// Writes a record over what is stored; the value only if it is another one.
+    /// Writes an `lww` record. A separately stored value is rewritten only if the version changed.
     pub(super) fn put(&mut self, key: &Bytes, record: &Record, current: Option<&Stored>) {
         let (entry, apart) = layout::encode(record);
         self.batch
@@ -203,7 +204,7 @@ impl Draft {
         self.records.insert(key.clone(), Stored { head, value });
     }
 
-    /// Writes another head to the value that is stored.
+    /// Writes a new header, and keeps the stored value.
     pub(super) fn put_head(&mut self, key: &Bytes, stored: Stored) {
         let entry = match &stored.value {
             StoredValue::Inline(value) => layout::encode_whole(&Record {
@@ -232,12 +233,12 @@ impl Draft {
         self.batch.push(Change::DeleteBucket(bucket));
     }
 
-    /// Notes that other owners may not have what was minted under a key by this batch.
+    /// Queues a new dot for background replication.
     pub(super) fn note_minted(&mut self, key: &Bytes, dot: Dot) {
         self.minted.insert(key.clone(), dot.stamp);
     }
 
-    /// Notes which records of an earlier note other owners may still not have.
+    /// Replaces a background replication entry with the keys that remain, or deletes it if none do.
     pub(super) fn note_left(&mut self, note: &Bytes, left: &BTreeMap<Bytes, Stamp>) {
         self.batch.push(match left.is_empty() {
             true => Change::Delete(Family::Notes, note.clone()),
@@ -245,7 +246,7 @@ impl Draft {
         });
     }
 
-    /// Puts a note, or removes it. `durable`: the batch is not answered before it is.
+    /// Writes or deletes a note. If `durable`, the batch is synced before it is answered.
     pub(super) fn put_note(&mut self, key: &Bytes, value: Option<&Bytes>, durable: bool) {
         self.batch.push(match value {
             Some(value) => Change::Put(Family::Notes, key.clone(), value.clone()),
@@ -254,14 +255,14 @@ impl Draft {
         self.needs_sync |= durable;
     }
 
-    /// Whether the last so many mutations of the batch were all written.
+    /// Whether the last `count` mutations were all answered as written.
     pub(super) fn wrote_last(&self, count: usize) -> bool {
         let mut answers = self.answers.iter().rev().take(count);
         self.answers.len() >= count && answers.all(|answer| matches!(answer, Answer::Written(_)))
     }
 
-    /// What was gained is empty by now, or is by this batch: then so is whatever else lies in its
-    /// arc of what is `unready`. `empty`: nothing at all lies in that arc.
+    /// Marks a gained range as cleared. A whole range is deleted first unless it is `empty`, which
+    /// also clears the `unready` ranges inside it.
     pub(super) fn make_ready(
         &mut self,
         holding: &OwnershipChange,
@@ -285,13 +286,13 @@ impl Draft {
         }
     }
 
-    /// Concurrent values as the batch left them, if it changed them.
+    /// The `siblings` record, if this batch changed it.
     pub(super) fn held(&self, key: &Bytes) -> Option<&Held> {
         self.siblings.get(key)
     }
 
-    /// Writes concurrent values over those that were stored; long ones only if they are others. A
-    /// tenure stays without any: the actor that it took the place of must not come back.
+    /// Writes a `siblings` record. Separately stored values are rewritten only if they changed. An
+    /// empty record stays if it has a tenure, so that the previous actor is never reused.
     pub(super) fn put_siblings(
         &mut self,
         key: &Bytes,
@@ -321,15 +322,15 @@ impl Draft {
         self.siblings.insert(key.clone(), after);
     }
 
-    /// Removes the value that lies apart.
+    /// Removes the separately stored value.
     pub(super) fn remove_value(&mut self, key: &Bytes) {
         self.batch.push(Change::Delete(Family::Values, key.clone()));
     }
 
-    /// How much is kept for others, as the batch leaves it.
+    /// The hint counts, including this batch's changes.
     ///
     /// # Errors
-    /// If that cannot be read.
+    /// If the stored counts cannot be read.
     pub(super) fn tally(&mut self, store: &impl Store) -> Result<&mut Tally, StoreError> {
         if self.tally.is_none() {
             self.tally = Some(Tally::of(store)?);
@@ -337,10 +338,10 @@ impl Draft {
         Ok(self.tally.get_or_insert_default())
     }
 
-    /// Puts a kept record in place of another, or of none; or removes it.
+    /// Adds, replaces or removes a hint, and updates its index entries and the counts.
     ///
     /// # Errors
-    /// If the tally cannot be read.
+    /// If the stored counts cannot be read.
     pub(super) fn put_kept(
         &mut self,
         store: &impl Store,
@@ -374,7 +375,7 @@ impl Draft {
         Ok(())
     }
 
-    /// What is to be done. `note`: the key of the note about what was minted.
+    /// Completes the batch. `note` is the key for its background replication entry.
     pub(super) fn finish(mut self, note: Bytes) -> Decided {
         if !self.minted.is_empty() {
             let minted = siblings::encode(&self.minted);

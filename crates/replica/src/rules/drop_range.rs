@@ -14,7 +14,7 @@ use annulet_ring::placement::replicas::ReplicaSet;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Whether a task is decided here.
+/// Whether [`Replica::vacate`] handles a task.
 pub(super) fn is_about(task: &Task) -> bool {
     matches!(
         task,
@@ -23,7 +23,7 @@ pub(super) fn is_about(task: &Task) -> bool {
 }
 
 impl Replica {
-    /// Decides a task about which [`is_about`] is true, of whose key the store has `found`.
+    /// Decides a task that [`is_about`] selects. `found` is the stored entry under its key.
     pub(super) fn vacate(
         &self,
         moment: Moment<'_>,
@@ -34,21 +34,21 @@ impl Replica {
         match task {
             Task::Vacate { key, digest } if self.may_go(moment, key) => match (found, digest) {
                 (Ok(None), _) => {}
-                // It stays, and may be well when the key is gained again.
+                // The unreadable record stays, and may be readable when the range is regained.
                 (Err(_), Some(_)) => note_damage(key, draft),
                 (Ok(Some(entry)), Some(digest)) if xxh3_64(&entry) != *digest => {}
-                // Whatever it is need not be read: it might be well again later.
+                // Delete even an unreadable record, because it might become readable later.
                 (Ok(Some(_)) | Err(_), _) => draft.remove(key),
             },
-            // Whatever it was noted for may be otherwise by now.
+            // The range may have been cleared since the task was created.
             Task::Ready { holding, empty, .. } if moment.unready.contains(holding) => {
                 let mut unready = moment.unready.iter();
                 if !unready.any(|other| holding.waits_for(other)) {
                     draft.make_ready(holding, *empty, moment.unready);
                 }
             }
-            // It may have been gained and lost again meanwhile: then all of it is looked at once
-            // more.
+            // If the lists have changed, the range may have been regained and lost again, so it
+            // stays marked for another scan.
             Task::Handed {
                 holding,
                 note,
@@ -133,7 +133,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether a record is nobody's to ask for here.
+    /// Whether this node does not serve a key: its bucket was deleted, its range awaits clearing,
+    /// or the node is not a replica.
     pub(super) fn may_go(&self, moment: Moment<'_>, key: &[u8]) -> bool {
         let Some((hash, number, _)) = parse_storage_key(key) else {
             return false;
@@ -147,7 +148,7 @@ impl Replica {
     }
 }
 
-/// Notes that something is left under a key that was handed over.
+/// Records that a drained key left an unreadable record behind.
 fn note_damage(key: &[u8], draft: &mut Draft) {
     if let Some((hash, ..)) = parse_storage_key(key) {
         let note = OwnershipChange::at(hash).damaged_note();

@@ -1,5 +1,5 @@
-//! Rules to break, so that tests can show that they would notice. Without the feature each is
-//! a constant that the compiler removes.
+//! Deliberate faults, with which tests prove that they detect a broken rule. Without the `faults`
+//! feature, each check is a constant that the compiler removes.
 
 use super::{Damage, Replica, breaks};
 use annulet_protocol::ids::OpId;
@@ -7,44 +7,43 @@ use annulet_protocol::message::Source;
 use annulet_protocol::siblings::Siblings;
 use std::borrow::Cow;
 
-/// A rule to break. Only test builds have these.
+/// A rule to break deliberately. Available only in test builds.
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Answers do not wait for the sync they rest on.
+    /// Answers do not wait for the sync.
     AckBeforeSync,
-    /// Answers to reads do not wait for the sync of what they show.
+    /// Reads return data that is not yet synced.
     ReadsPassTheGate,
-    /// First-hand stamps are not checked against the clock.
+    /// Client timestamps are not checked against the clock.
     SkewAccepted,
     /// A delete removes the record instead of leaving a tombstone.
     TombstoneDropped,
-    /// What comes last stays, not what is fresher.
+    /// The last write to arrive wins, instead of the newest.
     StaleOverwrites,
-    /// Requests of before the owners changed are served.
+    /// Requests from before a change of replicas are served.
     Unfenced,
-    /// Records are not checked before they are merged.
+    /// Records are merged without verifying their checksums.
     ChecksumIgnored,
-    /// Records for owners that could not be reached are acknowledged and not kept.
+    /// Hints are acknowledged but not stored.
     HintsForgotten,
-    /// A touch sets its expiry although a later one was set already.
+    /// A touch overrides a later touch.
     TouchRewinds,
-    /// First-hand writes are taken although the disk is full.
+    /// Client writes are accepted on a full disk.
     FullDiskIgnored,
-    /// An operation that was overwritten is minted once more when it comes late.
+    /// A late retry of an overwritten put is assigned a new dot.
     LateMinted,
-    /// A record of concurrent values is merged as if its base had not come with it.
+    /// A `siblings` merge ignores the incoming record's base.
     BaseIgnored,
-    /// What is proposed under a ballot below the promised one is accepted.
+    /// A proposal below the promised ballot is accepted.
     AcceptUnpromised,
     /// Promises are given before they are durable.
     PromisesForgotten,
-    /// An arc is copied from whoever has it, be it under the lists as they are or not.
+    /// Streaming ignores the epoch of the preference lists.
     CopiedUnfenced,
-    /// Promises are not copied.
+    /// Promises are not streamed.
     PromisesLeft,
-    /// A server answers under the view that it has, whatever the request's epoch, and says that it
-    /// is as far.
+    /// A node serves requests from a later epoch under its old view, and claims to be current.
     BehindServes,
     /// A write at or below the `closed` mark is stored.
     ClosedIgnored,
@@ -118,7 +117,7 @@ impl Replica {
     pub(super) fn fills_the_disk(&self) -> bool {
         breaks!(self, FullDiskIgnored)
     }
-    /// Forgets that an operation was overwritten, if that is broken.
+    /// Under `LateMinted`, forgets that an operation was overwritten.
     pub(super) fn forget_done(&self, record: &mut Siblings, op: &OpId) {
         #[cfg(feature = "faults")]
         if breaks!(self, LateMinted) {
@@ -126,7 +125,7 @@ impl Replica {
         }
         let _ = (record, op);
     }
-    /// What is merged of a record that is brought.
+    /// The record to merge, which lacks its base under `BaseIgnored`.
     pub(super) fn heeded<'a>(&self, brought: &'a Siblings) -> Cow<'a, Siblings> {
         #[cfg(feature = "faults")]
         if breaks!(self, BaseIgnored) {

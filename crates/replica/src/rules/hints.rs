@@ -15,7 +15,7 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 
 impl Replica {
-    /// Checks for whom a record is to be kept: owners of the key, others than this server.
+    /// Validates a hint's targets, which must be distinct replicas of the key other than this node.
     pub(super) fn admit_owners(
         &self,
         moment: Moment<'_>,
@@ -55,15 +55,15 @@ impl Replica {
         }
     }
 
-    /// Whether this server may be gone as soon as it has said that it has handed over everything:
-    /// what it took after that would be lost with it. Clients of an older view may still ask.
+    /// Whether this node may be removed as soon as it reports that it is drained. A hint accepted
+    /// after that would be lost, and clients with an older view may still send one.
     fn is_about_to_go(&self, view: &View) -> bool {
         view.member(self.node).is_none_or(|member| {
             member.state.is_to_go() && reconcile::emptied(view).contains(&self.node)
         })
     }
 
-    /// Decides what becomes of a kept record.
+    /// Decides a mutation of a hint.
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -77,14 +77,14 @@ impl Replica {
         let key = &admitted.storage_key;
         let current = match draft.kept(key) {
             Some(kept) => Ok(kept.cloned()),
-            // One by one: each may be as long as a record can be.
+            // Read one at a time, because each hint may be of the maximum record size.
             None => has_room(admitted.mutation, draft).and_then(|()| {
                 let kept = store::read(store, std::slice::from_ref(key)).pop();
                 kept.unwrap_or(Ok(None))
             }),
         };
         let decided = current.and_then(|current| match (admitted.mutation, admitted.place) {
-            // This server alone is to have it, and has not taken it.
+            // This node is now the only replica, and it refused the preceding write of the record.
             (Mutation::Task(Task::Reroute { to, .. }), _)
                 if to.is_empty() && !draft.wrote_last(1) =>
             {
@@ -106,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Keeps a record with what is kept already, for these owners too.
+    /// Merges a write into the key's hint, and adds its targets.
     fn keep(
         &self,
         store: &impl Store,
@@ -148,7 +148,7 @@ impl Replica {
         Ok(answer)
     }
 
-    /// The fresher of a record and the one that is kept already, for the owners of both.
+    /// The hint with the newer of two `lww` records, and the targets of both.
     fn keep_record(
         &self,
         moment: Moment<'_>,
@@ -184,7 +184,7 @@ impl Replica {
     }
 }
 
-/// Whether the batch may find more for this mutation. What the server found out is always noted.
+/// Checks the batch's memory limit, from which tasks are exempt.
 fn has_room(mutation: &Mutation, draft: &Draft) -> Result<(), StoreError> {
     match mutation {
         Mutation::Task(_) => Ok(()),
@@ -192,7 +192,7 @@ fn has_room(mutation: &Mutation, draft: &Draft) -> Result<(), StoreError> {
     }
 }
 
-/// Takes note of what the server found out about a kept record.
+/// Applies a task to a hint.
 fn note(
     store: &impl Store,
     key: &Bytes,
@@ -211,7 +211,7 @@ fn note(
         }),
         Task::Reroute { from, to, .. } => rerouted(&current, *from, to),
         Task::Discard { .. } => None,
-        // They are about records of this server's own.
+        // These do not apply to stored hints.
         Task::Remove { .. }
         | Task::RemoveBucket { .. }
         | Task::Forwarded { .. }
@@ -234,7 +234,8 @@ fn note(
     Ok(written())
 }
 
-/// What is kept after an owner has got what was sent. What came in the meantime still waits for it.
+/// The hint that remains after a delivery. The target stays if the hint has changed since it was
+/// sent.
 fn delivered(kept: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint> {
     let mut kept = kept.clone();
     let all = match (&kept.record, sent) {
@@ -252,7 +253,7 @@ fn delivered(kept: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint
     (!kept.owners.is_empty()).then_some(kept)
 }
 
-/// What is kept after others have taken an owner's place.
+/// The hint that remains after a target is replaced by others.
 fn rerouted(kept: &StoredHint, from: NodeId, to: &[NodeId]) -> Option<StoredHint> {
     let mut kept = kept.clone();
     kept.owners.retain(|waiting| *waiting != from);

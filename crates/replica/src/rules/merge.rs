@@ -1,4 +1,4 @@
-//! Changes to the replica's own records: the fresher of two stays.
+//! The rules for `lww` records: the newer of two wins.
 
 use super::draft::Draft;
 use super::late::{self, Lateness};
@@ -17,7 +17,8 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 
 impl Replica {
-    /// Decides a mutation of a record, of which the store has `found`.
+    /// Decides a mutation of an `lww` record, or a task that needs no decoded record. `found` is
+    /// the stored entry.
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -30,7 +31,7 @@ impl Replica {
     ) -> Result<Answer, StoreError> {
         let key = &admitted.storage_key;
         match admitted.mutation {
-            // Whatever it is, of whichever mode, and damaged or not.
+            // The entry is not decoded, so this works for any mode and for corrupt records.
             Mutation::Task(Task::Remove { .. }) => {
                 draft.remove(key);
                 return Ok(Answer::Written(Written::default()));
@@ -129,7 +130,7 @@ impl Replica {
                 expire(key, head, current.as_ref(), draft);
                 false
             }
-            // They change other families, are of other modes, or are dealt with before.
+            // Other mutations are handled earlier or elsewhere.
             _ => false,
         };
         draft.touched.extend(hash);
@@ -143,7 +144,7 @@ impl Replica {
         Answer::Written(Written { superseded })
     }
 
-    /// Merges a record into what is stored. Says whether that changed it.
+    /// Merges a record into the stored one. Returns whether that changed it.
     fn merge(
         &self,
         key: &Bytes,
@@ -165,7 +166,8 @@ impl Replica {
         fresher
     }
 
-    /// Why a record is not taken from its writer. `known`: the newest stamp that the key has here.
+    /// Checks a client write's timestamp and the disk space. `known` is the key's newest timestamp
+    /// on this node.
     pub(super) fn refuse_first_hand(
         &self,
         moment: Moment<'_>,
@@ -182,7 +184,7 @@ impl Replica {
         self.refuse_room(moment, record.head.kind == Kind::Value)
     }
 
-    /// Why what a client sends is not taken if it takes room.
+    /// Refuses a write that adds data while the disk is full.
     pub(super) fn refuse_room(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
         let full = moment.disk_full && adds && !self.fills_the_disk();
         full.then(|| {
@@ -230,11 +232,11 @@ fn refuse_overdue(moment: Moment<'_>, write: &Write, held: Option<&Head>) -> Opt
     refuse_overdue_at_replica(moment, write.bucket, written).filter(|_| is_new())
 }
 
-/// What a touch does to a record.
+/// The effect of a touch on a record.
 enum Touched {
-    /// The record must come first.
+    /// This replica lacks the record, which must be sent first.
     Lacking,
-    /// Something newer is there.
+    /// The stored version or expiry is at least as new.
     Unchanged,
     /// The record with the new expiry.
     Changed(Stored),
@@ -252,7 +254,7 @@ impl Replica {
             Ordering::Less => Touched::Lacking,
             Ordering::Greater => Touched::Unchanged,
             Ordering::Equal if !later => Touched::Unchanged,
-            // Its value was removed when it expired: a touch cannot bring that back.
+            // The value was swept after it expired, and a touch cannot restore it.
             Ordering::Equal if stored.value == StoredValue::Gone => Touched::Lacking,
             Ordering::Equal => Touched::Changed(Stored {
                 head,
@@ -262,9 +264,9 @@ impl Replica {
     }
 }
 
-/// Puts what other owners hold in place of what is damaged. If what is stored has become well in
-/// the meantime, the two are merged; its value may still be what is damaged. What is well may have
-/// come from memory: it is written again over what is damaged on disk.
+/// Replaces a corrupt record with the other replicas' copy. If the stored entry is readable again,
+/// the newer of the two wins. It is rewritten either way, because it may have come from the cache
+/// while the disk is still corrupt, and its separate value may be the corrupt part.
 fn restore(
     key: &Bytes,
     copy: Option<&Copy>,
@@ -277,7 +279,7 @@ fn restore(
         (Some(copy), Ok(Some(stored))) if fresher(&stored, copy) => draft.put_head(key, stored),
         (Some(Copy { head, value }), _) if head.kind == Kind::Tombstone || value.is_some() => {
             let (head, value) = (*head, value.clone().unwrap_or_default());
-            // What lies apart may be of whatever was stored before.
+            // Any separately stored value may belong to the old record.
             draft.remove_value(key);
             draft.put(key, &Record { head, value }, None);
         }
@@ -291,14 +293,14 @@ fn restore(
     draft.touched.extend(hash);
 }
 
-/// Writes a head whose value is gone.
+/// Writes a header without its value.
 pub(super) fn put_gone(key: &Bytes, head: Head, draft: &mut Draft) {
     let value = StoredValue::Gone;
     draft.remove_value(key);
     draft.put_head(key, Stored { head, value });
 }
 
-/// Removes the value of a record, if it still is the one that had expired.
+/// Removes an expired value, unless the record has changed since it was found.
 fn expire(key: &Bytes, head: &Head, current: Option<&Stored>, draft: &mut Draft) {
     let Some(stored) = current.filter(|stored| stored.head == *head) else {
         return;

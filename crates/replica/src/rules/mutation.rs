@@ -1,4 +1,4 @@
-//! What a replica is told to change, by others and by itself.
+//! The changes that a replica applies: mutations from requests, and its own background tasks.
 
 use crate::rebalance::ownership::OwnershipChange;
 use crate::repair::corruption::Copy;
@@ -16,58 +16,58 @@ use annulet_protocol::siblings::message::{Compare, Merge, Mint, Spread};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Something that changes what is stored.
+/// A change to the stored data.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Mutation {
-    /// Merge a record.
+    /// Merges an `lww` record.
     Write(Write),
-    /// Set when a record expires.
+    /// Sets a record's expiry.
     Touch(Touch),
-    /// Keep a record for others.
+    /// Stores a hint.
     Hint(Hint),
-    /// Store one of possibly many concurrent values.
+    /// Adds a sibling and assigns its dot.
     Mint(Mint),
-    /// Merge concurrent values.
+    /// Merges siblings.
     Merge(Merge),
-    /// Whether concurrent values are the same; changes nothing.
+    /// Compares siblings by fingerprint, and changes nothing.
     Compare(Compare),
-    /// Promise a ballot.
+    /// Promises a Paxos ballot.
     Prepare(Prepare),
-    /// Accept a register.
+    /// Accepts a Paxos proposal.
     Accept(Box<Accept>),
-    /// Take what another owner accepted.
+    /// Adopts a register that another replica accepted.
     Learn(Box<Learn>),
-    /// What the server itself found out.
+    /// A change from this node's background work.
     Task(Task),
 }
 
-/// What a server finds out by itself and has to note.
+/// A change that a node's own background work requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Task {
-    /// An owner, which was sent the record kept under this key, holds it durably, or a fresher one.
+    /// A hint's target has durably stored its record, or a newer one.
     Delivered {
         /// Storage key.
         key: Bytes,
-        /// The owner that it was kept for.
+        /// The target.
         owner: NodeId,
-        /// What was sent.
+        /// The version that was sent.
         sent: Sent,
     },
-    /// The record kept under this key was rejected as too old or as corrupt.
+    /// Quarantines a hint that was rejected as too old or as corrupt.
     SetAside {
         /// Storage key.
         key: Bytes,
     },
-    /// The record kept under this key is for an owner whose place others have taken.
+    /// Redirects a hint whose target is no longer a replica.
     Reroute {
         /// Storage key.
         key: Bytes,
-        /// The owner that it was kept for.
+        /// The old target.
         from: NodeId,
-        /// The owners that are to get it instead.
+        /// The new targets.
         to: Vec<NodeId>,
     },
-    /// The record kept under this key is of a bucket that is no more.
+    /// Drops a hint whose bucket was deleted.
     Discard {
         /// Storage key.
         key: Bytes,
@@ -87,46 +87,46 @@ pub enum Task {
         /// The bucket's number.
         bucket: u32,
     },
-    /// The record under this key has expired by so much that its value is needed no more.
+    /// Removes the value of a record that expired long enough ago.
     Expire {
         /// Storage key.
         key: Bytes,
-        /// Head of the record that had expired.
+        /// The header of the expired record.
         head: Head,
     },
-    /// What other owners hold in place of a record that is damaged here; `None`: they hold none.
+    /// Replaces a corrupt `lww` record with the other replicas' copy.
     Restore {
         /// Storage key.
         key: Bytes,
-        /// The freshest copy that a majority of the owners has.
+        /// The newest copy among a majority of the replicas. `None` if they have none.
         copy: Option<Copy>,
     },
-    /// The same of concurrent values.
+    /// Replaces a corrupt `siblings` record with the other replicas' copy.
     RestoreSiblings {
         /// Storage key.
         key: Bytes,
-        /// What a majority of the owners has together.
+        /// The merged record of a majority of the replicas.
         record: Siblings,
     },
-    /// Concurrent values under this key have expired by so much that nobody needs them any more.
+    /// Removes the siblings that expired long enough ago.
     ExpireSiblings {
         /// Storage key.
         key: Bytes,
-        /// Those that had expired by then, in milliseconds since the Unix epoch.
+        /// The latest expiry to remove, in milliseconds since the Unix epoch.
         until_ms: u64,
     },
-    /// All owners have what a note of [`crate::repair::siblings`] was about, but for some.
+    /// Records the progress of [background replication](crate::repair::siblings).
     Spread {
-        /// Key of the note.
+        /// The key of the backlog entry.
         key: Bytes,
-        /// Storage keys of records that they may not have, with the last stamp of each.
+        /// Storage keys that some replica may still lack, each with its latest timestamp.
         left: BTreeMap<Bytes, Stamp>,
     },
-    /// An owner of what this server is to own holds this.
+    /// Merges an entry that was streamed from a current replica.
     Copied {
         /// The epoch that set the lists.
         since: u64,
-        /// What it holds.
+        /// The entry.
         entry: CopiedEntry,
     },
     /// Anti-entropy pulled this record from another replica.
@@ -143,73 +143,73 @@ pub enum Task {
         /// xxh3 of the entry that is meant.
         digest: u64,
     },
-    /// What is under this key is not owned any more, or was gained and is to begin with empty.
+    /// Deletes a record from a range that is being drained or cleared.
     Vacate {
         /// Storage key.
         key: Bytes,
-        /// xxh3 of the entry that is meant; `None`: whatever is there.
+        /// Deletes the entry only if it has this xxh3 hash. `None`: deletes it regardless.
         digest: Option<u64>,
     },
-    /// What was gained has nothing left of an earlier time but what lies in an arc that is gained
-    /// as a whole, which goes at once.
+    /// Marks a gained range as cleared. A range that is gained as a whole is deleted by this task.
+    /// Any other must have been cleared key by key.
     Ready {
-        /// What was gained.
+        /// The gained range.
         holding: OwnershipChange,
-        /// Key of its note.
+        /// The key that marks it as gained.
         note: Bytes,
-        /// Nothing at all lies in its arc, so nothing has to go.
+        /// The range is already empty, so no deletion is needed.
         empty: bool,
     },
-    /// Those who own what was lost miss nothing of what was here of it.
+    /// Marks a lost range as drained: its new replicas lack none of its data.
     Handed {
-        /// What was lost.
+        /// The lost range.
         holding: OwnershipChange,
-        /// Key of its note.
+        /// The key that marks it as lost.
         note: Bytes,
-        /// The epoch that set the lists under which it was looked at.
+        /// The epoch that set the lists under which it was scanned.
         since: u64,
     },
-    /// Something that the server notes for itself.
+    /// Writes or deletes a note, which is an entry of [`Family::Notes`].
     Note {
         /// Key of the note.
         key: Bytes,
-        /// What is noted; `None`: nothing any more.
+        /// The new value. `None` deletes the note.
         value: Option<Bytes>,
-        /// Whether it is durable before it is answered: others are told of it then.
+        /// Whether the answer waits for a sync, as it must if other nodes will be told.
         durable: bool,
-        /// It takes effect only if each of so many mutations right before it was written, in the
-        /// same batch.
+        /// The number of immediately preceding mutations in the batch that must have been written
+        /// for the note to take effect.
         rests_on: usize,
     },
 }
 
-/// What was sent of a kept record.
+/// The version of a hint that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// A record of this head.
+    /// The header of an `lww` record.
     Head(Head),
-    /// Concurrent values of this fingerprint.
+    /// The fingerprint of a `siblings` record.
     Siblings(u64),
 }
 
-/// What an operation asks of a replica.
+/// An operation, classified by how a replica handles it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Demand {
-    /// What is stored under a key.
+    /// A read of one key.
     Read(Read),
-    /// What is stored in an arc.
+    /// A scan of a token range.
     Scan(Scan),
-    /// All that is held in an arc, to be owned by another.
+    /// A request for a page of a streamed token range.
     CopyArc(CopyArc),
     /// An anti-entropy question.
     Repair(RepairQuestion),
-    /// What was promised and accepted.
+    /// A read of a strong key's acceptor state.
     ReadRegister(ReadRegister),
-    /// To change what is stored.
+    /// A mutation.
     Change(Mutation),
-    /// To note that something is everywhere: no change, and no question.
+    /// A report that all replicas have a `siblings` write. It neither reads nor changes a record.
     Spread(Spread),
-    /// Something that this version does not know.
+    /// An operation that this version does not support here.
     Unknown,
 }
 
@@ -221,7 +221,7 @@ impl From<Operation> for Demand {
             Operation::CopyArc(asked) => return Self::CopyArc(asked),
             Operation::Repair(question) => return Self::Repair(question),
             Operation::ReadRegister(read) => return Self::ReadRegister(read),
-            // What is about many keys is unfolded before it comes here.
+            // Multi-key operations are split up before they come here.
             Operation::ReadMany(_) | Operation::WriteMany(_) | Operation::Unknown => {
                 return Self::Unknown;
             }
@@ -263,7 +263,7 @@ impl Mutation {
 }
 
 impl Task {
-    /// The storage key, or the key of the note, that it is about. Empty if it has none.
+    /// The storage key or note key that the task affects. Empty if it has none.
     pub fn key(&self) -> &Bytes {
         static NONE: Bytes = Bytes::new();
         match self {
@@ -287,7 +287,7 @@ impl Task {
     }
 }
 
-/// Where what a mutation changes lies.
+/// The column family that a mutation is decided against.
 pub(super) fn family_of(mutation: &Mutation) -> Family {
     let kept_if = |kept: bool| if kept { Family::Hints } else { Family::Records };
     match mutation {
@@ -310,7 +310,7 @@ pub(super) fn family_of(mutation: &Mutation) -> Family {
     }
 }
 
-/// Whether a mutation of this server's own records is about concurrent values.
+/// Whether a mutation applies to a `siblings` record.
 pub(super) fn is_of_siblings(mutation: &Mutation) -> bool {
     match mutation {
         Mutation::Mint(_) | Mutation::Merge(_) | Mutation::Compare(_) => true,

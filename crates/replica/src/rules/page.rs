@@ -1,4 +1,4 @@
-//! Arcs, read in pages.
+//! Paged scans of a token range.
 
 use super::{
     Moment, Place, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings, strong,
@@ -13,17 +13,17 @@ use annulet_protocol::scan::{Page, PageEntry, Scan};
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
-/// Most entries examined for one page, listed or not, so that no page takes long.
+/// Maximum entries examined per page, listed or not, to bound its latency.
 const EXAMINED_MAX: usize = 4_096;
 /// Entries read from the store at a time.
 const STEP: usize = 256;
 
 impl Replica {
-    /// One page of an arc that lies within one partition of this server's.
+    /// Reads one page of a range that lies within one of this node's partitions.
     ///
     /// # Errors
-    /// Why there is none. A part that cannot be read refuses the page: what it would leave out must
-    /// not be taken for absent.
+    /// If this node does not serve the range. An unreadable record fails the whole page, because
+    /// the client would take an omitted record to be absent.
     pub(super) fn page(
         &self,
         store: &impl Store,
@@ -61,7 +61,7 @@ fn is_arc(view: &View, scan: &Scan) -> bool {
     scan.from <= scan.until && scan.from.partition(partitions) == scan.until.partition(partitions)
 }
 
-/// A page as far as it was read.
+/// A page under construction.
 struct Reading<'a> {
     scan: &'a Scan,
     mode: Mode,

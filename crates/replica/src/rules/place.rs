@@ -34,8 +34,8 @@ impl<'a> Place<'a> {
 }
 
 impl Replica {
-    /// Where a key lies, if this server answers for it at all. The mode is the one that the
-    /// operation is for.
+    /// Locates a key, and checks that this node serves it. `asked` is the request's epoch and the
+    /// bucket modes that the operation supports.
     pub(super) fn place<'a>(
         &self,
         moment: Moment<'a>,
@@ -96,7 +96,7 @@ impl Replica {
         place.map(|place| place.standing).unwrap_or_default()
     }
 
-    /// Where a key lies, be it owned here or not.
+    /// Locates a key, whether or not this node replicates it.
     pub(super) fn locate<'a>(
         &self,
         moment: Moment<'a>,
@@ -116,9 +116,8 @@ impl Replica {
         Ok(Place::new(bucket, hash))
     }
 
-    /// The bucket, for a request of an epoch that this server can answer, about buckets of these
-    /// modes, and about what lies there. Only a request about what has other owners by now is out
-    /// of date.
+    /// Looks up a bucket, and checks the request's epoch and the bucket's mode. Within a
+    /// generation, an older epoch is stale only if the replicas of `hash` have changed since.
     pub(super) fn bucket<'a>(
         &self,
         moment: Moment<'a>,
@@ -138,8 +137,8 @@ impl Replica {
         let lists_epoch = view
             .table
             .lists_epoch(hash.partition(view.table.partitions));
-        // Numbers compare within one generation only: epochs of an earlier one may have been lost,
-        // and others have their numbers now.
+        // Epoch numbers compare only within a generation. After a forced reconfiguration, the
+        // numbers of lost epochs are reused.
         let given_up = generation_of(epoch) < view.tip.generation;
         if (given_up || number_of(epoch) < lists_epoch) && self.is_fenced() {
             let why = format!(
@@ -169,7 +168,7 @@ impl Replica {
         Ok(bucket)
     }
 
-    /// Where a key lies that is either this server's own, or kept for these owners.
+    /// Locates a key for a write to this node, or for a hint if `owners` names targets.
     pub(super) fn place_for<'a>(
         &self,
         moment: Moment<'a>,

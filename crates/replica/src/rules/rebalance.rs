@@ -33,12 +33,12 @@ use bytes::Bytes;
 use std::cmp::Ordering;
 
 impl Replica {
-    /// One page of what this server owns, for one who is to own it. Both must act under the epoch
-    /// that set these lists: what is written here from now on, the other is asked to take, too.
-    /// `damaged` gets the storage key of what cannot be read.
+    /// Serves one page to a next replica. Both nodes must be under the joint lists, so that every
+    /// later write here is also sent to the target. The storage key of an unreadable record is
+    /// added to `damaged`.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the range or epoch is wrong, this node is recovering, or the store cannot be read.
     pub(super) fn copy_page(
         &self,
         store: &impl Store,
@@ -84,7 +84,7 @@ impl Replica {
         Ok(Answer::Copied(page))
     }
 
-    /// Why nothing is copied from or to this server: its lists of the partition are others.
+    /// Refuses streaming unless this node's lists for the partition are joint and of epoch `since`.
     fn refuse_since(&self, moment: Moment<'_>, at: KeyHash, since: u64) -> Result<(), Refusal> {
         let table = &moment.view.table;
         let partition = at.partition(table.partitions);
@@ -104,8 +104,8 @@ impl Replica {
         Err(Refusal::new(kind, why))
     }
 
-    /// Checks by itself what was copied under the lists of epoch `since`. `None`: this server is
-    /// not to own it.
+    /// Validates an entry that was streamed under the lists of epoch `since`. Returns `None` if the
+    /// bucket was deleted or this node is not a next replica of the key.
     pub(super) fn admit_copied<'a>(
         &self,
         moment: Moment<'a>,
@@ -132,8 +132,8 @@ impl Replica {
             let why = "this node must first clear stale data from the token range";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
-        // Unlike a repair, the copy of a new owner may be longer than the reserve: it waits for
-        // room. What an owner that stays lacks is a repair, and moves that make room wait for it.
+        // A new replica's stream may exceed the disk reserve, so it waits for space. For a replica
+        // that stays, streaming is a repair and passes, because moves that free space wait for it.
         let stays = owners
             .regions
             .iter()
@@ -145,7 +145,7 @@ impl Replica {
         place.transpose()
     }
 
-    /// Merges what was copied into what the store has `found`.
+    /// Merges a streamed entry into the stored one, `found`.
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -186,7 +186,7 @@ impl Replica {
             }
             Err(error) => return Ok(Answer::Refused(refusal(error))),
             Ok(changed) => {
-                // Whoever reads it here waits until it is durable.
+                // Reads of the key wait until it is durable.
                 if self.is_durable(place) {
                     draft.needs_sync |= changed;
                     draft.touched.push(place.hash);
@@ -196,12 +196,13 @@ impl Replica {
         Ok(Answer::Written(Written::default()))
     }
 
-    /// Whether a copy goes on without what is damaged here. A damaged acceptor answers nothing for
-    /// its key any more, so what it lacks misleads nobody. But the others must be a quorum without
-    /// it: else nobody could use the key once the lists have changed. They have all that was agreed
-    /// on, so every quorum learns of it, even if this disk has failed for a moment only. Not so a
-    /// newcomer: with another one that is silent it could be a quorum that has nothing. Records of
-    /// other modes are brought back first.
+    /// Whether a stream may skip a key whose local record is corrupt. A corrupt acceptor refuses
+    /// all requests for its key, so its missing state misleads no one.
+    ///
+    /// The other replicas must form a quorum without it, or the key would be unusable after the
+    /// move. They hold every decided value, so each quorum learns it even if the disk failure was
+    /// transient. A new replica may not skip, because with a second such replica it could form a
+    /// quorum that holds nothing. Records of other modes are repaired first.
     fn can_stay_silent(&self, moment: Moment<'_>, place: Place<'_>) -> bool {
         let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
         let quorum = Quorum::of(Level::Quorum, Side::Write, &owners, None);
@@ -211,8 +212,8 @@ impl Replica {
         place.bucket.mode == Mode::Strong && stays && others_do
     }
 
-    /// Merges an acceptor. Not into one that is damaged: what that has promised and forgotten,
-    /// nobody else can tell.
+    /// Merges a streamed acceptor state. Fails if the local one is corrupt, because no other node
+    /// knows what it promised.
     fn copy_register(
         &self,
         key: &Bytes,

@@ -1,11 +1,11 @@
-//! Records of concurrent values: minted here, merged, compared, and kept for others.
+//! The rules for `siblings` records: assigning dots, merging, comparing, and storing hints.
 //!
 //! | rule | where |
 //! |---|---|
-//! | what a client brings is of this key, sound, not from far ahead | `admit_*`, `refuse_brought` |
-//! | dots are minted by an owner, or by who keeps the record for owners | `mint` |
-//! | nobody mints over a record that has lost something of the same actor | `Marks::tenure` |
-//! | values that are over do not keep a key from being written | `mint` |
+//! | client input matches the key, is intact, and is not far ahead | `admit_*`, `refuse_brought` |
+//! | a replica assigns dots, or a fallback node for its hint | `mint` |
+//! | an actor is never reused on a record that may have lost its writes | `Marks::tenure` |
+//! | expired siblings do not block writes | `mint` |
 //! | a merge drops nothing that its writer has not seen | `Siblings::merge` |
 
 use super::draft::{Draft, Held};
@@ -26,19 +26,19 @@ use annulet_protocol::siblings::message::{Compare, Found, Merge, Mint, Minted};
 use annulet_protocol::siblings::{Actor, Put, PutError, Sibling, Siblings};
 use bytes::Bytes;
 
-/// What a mutation brings along.
+/// The incoming record or context of a mutation.
 #[derive(Clone, Copy)]
 struct Brought<'a> {
     record: &'a Siblings,
     source: Source,
-    /// Whether it adds values, which take room.
+    /// Whether it adds values, and so needs disk space.
     adds: bool,
     /// This node's standing at the key. `None`: it stores a hint.
     standing: Option<Standing>,
 }
 
 impl Replica {
-    /// Checks a put by itself. Gives the context that it comes with.
+    /// Validates a put, and returns its decoded context.
     pub(super) fn admit_mint(&self, moment: Moment<'_>, mint: &Mint) -> Result<Siblings, Refusal> {
         let Mint {
             bucket, key, write, ..
@@ -69,7 +69,7 @@ impl Replica {
         Ok(context)
     }
 
-    /// Checks a record by itself, and reads it.
+    /// Decodes and validates the record of a merge.
     pub(super) fn admit_merge(
         &self,
         moment: Moment<'_>,
@@ -95,7 +95,7 @@ impl Replica {
         Ok(record)
     }
 
-    /// Decides a mutation of a record of concurrent values, of which the store has `found`.
+    /// Decides a mutation of a `siblings` record. `found` is the stored entry.
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -126,7 +126,8 @@ impl Replica {
             }
             (Err(error), _) => return Ok(Answer::Refused(refusal(error))),
         };
-        // Without a value it may have megabytes, too, which are written anew with each change.
+        // Count the whole record: its causal history alone can be megabytes, and every change
+        // rewrites it.
         let found = match held.record.is_nothing() {
             true => 0,
             false => held.record.wire_bytes(),
@@ -186,7 +187,7 @@ impl Replica {
                 after.record.forget_past(moment.safe_ms);
                 Answer::Written(Written::default())
             }
-            // They are about other modes and families.
+            // Other mutations are not routed here.
             _ => return Answer::Written(Written::default()),
         };
         // A higher base alone tells a replica nothing about a key that it does not have.
@@ -230,8 +231,8 @@ impl Replica {
         refuse_size(moment, brought, held).map_or(Ok(answer), Err)
     }
 
-    /// Puts what is damaged here together anew, under another tenure: it may have lost what was
-    /// minted here alone. That is written even if no other owner has anything.
+    /// Replaces a corrupt record under a new tenure, because dots that only this node held may be
+    /// lost. The tenure is stored even if the other replicas have nothing.
     fn restore_siblings(
         &self,
         moment: Moment<'_>,
@@ -252,7 +253,7 @@ impl Replica {
             let why = "merging the other replicas' siblings of the key would exceed the limits";
             return Answer::Refused(Refusal::new(RefusalKind::Full, why));
         }
-        // Whatever lies apart belongs to what was damaged.
+        // Any separately stored values belong to the corrupt record.
         draft.remove_value(&admitted.storage_key);
         let standing = admitted.standing(self, moment);
         draft.put_siblings(&admitted.storage_key, restored, &Held::default(), standing);
@@ -260,7 +261,7 @@ impl Replica {
         Answer::Written(Written::default())
     }
 
-    /// An answer waits for the sync of all that it rests on.
+    /// Makes the answer wait for the key's sync, where durability requires it.
     fn note_touched(&self, admitted: &Admitted<'_>, changed: bool, draft: &mut Draft) {
         let own = matches!(
             admitted.mutation,
@@ -275,7 +276,7 @@ impl Replica {
         draft.touched.extend(hash);
     }
 
-    /// Stores a value under a dot of this server's.
+    /// Adds a value to a record, under a new dot of this node's.
     fn mint(
         &self,
         moment: Moment<'_>,
@@ -318,13 +319,13 @@ impl Replica {
         let before = (record.iter().len() > 0).then(|| record.value_bytes() as u64);
         let bytes = record.value_bytes() + mint.write.value.len();
         if record.iter().len() >= self.siblings_tidied || bytes > most {
-            // They would keep the key from being written, and no reader is shown them. One clock
-            // may be wrong: they have expired by the writer's time and by safe time.
+            // Drop expired siblings, which are invisible but could block the write. One clock may
+            // be wrong, so they must have expired by both the writer's time and safe time.
             let over_ms = moment.safe_ms.min(mint.write.op.first_sent_ms);
             *record = record.without_expired(over_ms);
         }
-        // The stamps of a server whose clock was ahead stay there when it is set right: others
-        // would refuse what they are under.
+        // Cap the timestamp. After a fast clock is corrected, this node's timestamps stay ahead,
+        // and other replicas would refuse them.
         let latest = Stamp::at(moment.now_ms.saturating_add(self.skew_ms_max));
         let stamp = moment.stamp.min(latest).max(standing.marks.closed.next());
         let put = record.put(context, write, (actor, stamp), most);
@@ -340,15 +341,15 @@ impl Replica {
         if let (Some(refusal), Put::Minted(_)) = (grown, &put) {
             return Err(refusal);
         }
-        // A context may bring actors, and put with those that are here they may be too many.
+        // The context may add actors, and push the record over the limit.
         match record.fits() {
             true => Ok(put),
             false => Err(put_refusal(PutError::TooManyActors)),
         }
     }
 
-    /// Why what a client brings is not taken. Stamps of what was minted lately are near this
-    /// server's clock, and a base is proved to be long past.
+    /// Checks an incoming record or context. Its dots must not be far ahead of this node's clock,
+    /// and its base must be well in the past.
     fn refuse_brought(
         &self,
         moment: Moment<'_>,
@@ -377,7 +378,7 @@ impl Replica {
         }
         let known = standing.unwrap_or_default().marks.closed.max(held.newest());
         if source != Source::FirstHand {
-            // No server has minted it, and nothing could be minted above it.
+            // No node can have assigned such a dot, and no later dot could exceed it.
             let latest_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
             let minted = record.newest().millis() <= latest_ms.max(known.millis() + 1);
             let why = "the siblings record has a timestamp more than a year in the future";
@@ -387,7 +388,7 @@ impl Replica {
         refused.or_else(|| self.refuse_room(moment, adds))
     }
 
-    /// Keeps a record for owners, or mints it for them.
+    /// Applies a put or a merge to a hint.
     pub(super) fn keep_siblings(
         &self,
         moment: Moment<'_>,
@@ -457,8 +458,8 @@ impl Replica {
     }
 }
 
-/// Why a record that was merged is not stored: it could not be read back, or sent to anybody. The
-/// values in it are those of several servers, each of which took as many as it takes.
+/// Refuses a merged record that is too large to read back or send. Each node limits its own puts,
+/// but a merge combines those of several nodes.
 fn refuse_size(moment: Moment<'_>, brought: Brought<'_>, merged: &Siblings) -> Option<Refusal> {
     let most = merged_bytes_max(moment.view.value_bytes_max as usize);
     let too_long = brought.adds && merged.value_bytes() > most;
@@ -468,8 +469,8 @@ fn refuse_size(moment: Moment<'_>, brought: Brought<'_>, merged: &Siblings) -> O
     })
 }
 
-/// The epoch that set the lists of the key's partition. Whoever lost the partition and gained it
-/// again is another actor by it, even in one life of the server.
+/// The epoch that set the lists of the key's partition. It makes a node that loses and regains the
+/// partition a new actor, even without a restart.
 fn lists_epoch(moment: Moment<'_>, admitted: &Admitted<'_>) -> u64 {
     let table = &moment.view.table;
     let hash = admitted.place.map(|place| place.hash);
@@ -478,14 +479,14 @@ fn lists_epoch(moment: Moment<'_>, admitted: &Admitted<'_>) -> u64 {
     })
 }
 
-/// What the server itself found out about a record.
+/// Applies an expiry or restore task to a record.
 fn take_note(task: &Task, held: &mut Held) {
     match task {
         Task::ExpireSiblings { until_ms, .. } => {
             held.record = held.record.without_expired(*until_ms);
         }
         Task::RestoreSiblings { record, .. } => held.record = held.record.merge(record),
-        // They are about other modes and families.
+        // Other tasks are not routed here.
         _ => {}
     }
 }
@@ -511,7 +512,7 @@ fn put_refusal(error: PutError) -> Refusal {
     Refusal::new(kind, error.to_string())
 }
 
-/// Reads a record with its values, wherever they lie.
+/// Decodes a record, and reads its values if they are stored separately.
 pub(crate) fn load(
     store: &impl Store,
     key: &Bytes,
@@ -539,7 +540,7 @@ pub(crate) fn load(
     })
 }
 
-/// Answers a read from the entry, and from what is kept for others.
+/// Answers a read from the stored entry, merged with the key's hint if one is given.
 pub(super) fn answer_read(
     store: &impl Store,
     (read, floor): (&Read, Stamp),
@@ -573,20 +574,21 @@ pub(super) fn answer_read(
     }
 }
 
-/// What a page says of an entry.
+/// The key as a scan page lists it.
 pub(super) fn page_key(key: Bytes, entry: Bytes) -> Result<PageKey, StoreError> {
     let record = layout::decode(entry).map_err(StoreError::Damaged)?.record;
     let absent = (record.iter().len() == 0).then(|| record.fingerprint());
     Ok(PageKey { key, absent })
 }
 
-/// Values that lie apart may be replaced between two reads: then both are read again.
+/// Like [`load`], but retries in case the record was replaced between reading its entry and its
+/// values.
 fn load_again(
     store: &impl Store,
     key: &Bytes,
     entry: Option<Bytes>,
 ) -> Result<Siblings, StoreError> {
-    /// One replacement after each read would need a writer faster than this loop, each time.
+    /// To exhaust these, a writer would have to replace the record during every attempt.
     const ATTEMPTS: usize = 8;
     let mut entry = entry;
     let mut last = StoreError::Damaged(String::new());

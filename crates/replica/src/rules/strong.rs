@@ -1,8 +1,8 @@
-//! What an owner of a key of a strong bucket answers: it is an acceptor of the rounds about that
-//! key, and promises and acceptances are durable before they are answered.
+//! The rules for strong buckets. Each replica of a key is a Paxos acceptor for it, and makes
+//! promises and accepts durable before it answers.
 //!
-//! A promise that got lost would break what was agreed on, so nothing here is ever made up: an
-//! acceptor whose record is damaged answers nothing for that key any more.
+//! A forgotten promise would break consensus, so an acceptor whose record is corrupt refuses all
+//! requests for that key.
 //!
 //! The range's `closed` mark is a promise for every key in it. An absent key reads as unwritten, so
 //! a read needs no round and stores nothing. In a round, it is a tombstone accepted at the floor
@@ -71,7 +71,7 @@ impl Replica {
         read
     }
 
-    /// Checks an accept by itself.
+    /// Validates an accept without reading the store.
     pub(super) fn admit_accept<'a>(
         &self,
         moment: Moment<'a>,
@@ -101,7 +101,7 @@ impl Replica {
         Ok(place)
     }
 
-    /// Checks by itself what another owner accepted.
+    /// Validates a register that another replica accepted.
     pub(super) fn admit_learn<'a>(
         &self,
         moment: Moment<'a>,
@@ -123,7 +123,7 @@ impl Replica {
         }
     }
 
-    /// Decides a mutation of a register, of which the store has `found`.
+    /// Decides a Paxos mutation. `found` is the stored entry.
     ///
     /// # Errors
     /// [`StoreError::Failed`].
@@ -174,7 +174,7 @@ impl Replica {
                     Answer::Written(Written::default())
                 }
             },
-            // They are about records, which no strong bucket has.
+            // Other mutations are not routed here.
             _ => Answer::Unknown,
         };
         let forgets = matches!(admitted.mutation, Mutation::Prepare(_)) && self.forgets_promises();
@@ -234,7 +234,7 @@ impl Replica {
                 None => return Answer::Lacking(Lacking {}),
             },
         };
-        // A round that settles what is there is a repair, and is taken as one.
+        // A round that only confirms an existing value is a repair, so it passes on a full disk.
         let is_new = accept.head.kind == Kind::Value && accept.head.version == accept.ballot;
         if moment.disk_full && is_new && !self.fills_the_disk() {
             let why = "this node's disk is full: it accepts only deletes until space is freed";
@@ -280,8 +280,8 @@ fn purged(prepare: &Prepare, floor: Stamp) -> Shown {
     }
 }
 
-/// The value that an accept refers to: the one accepted under that very ballot, and the same by the
-/// client's checksum. An accept that came before holds it under its own ballot.
+/// The stored value that an accept refers to instead of carrying it. It must have been accepted at
+/// ballot `held`, or at `ballot` if the accept is a duplicate, and match the client's checksum.
 fn held_value(
     acceptor: &Stored,
     held: Ballot,
@@ -294,7 +294,7 @@ fn held_value(
     (exact && same).then(|| accepted.value.value.clone())
 }
 
-/// Whether a round of this ballot can have come to this register: it goes on from earlier ones.
+/// Whether a round at this ballot could have produced the register: nothing in it is newer.
 fn is_made_by(ballot: Ballot, register: &Register) -> bool {
     let last = register.log.iter().last().map(|entry| entry.at);
     register.head.version <= ballot && last.is_none_or(|last| last <= ballot)
@@ -310,9 +310,8 @@ fn rejected(rejection: Rejection) -> Answer {
     }
 }
 
-/// A ballot must be near this server's clock, unless one as far ahead was promised. Safety needs no
-/// clock; but the numbers must not be used up by a client whose clock is off, after which nobody
-/// could write the key any more.
+/// Refuses a ballot far ahead of this node's clock, unless one as high was promised. Safety needs
+/// no clock, but a client with a wrong one could exhaust the ballots and make the key unwritable.
 fn refuse_ballot(moment: Moment<'_>, ballot: Ballot, acceptor: &Stored) -> Option<Refusal> {
     let ahead_ms = Stamp(ballot.number).millis();
     let limit_ms = moment.now_ms.saturating_add(AHEAD_MS_MAX);
@@ -324,7 +323,7 @@ fn refuse_ballot(moment: Moment<'_>, ballot: Ballot, acceptor: &Stored) -> Optio
     })
 }
 
-/// Checks a register by itself, with its value unless that is held.
+/// Checks a register's size and checksums, and those of its value if one is given.
 fn admit_register(
     moment: Moment<'_>,
     (bucket, key): (u32, &[u8]),
@@ -348,7 +347,7 @@ fn unsound(why: &str) -> Refusal {
     Refusal::new(RefusalKind::BadChecksum, why)
 }
 
-/// Reads an entry of the store. What cannot be read is damaged, not new.
+/// Decodes an acceptor's entry. An undecodable entry is corrupt, not a fresh acceptor.
 pub(super) fn decode_register(
     entry: Result<Option<Bytes>, StoreError>,
     storage_key: &[u8],
@@ -361,15 +360,15 @@ pub(super) fn decode_register(
         parse_storage_key(storage_key).ok_or_else(|| damaged("invalid storage key".into()))?;
     let stored = register::decode(bytes).map_err(damaged)?;
     if let Some(accepted) = stored.accepted() {
-        // Its log was summed as it was read.
+        // Decoding computed the log's checksum, so verifying the header covers the log.
         let sound = accepted.value.register.head.verify(bucket, key);
         sound.map_err(|why| damaged(why.to_string()))?;
     }
     Ok(stored)
 }
 
-/// What a page says of an entry; `None`: nothing was accepted so far. An owner that promised more
-/// than it accepted may have what no quorum took, so it calls nothing absent.
+/// The key as a scan page lists it, or `None` if nothing was accepted. While a higher promise is
+/// outstanding, a tombstone may lack a quorum, so the key is not reported as absent.
 pub(super) fn page_key(
     key: Bytes,
     storage_key: &[u8],
@@ -395,7 +394,7 @@ fn fingerprint(ballot: Ballot) -> u64 {
     xxh3_64(&[&number.to_be_bytes()[..], &proposer.0].concat())
 }
 
-/// What an acceptor shows of what it accepted, without a value that lies apart.
+/// The accepted state as a reply reports it, without any separately stored value.
 fn shown(
     accepted: &Accepted<StoredRegister>,
     value_bytes_max: Option<u64>,
@@ -421,7 +420,7 @@ fn shown(
     }
 }
 
-/// Whether all of a register can be read, and is well.
+/// Whether a register and its value are readable and intact.
 pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool {
     let keys = std::slice::from_ref(storage_key);
     let entry = store.read(Family::Records, keys).pop().unwrap_or(Ok(None));
@@ -437,15 +436,15 @@ pub(crate) fn can_read_register(store: &impl Store, storage_key: &Bytes) -> bool
     })
 }
 
-/// Answers a read. A value that lies apart may be replaced between the two reads of the store: then
-/// both are read again.
+/// Answers a read. If the register was replaced between reading its entry and its separately stored
+/// value, both reads are repeated.
 fn show(
     store: &impl Store,
     ((value_bytes_max, with_log), floor): ((Option<u32>, bool), Stamp),
     storage_key: Bytes,
     mut entry: Result<Option<Bytes>, StoreError>,
 ) -> Result<Answer, StoreError> {
-    /// One replacement after each read would need a writer faster than this loop, each time.
+    /// To exhaust these, a writer would have to replace the record during every attempt.
     const ATTEMPTS: usize = 8;
     let most = value_bytes_max.map(u64::from);
     let keys = [storage_key];

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub struct SyncPoint(u64);
 
 impl SyncPoint {
-    /// Reached from the start: what rests on nothing.
+    /// The point that is always reached, for replies that need no sync.
     pub const NONE: Self = Self(0);
 }
 
@@ -26,8 +26,8 @@ pub struct DurabilityBarrier {
 }
 
 impl DurabilityBarrier {
-    /// Notes a batch that is about to become visible. Call it before the write, so that no reader
-    /// can see the batch and miss the note. Returns the point that its acknowledgements wait for.
+    /// Registers a batch, and returns the point that its acknowledgements wait for. Call it before
+    /// the write, so that no reader can see the batch while it is unregistered.
     pub fn begin(&mut self, keys: impl IntoIterator<Item = KeyHash>) -> SyncPoint {
         self.begun += 1;
         for key in keys {
@@ -36,8 +36,8 @@ impl DurabilityBarrier {
         SyncPoint(self.begun)
     }
 
-    /// What an answer about these keys waits for. Call it after the read: what was synced since is
-    /// durable, what is still noted may be what was read.
+    /// The point that a reply about these keys waits for. Call it after the read, so that it covers
+    /// every unsynced write that the read may have seen.
     pub fn rests_on(&self, keys: impl IntoIterator<Item = KeyHash>) -> SyncPoint {
         if self.pending.is_empty() {
             return SyncPoint::NONE;
@@ -48,14 +48,14 @@ impl DurabilityBarrier {
         SyncPoint(points.max().unwrap_or(0))
     }
 
-    /// Everything begun up to `point` is durable.
+    /// Records that all batches up to `point` are durable.
     pub fn synced(&mut self, point: SyncPoint) {
         self.synced = self.synced.max(point.0);
         let synced = self.synced;
         self.pending.retain(|_, batch| *batch > synced);
     }
 
-    /// Whether an answer that rests on `point` may be given.
+    /// Whether a reply that waits for `point` may be sent.
     pub fn is_open(&self, point: SyncPoint) -> bool {
         point.0 <= self.synced
     }

@@ -29,7 +29,7 @@ use annulet_protocol::record::{Expiry, Head, Kind, Record, Version};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Longest value that is stored with its head, in bytes.
+/// The largest value that is stored inline with its header, in bytes.
 pub const INLINE_VALUE_BYTES_MAX: usize = 4096;
 
 /// Format byte of a last-write-wins record.
@@ -42,10 +42,10 @@ const VALUE_GONE: u8 = 1 << 4;
 const KNOWN_FLAGS: u8 = TOMBSTONE | HAS_EXPIRY | OTHER_CLIENT | VALUE_APART | VALUE_GONE;
 /// Checksum at the end of an entry.
 const CHECKSUM_BYTES: usize = 4;
-/// Version before a value that lies apart.
+/// The length of the version that precedes a separate value.
 const VERSION_BYTES: usize = 32;
 
-/// A record as it is stored: the entry, and the value if that lies apart.
+/// Encodes a record as its entry and, if the value is large, a separate value.
 pub fn encode(record: &Record) -> (Bytes, Option<Bytes>) {
     let Record { head, value } = record;
     if value.len() <= INLINE_VALUE_BYTES_MAX {
@@ -57,14 +57,14 @@ pub fn encode(record: &Record) -> (Bytes, Option<Bytes>) {
     (encode_apart(head, value.len() as u64), Some(apart.freeze()))
 }
 
-/// A record as one entry, however long its value is.
+/// Encodes a record as one entry, whatever the size of its value.
 pub fn encode_whole(record: &Record) -> Bytes {
     let mut bytes = encode_head(&record.head, 0, record.value.len());
     bytes.put_slice(&record.value);
     seal(bytes)
 }
 
-/// The entry of a record whose value lies apart already.
+/// Encodes the entry of a record whose value is stored separately.
 pub fn encode_apart(head: &Head, length: u64) -> Bytes {
     let mut bytes = encode_head(head, VALUE_APART, 8);
     bytes.put_u64(length);
@@ -104,7 +104,7 @@ fn encode_head(head: &Head, mut flags: u8, room: usize) -> BytesMut {
     bytes
 }
 
-/// Ends an entry by the checksum over all of it.
+/// Appends a checksum of all preceding bytes.
 pub(crate) fn seal(mut bytes: impl BufMut + AsRef<[u8]> + Into<Bytes>) -> Bytes {
     bytes.put_u32(checksum(bytes.as_ref()));
     bytes.into()
@@ -117,7 +117,7 @@ fn checksum(bytes: &[u8]) -> u32 {
 /// A decoded `lww` entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The head.
+    /// The record header.
     pub head: Head,
     /// The value, or where it is.
     pub value: StoredValue,
@@ -126,18 +126,18 @@ pub struct Stored {
 /// The location of a stored entry's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredValue {
-    /// Here.
+    /// In the entry itself.
     Inline(Bytes),
     /// In [`Family::Values`], with this length.
     ///
     /// [`Family::Values`]: crate::storage::Family::Values
     Apart(u64),
-    /// It has expired, and is not kept any more.
+    /// Removed after it expired.
     Gone,
 }
 
 impl StoredValue {
-    /// Bytes of it that lie apart.
+    /// The size of the value if it is stored separately, or else 0.
     pub(crate) fn apart_bytes(&self) -> u64 {
         match self {
             Self::Apart(length) => *length,
@@ -147,7 +147,7 @@ impl StoredValue {
 }
 
 impl Stored {
-    /// Bytes of its value, as far as there is one.
+    /// The size of the value, or 0 if it is gone.
     pub fn value_bytes(&self) -> u64 {
         match &self.value {
             StoredValue::Inline(value) => value.len() as u64,
@@ -157,10 +157,10 @@ impl Stored {
     }
 }
 
-/// Takes the checksum off the end of an entry, once it was checked.
+/// Verifies and removes an entry's trailing checksum.
 ///
 /// # Errors
-/// If the entry is damaged.
+/// If the entry is corrupt.
 pub(crate) fn unseal(bytes: &mut Bytes) -> Result<(), String> {
     match bytes.split_last_chunk::<CHECKSUM_BYTES>() {
         Some((rest, sealed)) if *sealed == checksum(rest).to_be_bytes() => {
@@ -171,10 +171,10 @@ pub(crate) fn unseal(bytes: &mut Bytes) -> Result<(), String> {
     }
 }
 
-/// Reads a stored entry.
+/// Decodes an `lww` entry.
 ///
 /// # Errors
-/// If it is not one: damaged, or of a newer version of this program.
+/// If it is corrupt, or was written by a newer release.
 pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     let read = |e: bytes::TryGetError| format!("a stored record is truncated: {e}");
     unseal(&mut bytes)?;
@@ -235,10 +235,10 @@ pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     Ok(Stored { head, value })
 }
 
-/// Reads a value that lies apart and belongs to `version`.
+/// Decodes the separate value of `version`.
 ///
 /// # Errors
-/// If it is cut off, or belongs to another version.
+/// If it is truncated, or belongs to another version.
 pub fn decode_value(mut bytes: Bytes, version: &Version, length: u64) -> Result<Bytes, String> {
     let found =
         take_version(&mut bytes).map_err(|e| format!("a stored value is truncated: {e}"))?;

@@ -16,11 +16,11 @@ struct Inner {
     entries: BTreeMap<(Family, Bytes), Bytes>,
     /// Batches written so far.
     written: u64,
-    /// What each batch since the last sync replaced, oldest first.
+    /// The entries that each unsynced batch replaced, oldest first.
     undo: VecDeque<Vec<Replaced>>,
 }
 
-/// A place, and what was there before.
+/// A key and its previous value.
 type Replaced = ((Family, Bytes), Option<Bytes>);
 
 /// A position between two batches.
@@ -28,13 +28,13 @@ type Replaced = ((Family, Bytes), Option<Bytes>);
 pub struct Mark(u64);
 
 impl MemoryStore {
-    /// Loses what was not synced, as a crash does.
+    /// Simulates a crash, which loses all unsynced batches.
     pub fn crash(&self) {
         self.crash_keeping(0);
     }
 
-    /// Loses what was not synced but for the first `keep` batches, which reached the disk by
-    /// chance: a log ends somewhere, and nothing after its end is read.
+    /// Simulates a crash that the first `keep` unsynced batches survive, as a prefix of a
+    /// write-ahead log can.
     pub fn crash_keeping(&self, keep: usize) {
         let mut inner = self.lock();
         while inner.undo.len() > keep {
@@ -48,17 +48,17 @@ impl MemoryStore {
         inner.undo.clear();
     }
 
-    /// Batches that a crash would lose.
+    /// The number of batches that a crash would lose.
     pub fn unsynced(&self) -> usize {
         self.lock().undo.len()
     }
 
-    /// The end of what was written so far: a sync that begins now makes this much durable.
+    /// The current write position, up to which a sync that starts now makes data durable.
     pub fn mark(&self) -> Mark {
         Mark(self.lock().written)
     }
 
-    /// Ends a sync that began at this mark. What was written since is still not durable.
+    /// Completes a sync that started at `mark`. Later batches stay unsynced.
     pub fn sync_to(&self, mark: Mark) {
         let mut inner = self.lock();
         let newer = usize::try_from(inner.written.saturating_sub(mark.0)).unwrap_or(usize::MAX);
@@ -66,7 +66,7 @@ impl MemoryStore {
         inner.undo.drain(..older);
     }
 
-    /// Everything of a family, in order of key.
+    /// All entries of a family, in key order.
     pub fn entries(&self, family: Family) -> Vec<(Bytes, Bytes)> {
         let inner = self.lock();
         let range = inner.entries.iter().filter(|((f, _), _)| *f == family);
@@ -75,7 +75,7 @@ impl MemoryStore {
             .collect()
     }
 
-    /// Changes a stored value in place, as a failing disk does.
+    /// Corrupts a stored value in place, as a failing disk does.
     pub fn damage(&self, family: Family, key: &Bytes, damage: impl FnOnce(&mut Vec<u8>)) {
         let mut inner = self.lock();
         if let Some(value) = inner.entries.get_mut(&(family, key.clone())) {
@@ -85,7 +85,7 @@ impl MemoryStore {
         }
     }
 
-    /// A panic elsewhere does not tear the map, so a poisoned lock is still good.
+    /// A panic elsewhere leaves the map consistent, so poisoning is ignored.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }

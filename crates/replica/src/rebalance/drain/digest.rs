@@ -21,19 +21,19 @@ use std::cmp::Ordering;
 /// A stored record without its values, for comparison with other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordDigest {
-    /// The head of a record.
+    /// The header of an `lww` record.
     Record(Head),
-    /// The fingerprint of concurrent values.
+    /// The fingerprint of a key's siblings.
     Siblings(u64),
-    /// The ballot of what was accepted.
+    /// The accepted ballot of a strong key.
     Register(Option<Ballot>),
 }
 
 impl RecordDigest {
-    /// Reads it off the entry of a record of a bucket of this mode.
+    /// Computes the digest of a stored entry.
     ///
     /// # Errors
-    /// Why it is none.
+    /// If the entry cannot be decoded.
     pub(super) fn read(mode: Mode, entry: Bytes) -> Result<Self, String> {
         Ok(match mode {
             Mode::Lww => Self::Record(layout::decode(entry)?.head),
@@ -48,7 +48,7 @@ impl RecordDigest {
         })
     }
 
-    /// What asks an owner of the key whether it has all of it.
+    /// The operation that checks whether a replica has the record.
     pub(crate) fn compares(self, bucket: u32, key: Bytes) -> Operation {
         match self {
             Self::Record(_) => Operation::Read(Read {
@@ -69,7 +69,7 @@ impl RecordDigest {
         }
     }
 
-    /// Whether an answer says that the owner has all of it. `None`: it says nothing.
+    /// Whether an answer shows that the replica has the record. `None` if it is inconclusive.
     pub(super) fn is_held(&self, answer: &Answer) -> Option<bool> {
         let at_least = |ordering: Ordering| Some(ordering != Ordering::Less);
         match (answer, self) {
@@ -88,8 +88,8 @@ impl RecordDigest {
         }
     }
 
-    /// Whether an answer says that the owner's disk is full. Of concurrent values it may mean that
-    /// there are too many of them.
+    /// Whether an answer shows that the replica's disk is full. For siblings, the same refusal can
+    /// mean too many siblings, so it does not count.
     pub(super) fn says_full(&self, answer: &Answer) -> bool {
         match (answer, self) {
             (_, Self::Siblings(_)) => false,

@@ -9,9 +9,9 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// Most entries looked at in a step, and most arcs that go as a whole.
+/// Maximum entries scanned per step, and maximum whole ranges cleared per step.
 const STEP: usize = 1_024;
-/// Most bytes looked at in a step.
+/// Maximum bytes scanned per step.
 const STEP_BYTES: usize = 1 << 20;
 
 /// The progress of clearing the gained token ranges.
@@ -21,12 +21,13 @@ pub struct RangeClearer {
 }
 
 impl RangeClearer {
-    /// The next tasks, all of which have to be done together. None: all is empty. `unready`: what
-    /// was gained and is not known to be empty, in any order. What was gained as a whole goes
-    /// first, and all of it together: one sync of the disk does for it, while clients wait.
+    /// Returns the next tasks, to be applied as one batch. `unready` lists the gained ranges that
+    /// are not yet cleared, in any order.
+    ///
+    /// Whole ranges go first and together, so that they share one fsync while clients wait.
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read.
     pub fn step(
         &mut self,
         store: &impl Store,
@@ -42,7 +43,7 @@ impl RangeClearer {
         let mut wholes: Vec<_> = wholes.collect();
         if !wholes.is_empty() {
             self.at = None;
-            // The widest waits for no other: see `OwnershipChange::waits_for`.
+            // Widest first, because it waits for no other: see `OwnershipChange::waits_for`.
             wholes.sort_by_key(|holding| Reverse(holding.until.0 - holding.from.0));
             let wholes = wholes.into_iter().take(STEP);
             let ready = |holding| ready(holding, is_empty(store, holding));
@@ -76,12 +77,12 @@ impl RangeClearer {
     }
 }
 
-/// Whether nothing at all lies in an arc, as in most that are gained. Then nothing is removed,
-/// since after the removal of an arc the store has to forget all that it has in memory. Until the
-/// arc is ready nothing is written there.
+/// Whether a range is certainly empty, as most gained ranges are. The range deletion is then
+/// skipped, because it would invalidate the store's cache. Nothing writes to a range until it is
+/// ready.
 ///
-/// One that was handed over key by key is removed all the same: else each page that is copied would
-/// pass over all that was deleted there.
+/// A range that was drained key by key is still deleted. Otherwise every streamed page would scan
+/// past the storage engine's tombstones.
 fn is_empty(store: &impl Store, holding: &OwnershipChange) -> bool {
     let span = holding.span(1, 1);
     let is_empty = |family| store.is_surely_empty(family, &span);

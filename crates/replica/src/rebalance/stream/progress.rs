@@ -57,7 +57,7 @@ pub(super) fn decode(mut value: Bytes) -> Result<(Bytes, bool), StoreError> {
     Ok((value.slice(1..), over))
 }
 
-/// All that is noted. A note that is damaged is as good as none: the arc is asked for once more.
+/// Loads the progress of all streams. A stream whose entry is corrupt restarts from the beginning.
 pub(super) fn load(store: &impl Store) -> Result<Vec<(Job, Bytes, bool)>, StoreError> {
     let span = Span::prefix(&TAG, usize::MAX, usize::MAX);
     let notes = store.range(Family::Notes, &span)?.entries;

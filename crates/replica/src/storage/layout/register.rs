@@ -22,7 +22,7 @@ use annulet_protocol::register::{Head, Log, Register};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Most that an entry takes besides log and value.
+/// The maximum size of an entry without its log and value.
 const HEAD_BYTES_MAX: usize = 160;
 /// Format byte of an acceptor.
 pub(crate) const FORMAT: u8 = 4;
@@ -38,7 +38,7 @@ const KNOWN_FLAGS: u8 = ACCEPTED | RESERVED | TOMBSTONE | HAS_EXPIRY | VALUE_APA
 pub struct StoredRegister {
     /// The register.
     pub register: Register,
-    /// Its value, or where that is; empty of a tombstone.
+    /// Its value, or where it is stored. Empty for a tombstone.
     pub value: StoredValue,
 }
 
@@ -46,7 +46,7 @@ pub struct StoredRegister {
 pub type Stored = Acceptor<StoredRegister>;
 
 impl StoredRegister {
-    /// A register with its value, which is kept here if it is short.
+    /// Pairs a register with its value, which is inline if it is small.
     pub fn of(register: Register, value: &Bytes) -> Self {
         let value = match value.len() > INLINE_VALUE_BYTES_MAX {
             true => StoredValue::Apart(value.len() as u64),
@@ -55,13 +55,13 @@ impl StoredRegister {
         Self { register, value }
     }
 
-    /// Whether its value lies apart.
+    /// Whether the value is stored separately.
     pub fn is_apart(&self) -> bool {
         matches!(self.value, StoredValue::Apart(_))
     }
 }
 
-/// An acceptor's entry.
+/// Encodes an acceptor's entry.
 pub fn encode(acceptor: &Stored) -> Bytes {
     let behind = acceptor.accepted().map_or(0, |accepted| {
         let inline = match &accepted.value.value {
@@ -70,7 +70,7 @@ pub fn encode(acceptor: &Stored) -> Bytes {
         };
         accepted.value.register.log.bytes().len() + inline
     });
-    // An entry stays in memory as it is made here: it takes no more room than it needs.
+    // This buffer stays in memory as allocated, so size it tightly.
     let mut bytes = BytesMut::with_capacity(HEAD_BYTES_MAX + behind);
     bytes.put_u8(FORMAT);
     bytes.put_u8(flags(acceptor.accepted()));
@@ -127,10 +127,10 @@ fn flags(accepted: Option<&Accepted<StoredRegister>>) -> u8 {
     })
 }
 
-/// Reads an entry.
+/// Decodes an acceptor's entry.
 ///
 /// # Errors
-/// If it is none: damaged, or of a newer version of this program.
+/// If it is corrupt, or was written by a newer release.
 pub fn decode(mut bytes: Bytes) -> Result<Stored, String> {
     let cut = |e: bytes::TryGetError| format!("a stored register is truncated: {e}");
     unseal(&mut bytes)?;
@@ -229,7 +229,7 @@ fn take_register(bytes: &mut Bytes, flags: u8) -> Result<Read, bytes::TryGetErro
     })
 }
 
-/// A value that lies apart, as it is stored.
+/// Encodes a separate value.
 pub fn encode_value(head: &Head, value: &Bytes) -> Bytes {
     let mut bytes = BytesMut::with_capacity(32 + value.len());
     put_ballot(&mut bytes, head.version);
@@ -238,10 +238,10 @@ pub fn encode_value(head: &Head, value: &Bytes) -> Bytes {
     bytes.freeze()
 }
 
-/// Reads a value that lies apart and belongs to this head.
+/// Decodes the separate value of `head`.
 ///
 /// # Errors
-/// If it is cut off, or belongs to another head.
+/// If it is truncated, or belongs to another header.
 pub fn decode_value(mut bytes: Bytes, head: &Head) -> Result<Bytes, String> {
     let cut = |e: bytes::TryGetError| format!("a stored value is truncated: {e}");
     let version = take_ballot(&mut bytes).map_err(cut)?;

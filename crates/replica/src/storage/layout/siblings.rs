@@ -17,40 +17,40 @@ use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Format byte of a record of concurrent values.
+/// The format byte of a `siblings` record.
 pub(crate) const FORMAT: u8 = 5;
 const APART: u8 = 1;
 const TENURE: u8 = 1 << 1;
 const CHANGED: u8 = 1 << 2;
 const KNOWN_FLAGS: u8 = APART | TENURE | CHANGED;
-/// Most bytes before a record.
+/// The maximum size of the prefix that precedes the record.
 const HEAD_BYTES_MAX: usize = 34;
 
 /// A decoded `siblings` entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSiblings {
-    /// The record, without its values if they lie apart.
+    /// The record, without its values if they are stored separately.
     pub record: Siblings,
-    /// Where its values lie, if not here.
+    /// The reference to the values, if they are stored separately.
     pub apart: Option<Apart>,
-    /// What this server notes of the record.
+    /// Node-local state.
     pub marks: Marks,
 }
 
 /// A reference to separately stored values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Apart {
-    /// Over the record with its values: ties the two entries together.
+    /// The checksum of the record with its values, which ties the two entries together.
     pub checksum: u64,
-    /// Bytes of the values together.
+    /// The total size of the values.
     pub value_bytes: u64,
 }
 
 /// Node-local state that is stored with a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// Takes the place of the epoch in the server's actor: the record is kept for others, or was
-    /// put together anew after it was lost.
+    /// Replaces the epoch in this node's actor id, for a hint or a record restored after
+    /// corruption.
     pub tenure: Option<Stamp>,
     /// The range's `closed` mark when the record last changed. Deleting an old value adds no new
     /// timestamp, so the record stays until the floor has passed this mark. By then every replica
@@ -58,7 +58,7 @@ pub struct Marks {
     pub changed: Option<Stamp>,
 }
 
-/// The entry of a record, and its values if they lie apart.
+/// Encodes a record as its entry and, if they are large, its separate values.
 pub fn encode(record: &Siblings, marks: Marks) -> (Bytes, Option<(Apart, Bytes)>) {
     let value_bytes = record.value_bytes();
     if value_bytes <= INLINE_VALUE_BYTES_MAX {
@@ -74,17 +74,17 @@ pub fn encode(record: &Siblings, marks: Marks) -> (Bytes, Option<(Apart, Bytes)>
     (entry, Some((apart, values.into())))
 }
 
-/// The entry of a record with all its values, however long they are.
+/// Encodes a record as one entry, whatever the size of its values.
 pub fn encode_whole(record: &Siblings, marks: Marks) -> Bytes {
     seal(record.encode_behind(&head(marks, None)))
 }
 
-/// The entry of a record whose values lie apart already.
+/// Encodes the entry of a record whose values are stored separately.
 pub fn encode_apart(record: &Siblings, apart: Apart, marks: Marks) -> Bytes {
     seal(record.encode_bare_behind(&head(marks, Some(apart))))
 }
 
-/// What comes before the record.
+/// The prefix that precedes the record.
 fn head(marks: Marks, apart: Option<Apart>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
     let Marks { tenure, changed } = marks;
     let flag = |on: bool, flag: u8| if on { flag } else { 0 };
@@ -102,10 +102,10 @@ fn head(marks: Marks, apart: Option<Apart>) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
     head
 }
 
-/// Reads a stored entry.
+/// Decodes a `siblings` entry.
 ///
 /// # Errors
-/// If it is not one: damaged, or of a newer version of this program.
+/// If it is corrupt, or was written by a newer release.
 pub fn decode(bytes: Bytes) -> Result<StoredSiblings, String> {
     let (marks, apart, bytes) = open(bytes)?;
     let record = Siblings::decode(&bytes).map_err(|error| error.to_string())?;
@@ -122,13 +122,13 @@ pub fn decode(bytes: Bytes) -> Result<StoredSiblings, String> {
 /// The earliest expiry of a stored entry's values.
 ///
 /// # Errors
-/// If it is damaged, or of a newer version of this program.
+/// If the entry is corrupt, or was written by a newer release.
 pub fn first_expiry_ms(bytes: Bytes) -> Result<Option<u64>, String> {
     let (_, _, bytes) = open(bytes)?;
     Siblings::first_expiry_ms(&bytes).map_err(|error| error.to_string())
 }
 
-/// Checks a stored entry, and takes off what comes before and behind the record's bytes.
+/// Verifies an entry, and splits it into its prefix fields and the encoded record.
 fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
     let read = |e: bytes::TryGetError| format!("a stored record is truncated: {e}");
     unseal(&mut bytes)?;
@@ -158,10 +158,10 @@ fn open(mut bytes: Bytes) -> Result<(Marks, Option<Apart>, Bytes), String> {
     Ok((marks, apart, bytes))
 }
 
-/// Reads the record whose values lie apart.
+/// Decodes the full record from its separate values.
 ///
 /// # Errors
-/// If it is damaged, or belongs to another entry.
+/// If they are corrupt, or belong to another entry.
 pub fn decode_values(mut bytes: Bytes, apart: Apart) -> Result<Siblings, String> {
     let read = |e: bytes::TryGetError| format!("stored values are truncated: {e}");
     let found = bytes.try_get_u64().map_err(read)?;
