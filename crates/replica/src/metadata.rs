@@ -51,34 +51,33 @@ use checkpoint::Checkpoint;
 pub use faults::Fault;
 use std::sync::Arc;
 
-/// Most bytes of records that are sent in one message, one long record apart.
+/// The most bytes of records in one message. A single larger record is still sent.
 const SENT_BYTES_MAX: usize = 1 << 20;
-/// Epochs that are looked through for a change that was asked for before. While much moves there
-/// are up to twenty a second, and a client asks for one change for twelve seconds.
+/// The number of recent epochs searched for a retried change. A large rebalance makes up to twenty
+/// epochs a second, and a client retries a change for twelve seconds.
 pub const LOOKED_BACK: u64 = 256;
 
 /// A node's copy of the metadata log, with its votes on the next epoch.
 #[derive(Clone, Debug)]
 pub struct MetadataLog {
     node: NodeId,
-    /// What it begins with.
+    /// The first epoch of the log.
     first: EpochId,
-    /// What is acted under: the newest that is settled.
+    /// The view in effect: that of the newest settled epoch.
     view: Arc<View>,
-    /// The records that are held beyond it, and what they make of the view: one, and those that
-    /// begin the chain anew.
+    /// The stored but unsettled records, each with its resulting view. There is at most one, plus
+    /// those of forced reconfigurations.
     held: Vec<(Bytes, Arc<View>)>,
-    /// The votes for the successor of the newest epoch that is held.
+    /// The votes on the successor of the newest stored epoch.
     votes: Acceptor<Bytes>,
-    /// The generation that this server is sealed for: it is done with all below; 0: none.
+    /// The generation below which this node is fenced, or 0.
     sealed: u64,
     /// Whether votes or records may have been lost: see [`resync`].
     is_recovering: bool,
-    /// The view that is stored whole.
     checkpoint: Checkpoint,
-    /// Epochs from one view that is stored whole to the next, and so the most that a start applies.
+    /// The number of epochs between checkpoints, which bounds the replay at startup.
     pub checkpoint_epochs: u64,
-    /// A rule that is broken on purpose, so that tests can show that they would notice.
+    /// A rule to break deliberately, in tests.
     #[cfg(feature = "faults")]
     pub fault: Option<Fault>,
 }
@@ -86,24 +85,24 @@ pub struct MetadataLog {
 /// How to handle a request: make the batch durable, install the view, then reply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// The answer.
+    /// The reply.
     pub answer: ChainAnswer,
-    /// What must be durable before anything rests on it.
+    /// The changes to make durable first.
     pub batch: Batch,
-    /// What is acted under from now on.
+    /// The new view to install, if any.
     pub installed: Option<Arc<View>>,
-    /// What that gives this server to own, and takes from it; the batch notes it.
+    /// The token ranges that this node gains and loses with that view. The batch records them.
     pub changed: RangeOwnership,
-    /// Records that were decided do not hold what is here: this server must not go on.
+    /// Set if the local log has diverged from the decided records. The node must then stop.
     pub fork: Option<String>,
 }
 
 /// Work that a proposer left unfinished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unfinished {
-    /// This record was accepted here, and it is not known whether it was decided.
+    /// This node accepted the record, and does not know whether it was decided.
     Accepted(Bytes),
-    /// This record was decided, and it is not known whether its keepers hold it.
+    /// The record was decided, but its voters are not known to hold it.
     Held(Bytes),
 }
 
@@ -118,7 +117,7 @@ impl Step {
         }
     }
 
-    /// The record of this number, if it is among what is to be written.
+    /// The record with this epoch number, if the batch writes it.
     fn written(&self, number: u64) -> Option<Bytes> {
         let key = layout::record_key(number);
         let put = self.batch.iter().find_map(|change| match change {
@@ -129,7 +128,7 @@ impl Step {
     }
 }
 
-/// What became of one record that was offered.
+/// The result of offering one record.
 enum Taken {
     Held,
     /// There is a gap before it.
@@ -139,17 +138,17 @@ enum Taken {
 }
 
 impl MetadataLog {
-    /// What is acted under.
+    /// The view in effect.
     pub fn view(&self) -> &Arc<View> {
         &self.view
     }
 
-    /// The number of the epoch that it begins with; all that follow were decided.
+    /// The number of the log's first epoch. All later ones are decided records.
     pub fn first(&self) -> u64 {
         self.first.number
     }
 
-    /// The newest epoch that is held, be it acted under or not.
+    /// The newest stored epoch, whether or not it is settled.
     pub fn newest(&self) -> EpochId {
         self.end().point()
     }
@@ -158,7 +157,7 @@ impl MetadataLog {
         self.held.last().map_or(&self.view, |(_, view)| view)
     }
 
-    /// What must be brought to an end if nobody else does.
+    /// The work that this node must finish if no other proposer does.
     pub fn unfinished(&self) -> Option<Unfinished> {
         if self.is_sealed() {
             return None;
@@ -170,8 +169,8 @@ impl MetadataLog {
         Some(Unfinished::Accepted(accepted.value.clone()))
     }
 
-    /// Answers a question. Whatever the batch says counts as durable from now on: if it cannot be
-    /// written, this server must stop.
+    /// Answers a request. The log treats the step's batch as durable from now on, so the node must
+    /// stop if it cannot write the batch.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -207,7 +206,7 @@ impl MetadataLog {
         }
     }
 
-    /// The answer to whoever wants to vote on the successor of an epoch other than the newest here.
+    /// The reply to a prepare or accept for the successor of `of`, if this node cannot vote on it.
     fn place(&self, store: &impl Store, of: EpochId) -> Result<Option<ChainAnswer>, StoreError> {
         let newest = self.newest();
         if of.number >= newest.number && self.is_sealed() {
@@ -250,7 +249,7 @@ impl MetadataLog {
     }
 
     fn accept(&mut self, Accept { ballot, record, .. }: &Accept) -> Step {
-        // What cannot follow must not be decided: nobody could go on from it.
+        // An invalid record must never be decided, because no node could apply it.
         let sound = EpochRecord::decode(record)
             .map_err(|error| error.to_string())
             .and_then(|record| {
@@ -300,7 +299,7 @@ impl MetadataLog {
             return step;
         }
         for bytes in &offer.records {
-            // What was taken so far counts, whatever becomes of the next.
+            // Earlier records stay stored even if this one fails.
             let taken = self.take(store, bytes, &mut step);
             match taken.unwrap_or_else(|error| Taken::Unsound(error.to_string())) {
                 Taken::Held => {}
@@ -334,7 +333,7 @@ impl MetadataLog {
         step
     }
 
-    /// Holds a record if it goes on from what is here.
+    /// Stores a record if it extends the log.
     fn take(
         &mut self,
         store: &impl Store,
@@ -354,7 +353,7 @@ impl MetadataLog {
             false => Taken::Fork(format!("a different record was decided for epoch {number}")),
         };
         if number < self.first.number {
-            // A server that joined does not know what was before, and somebody may be late.
+            // A late record from before this node joined, which it cannot check.
             return Ok(Taken::Held);
         }
         if number <= newest.number {
@@ -373,8 +372,8 @@ impl MetadataLog {
                 return Ok(Taken::Unsound(error.to_string()));
             }
         };
-        // It was proposed by somebody who acted under the one before; what begins the chain anew
-        // follows what may have been held by one alone.
+        // The record's proposer had settled the previous epoch. That is not true of a forced
+        // reconfiguration, which may follow an epoch that only one node held.
         if record.generation == newest.generation {
             self.settle(store, step)?;
         }
@@ -387,10 +386,10 @@ impl MetadataLog {
         Ok(Taken::Held)
     }
 
-    /// Acts under what is held from now on.
+    /// Puts all stored records into effect.
     ///
     /// # Errors
-    /// If the store cannot be read: then nothing has changed.
+    /// If the store cannot be read. The log is then unchanged.
     fn settle(&mut self, store: &impl Store, step: &mut Step) -> Result<(), StoreError> {
         if self.held.is_empty() {
             return Ok(());
@@ -411,7 +410,7 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// The hash of an epoch of this chain.
+    /// The hash of the epoch with this number, if the log has it.
     fn hash_of(&self, store: &impl Store, number: u64) -> Result<Option<EpochHash>, StoreError> {
         if number == self.first.number {
             return Ok(Some(self.first.hash));
@@ -427,7 +426,7 @@ impl MetadataLog {
         found.unwrap_or(Ok(None))?.map(layout::unseal).transpose()
     }
 
-    /// How another server's chain stands to this one, by what its greeting says of it.
+    /// How a peer's log relates to this one, given the log head in its heartbeat.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -441,8 +440,8 @@ impl MetadataLog {
         Ok(metadata::relation(self.newest(), first, theirs, |_| hash))
     }
 
-    /// What follows an epoch, as far as it is acted under, for whoever asks. Who names no hash is
-    /// told what follows whichever epoch has the number here, be it from before this chain begins.
+    /// The settled records that follow `after`. If `after` has no hash, only its number is used,
+    /// even if it precedes the log's first epoch.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -463,15 +462,15 @@ impl MetadataLog {
             node: self.node,
             newest,
             first: self.first.number,
-            // What was before the chain of a server that joined begins is not known here.
+            // A node that joined later cannot check epochs before its first.
             fork: !holds && after.number >= self.first.number && !newer,
             records,
             feature_level: features::SUPPORTED,
         })
     }
 
-    /// All that follows an epoch here, to be offered to a server that ends with it. `None`: it is
-    /// no epoch of this chain.
+    /// An offer of the records that follow `after`, for a node with that log head. `None` if
+    /// `after` is not in this log.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -490,7 +489,7 @@ impl MetadataLog {
         Ok(Some(Offer::new(records, settled, self.newest())))
     }
 
-    /// The records after one number, up to another, as many as fit into a message.
+    /// The records after epoch `after`, up to and including `last`, as many as fit in a message.
     fn records(&self, store: &impl Store, after: u64, last: u64) -> Result<Vec<Bytes>, StoreError> {
         let span = Span {
             bucket: None,
@@ -504,7 +503,7 @@ impl MetadataLog {
         entries.map(|(_, value)| layout::unseal(value)).collect()
     }
 
-    /// The epoch that made a change, if that was not long ago.
+    /// The record that made a change, if it is among the last [`LOOKED_BACK`] epochs.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -515,7 +514,7 @@ impl MetadataLog {
     ) -> Result<Option<EpochRecord>, StoreError> {
         let last = self.view.epoch;
         for number in (last.saturating_sub(LOOKED_BACK)..=last).rev() {
-            // What was before is not known here, or nothing was.
+            // The start of the stored records.
             let Some(bytes) = self.record(store, number)? else {
                 break;
             };

@@ -7,34 +7,34 @@ use annulet_protocol::ids::ClusterId;
 use annulet_protocol::placement::{RegionTable, Table};
 use annulet_protocol::view::{Member, Tip, View};
 
-/// What a view is made from.
+/// The inputs of a cluster's first view.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster: ClusterId,
-    /// Its name for people.
+    /// The cluster's display name.
     pub name: String,
     /// Seed of the key hash.
     pub seed: u64,
-    /// The number that the view gets.
+    /// The view's epoch number.
     pub epoch: u64,
-    /// Longest value in bytes.
+    /// The maximum size of a value in bytes.
     pub value_bytes_max: u32,
-    /// Arcs of the ring, a power of two.
+    /// The number of partitions, a power of two.
     pub partitions: u32,
-    /// Owners in each list, where there are so many members.
+    /// The length of the preference lists, in regions with enough nodes.
     pub list_length: usize,
-    /// The servers, in any order.
+    /// The nodes, in any order.
     pub members: Vec<Member>,
     /// The buckets, in any order.
     pub buckets: Vec<Bucket>,
 }
 
 impl Plan {
-    /// The view of this plan: the same on every machine, whatever the order of members.
+    /// Builds the view. The result is the same on every machine, for any order of members.
     ///
     /// # Errors
-    /// Says what of the plan cannot be, and what would be.
+    /// If the plan is invalid. The message says what is allowed.
     pub fn view(mut self) -> Result<View, String> {
         self.members.sort_by_key(|member| member.id);
         self.buckets.sort_by_key(|bucket| bucket.number);

@@ -56,8 +56,8 @@ pub use command::{
 };
 pub(crate) use preference_lists::check_length;
 
-/// Begins a chain with a view: gives it keepers, and a hash over all of it but the addresses of its
-/// members, which may change without anybody's consent.
+/// Makes a view the start of a metadata log: chooses its voters and computes its hash. The hash
+/// omits the members' addresses, which may change without consensus.
 pub fn begin(mut view: View) -> View {
     let last = view.buckets.last().map_or(0, |bucket| bucket.number);
     view.tip = Tip {
@@ -76,28 +76,28 @@ pub fn begin(mut view: View) -> View {
 /// Why a record cannot be applied to a view.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// It follows another epoch than this one, of the same number.
+    /// The record follows a different epoch with the view's number.
     #[error("epoch {0} follows a different epoch than the one on this node")]
     Fork(u64),
-    /// It follows an epoch that is not here yet, or is here itself.
+    /// The record's number is not the next one.
     #[error("epoch {found} does not follow epoch {here}")]
     Gap {
         /// The record's number.
         found: u64,
-        /// The view's.
+        /// The view's epoch number.
         here: u64,
     },
-    /// It breaks a rule, or says what this version does not know.
+    /// The record breaks a rule, or needs a newer version.
     #[error("epoch {number} is invalid: {why}")]
     Unsound {
         /// The record's number.
         number: u64,
-        /// Which rule.
+        /// The reason.
         why: String,
     },
 }
 
-/// The view that a record makes of the one before it.
+/// Applies a record to the view that precedes it.
 ///
 /// # Errors
 /// [`ApplyError`].
@@ -130,7 +130,7 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
     }
 }
 
-/// Whether a record names keepers, and changes nothing else but the generation.
+/// Whether a record names voters and changes nothing else but the generation.
 fn only_begins_anew(record: &EpochRecord) -> bool {
     let EpochRecord {
         generation,
@@ -182,8 +182,8 @@ fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), St
     Ok(())
 }
 
-/// Checks what a record has made of a sound view: of the lists those that it names, unless it cuts
-/// them all in halves.
+/// Validates the result of applying a record to a valid view. Only the changed lists are checked,
+/// unless the record doubles the partitions.
 fn check(next: &View, record: &EpochRecord) -> Result<(), String> {
     if record.doubles {
         return next.validate();
@@ -261,7 +261,7 @@ fn change_bucket(view: &mut View, change: &BucketChange) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a bucket can be added: all that [`View::validate`] does not see.
+/// The checks on a new bucket that [`View::validate`] does not make.
 fn check_new(view: &View, bucket: &Bucket) -> Result<(), String> {
     let next = view.tip.next_bucket;
     if bucket.number != next {
@@ -292,18 +292,18 @@ fn bucket_mut(view: &mut View, number: u32) -> Result<&mut Bucket, String> {
 pub enum Relation {
     /// Both end with the same epoch.
     Same,
-    /// It is longer or was begun anew since, and may hold all that is here.
+    /// The other log is longer or of a later generation, and may contain this one.
     Ahead,
-    /// What is here holds it, or begins after it, as the chain of a server that joined later does.
+    /// This log contains the other's head, or starts after it because this node joined later.
     Behind,
-    /// Neither holds the other.
+    /// The logs have diverged.
     Fork,
-    /// Neither holds the other, and this one was begun anew since: the other was given up.
+    /// The logs have diverged, and a forced reconfiguration of this one abandoned the other.
     Abandoned,
 }
 
-/// Compares the chain that ends with `newest` here and begins with epoch `first` with another one
-/// that ends with `theirs`. `here`: the hash of an epoch of this chain by its number.
+/// Compares the local log, from epoch `first` to `newest`, with a log whose head is `theirs`.
+/// `here` looks up the hash of a local epoch by number.
 pub fn relation(
     newest: EpochId,
     first: u64,

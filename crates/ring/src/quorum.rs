@@ -1,60 +1,61 @@
-//! Quorum counting: from each of these owner lists, at least so many.
+//! Quorum counting: a minimum number of nodes from each of several replica lists.
 //!
-//! One type counts every level. A plain majority is one list; a majority in every region is a list
-//! for each region; while a partition moves, a quorum of both lists is the two joined.
+//! One type covers every consistency level. A plain majority has one list, and `each_quorum` has
+//! one per region. A moving partition combines the quorums of its current and next lists.
 
 use crate::placement::replicas::{Lists, Nodes, ReplicaSet};
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
 use smallvec::SmallVec;
 
-/// So many out of one list of owners.
+/// The number of nodes required from one list of replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Distinct nodes.
+    /// The replicas, without duplicates.
     pub owners: Nodes,
-    /// How many of them are needed, at most all.
+    /// The number required, at most all of them.
     pub need: usize,
 }
 
-/// Nearly always one.
+/// A quorum nearly always has one share.
 type Shares = SmallVec<[Share; 1]>;
 
-/// What must be reached: every share.
+/// A requirement that is met when all its shares are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quorum {
     shares: Shares,
 }
 
-/// Which side of an operation a level is asked for.
+/// Whether a consistency level applies to a read or a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// How many must answer a read.
+    /// The replicas that must answer a read.
     Read,
-    /// How many must take a write.
+    /// The replicas that must acknowledge a write.
     Write,
 }
 
-/// Why a level cannot be reached, whatever the servers do. Never rounded down.
+/// Why a consistency level cannot be met even with all nodes up. A level is never weakened
+/// silently.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {
-    /// More owners are asked for than the key has.
+    /// The level needs more replicas than the key has.
     #[error("level `{level}` needs {need} replicas, but the key has {have}; use a lower level")]
     TooFewOwners {
-        /// The level asked for.
+        /// The requested level.
         level: Level,
-        /// How many it needs.
+        /// The number of replicas that it needs.
         need: usize,
-        /// How many there are.
+        /// The number of replicas that the key has.
         have: usize,
     },
-    /// A level of the client's own region where that region is not known, or owns nothing at all.
+    /// The level is `local_quorum`, but the client's region is unknown or holds no data.
     #[error(
         "level `local_quorum` needs the client's region; set `region` in the profile to a region \
          that holds data"
     )]
     NoRegion,
-    /// The same where that region owns other keys and is still being filled.
+    /// The level is `local_quorum`, but the client's region has no replica of this key yet.
     #[error(
         "level `local_quorum` needs replicas in the client's region, which has none for this key \
          yet; use `quorum`, or wait for the rebalance to finish"
@@ -63,14 +64,15 @@ pub enum LevelError {
 }
 
 impl Quorum {
-    /// What `level` asks of a key's owners. `home`: index of the client's region in the view.
+    /// The quorum that `level` requires of a key's replicas. `home` is the index of the client's
+    /// region in the view.
     ///
-    /// While the partition is joint it is a quorum of the lists as they are and of those to be;
-    /// where one owner's word is enough, for a read, one of the lists as they are: an owner to be
-    /// may have next to nothing yet.
+    /// A joint partition needs a quorum of both its current and its next lists. Level `available`
+    /// and reads at `one` use only the current lists, since an incoming replica may have almost no
+    /// data yet.
     ///
     /// # Errors
-    /// If the level asks for more than there are, now or then.
+    /// If the current or the next lists cannot meet the level.
     pub fn of(
         level: Level,
         side: Side,
@@ -100,7 +102,7 @@ impl Quorum {
         // No node is in two regions.
         let count = lists.iter().map(|list| list.nodes.len()).sum();
         let shares = match level {
-            // What fallbacks add to `available` is no quorum: any one of them will do.
+            // Fallback nodes are not counted here: for `available`, any one of them suffices.
             Level::One | Level::Available => single(all(), 1),
             Level::Quorum => single(all(), majority(count)),
             Level::All => single(all(), count),
@@ -139,23 +141,23 @@ impl Quorum {
         Ok(Self { shares })
     }
 
-    /// What is met without anybody.
+    /// The empty quorum, which is always met.
     pub fn none() -> Self {
         Self {
             shares: SmallVec::new(),
         }
     }
 
-    /// Both quorums at once, as while a partition has two lists.
+    /// Requires both quorums, as a joint partition does.
     pub fn and(mut self, other: Self) -> Self {
         self.shares.extend(other.shares);
         self
     }
 
-    /// Who must tell an owner what it has lost: in each region a majority, itself not counted, of
-    /// the lists as they are and of those to be. Among them is one that holds each write that a
-    /// majority there has taken. `None` if it is the only owner so far: those who are to be owners
-    /// may not have copied it yet.
+    /// The replicas that must answer to restore data that replica `lost` has lost: a majority of
+    /// each region's current and next list, not counting `lost`. They include a holder of every
+    /// write that a majority there acknowledged. `None` if `lost` is the only current replica,
+    /// because the incoming ones may not have streamed the data yet.
     pub fn witnesses(owners: &ReplicaSet, lost: NodeId) -> Option<Self> {
         let lists = owners
             .regions
@@ -175,8 +177,7 @@ impl Quorum {
         (!alone).then_some(Self { shares })
     }
 
-    /// How many must hold a value so that every set that meets this quorum meets one of them: of
-    /// each share, all but `need - 1`.
+    /// The quorum that intersects every set that meets this one: all but `need - 1` of each share.
     pub fn blocking(&self) -> Self {
         let shares = self.shares.iter().map(|share| Share {
             owners: share.owners.clone(),
@@ -195,12 +196,13 @@ impl Quorum {
             .all(|share| count(share, &has) >= share.need)
     }
 
-    /// Whether it can still be met when the nodes for which `lost` holds never answer.
+    /// Whether the quorum can still be met without the nodes for which `lost` holds.
     pub fn is_possible(&self, lost: impl Fn(NodeId) -> bool) -> bool {
         self.is_met(|node| !lost(node))
     }
 
-    /// The fewest more that are needed of each share, summed: 0 when met.
+    /// The number of further answers needed, summed over the shares. It is 0 once the quorum is
+    /// met.
     pub fn missing(&self, has: impl Fn(NodeId) -> bool) -> usize {
         self.shares
             .iter()
@@ -208,13 +210,13 @@ impl Quorum {
             .sum()
     }
 
-    /// Whether this node's answer would bring the quorum nearer.
+    /// Whether this node belongs to a share that is not met yet.
     pub fn wants(&self, node: NodeId, has: impl Fn(NodeId) -> bool) -> bool {
         let open = |share: &&Share| share.owners.contains(&node) && count(share, &has) < share.need;
         self.shares.iter().any(|share| open(&share))
     }
 
-    /// The shares.
+    /// The shares that must all be met.
     pub fn shares(&self) -> &[Share] {
         &self.shares
     }
@@ -225,9 +227,9 @@ pub fn majority(count: usize) -> usize {
     count / 2 + 1
 }
 
-/// Whether all that buckets of so many replicas keep where `list` owns it can be copied from those
-/// for which `has` holds: from a majority of its owners there, or from all that are not given up
-/// with what only they had.
+/// Whether the nodes for which `has` holds can supply all data of buckets with this replication
+/// factor. They must be a majority of the first `replicas` nodes of `list`, or include all of those
+/// whose loss was not accepted.
 pub fn is_enough_to_copy<T: Copy>(
     list: &[T],
     replicas: usize,

@@ -19,21 +19,21 @@ use annulet_protocol::metadata;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
-/// See [`MetadataLog::checkpoint_epochs`](super::MetadataLog::checkpoint_epochs).
+/// The default number of epochs between checkpoints.
 pub(super) const EVERY: u64 = 256;
 
 /// Identifies the view in the stored checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Checkpoint {
-    /// The number of its epoch, or of that which the chain begins with.
+    /// The checkpoint's epoch, or the log's first if there is no checkpoint.
     epoch: u64,
-    /// Names the addresses in the view that the chain begins with. A cluster file may say others at
-    /// the next start, and then a view that was made of these is out of date.
+    /// A hash of the addresses in the log's first view. The cluster file may change them between
+    /// starts, which invalidates the checkpoint.
     addresses: EpochHash,
 }
 
 impl Checkpoint {
-    /// None yet, of a chain that begins with this view.
+    /// The state of a log that starts with this view and has no checkpoint yet.
     pub(super) fn none(first: &View) -> Self {
         let addresses = first.members.iter().map(|member| &member.address);
         let addresses: Vec<_> = addresses.collect();
@@ -43,7 +43,7 @@ impl Checkpoint {
         }
     }
 
-    /// The view in what is stored, if it can be gone on from.
+    /// Decodes the stored checkpoint. `None` if it is missing or unusable.
     ///
     /// # Errors
     /// If the store failed.
@@ -69,18 +69,18 @@ impl Checkpoint {
             return None;
         }
         let view = codec::decode_view(bytes).ok()?;
-        // A newer version may have stored more than this one knows. It refuses such records, so it
-        // must not go on from what they made.
+        // A newer version may have stored fields that this one does not know. This version rejects
+        // such records, so it must reject the view that they produced too.
         (codec::encode(&view) == bytes).then_some(view)
     }
 
-    /// Stores a view that is durable with this batch, if it is this server's turn since the last
-    /// one: once in so many epochs.
+    /// Adds a checkpoint of `view` to the batch if one is due, which is once in `every` epochs. The
+    /// view must be durable once the batch is.
     pub(super) fn renew(&mut self, view: &View, node: NodeId, every: u64, batch: &mut Batch) {
         let every = every.max(1);
         let turn = |epoch: u64| epoch.saturating_add(node.0 % every) / every;
         let is_due = turn(view.epoch) > turn(self.epoch);
-        // Who has left must not forget that it was a member: no view without it is stored.
+        // A removed node must remember that it was a member, so it stores no view that lacks it.
         if !is_due || view.member(node).is_none() {
             return;
         }

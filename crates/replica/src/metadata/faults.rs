@@ -7,13 +7,13 @@ use super::MetadataLog;
 #[cfg(feature = "faults")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Votes are not kept over a crash.
+    /// Votes are lost in a crash.
     VotesForgotten,
     /// A record is accepted although a higher ballot was promised.
     AcceptsBelowPromises,
-    /// A record is acted under before its keepers hold it.
+    /// A record takes effect before its voters hold it.
     ActsUnsettled,
-    /// A server that is asked to seal itself says where it stands, and seals nothing.
+    /// A node that is asked to fence itself reports its state, but is not fenced.
     Unsealed,
     /// After a torn write-ahead log, one voter too few is merged.
     RecoversEarly,

@@ -9,12 +9,12 @@ use annulet_protocol::view::View;
 use std::sync::Arc;
 
 impl MetadataLog {
-    /// Whether nothing changes here until an epoch of a higher generation comes.
+    /// Whether the log is fenced, and so frozen until an epoch of a higher generation arrives.
     pub fn is_sealed(&self) -> bool {
         self.sealed > self.newest().generation
     }
 
-    /// The newest epoch that is held, and what it makes of the view.
+    /// The view of the newest stored epoch, whether or not it is settled.
     pub fn newest_view(&self) -> &Arc<View> {
         self.end()
     }
@@ -27,8 +27,9 @@ impl MetadataLog {
         ))
     }
 
-    /// Whether records lead to the generation that this server is sealed for, or a later one: then
-    /// they are of a chain that was begun anew, by somebody who knew what those before had said.
+    /// Whether an offer leads to the generation that this node is fenced for, or to a later one.
+    /// Its records then come from a forced reconfiguration, which took the fenced nodes' state into
+    /// account.
     pub(super) fn leads_on(&self, offer: &Offer) -> bool {
         let last = offer.records.last();
         let last = last.and_then(|record| EpochRecord::decode(record).ok());
@@ -36,7 +37,8 @@ impl MetadataLog {
         last.max(offer.generation) >= self.sealed
     }
 
-    /// Promises to be done with all generations below one, and says where this server stands.
+    /// Fences all generations below the given one, and reports this node's state. Generation 0 only
+    /// reports.
     pub(super) fn seal(&mut self, store: &impl Store, seal: Seal) -> Result<Step, StoreError> {
         let Seal { generation, after } = seal;
         let newest = self.newest();

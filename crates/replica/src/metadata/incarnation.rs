@@ -25,11 +25,11 @@ use std::fmt;
 
 const TAG: u8 = b'M';
 const MARK_BYTES: usize = 24;
-/// How often it is noted that data is in use, in milliseconds. A copy is found out when the others
-/// have heard of one such note that it lacks. They are greeted every five seconds, and this is a
-/// little less, so that there is one before each greeting.
+/// The interval between increments of a store's age, in milliseconds. An old copy is detected once
+/// peers have seen an increment that it lacks. This is slightly less than the heartbeat interval of
+/// five seconds, so that each heartbeat carries a new age.
 const AGE_MS: u64 = 4_000;
-/// Longest time that a server with data waits for the others when it starts, in milliseconds.
+/// The longest that a starting node with data waits for its peers, in milliseconds.
 const PATIENCE_MS: u64 = 1_000;
 
 /// The recorded store incarnation of each node met so far. Entries are kept after a node leaves.
@@ -37,10 +37,10 @@ const PATIENCE_MS: u64 = 1_000;
 pub struct StoreIncarnations(BTreeMap<NodeId, StoreMark>);
 
 impl StoreIncarnations {
-    /// Reads what is noted.
+    /// Loads the recorded incarnations.
     ///
     /// # Errors
-    /// What the store says, or that a note is damaged.
+    /// If the store cannot be read, or an entry is corrupt.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
         let span = Span::prefix(&[TAG], usize::MAX, usize::MAX);
         let notes = store.range(Family::Notes, &span)?.entries;
@@ -49,13 +49,13 @@ impl StoreIncarnations {
         marks.collect::<Result<_, _>>().map(Self)
     }
 
-    /// What is noted of a member.
+    /// The recorded incarnation of a node.
     pub fn of(&self, node: NodeId) -> Option<StoreMark> {
         self.0.get(&node).copied()
     }
 
-    /// Whether what a member says of its data is to be noted. The first store that has answered
-    /// anybody stays: what was acknowledged is there.
+    /// Whether to record the incarnation that a node reports. A store that has served requests is
+    /// never replaced by another, because it holds the acknowledged writes.
     pub fn is_news(&self, node: NodeId, told: StoreMark) -> bool {
         self.of(node).is_none_or(|known| {
             let is_same = known.store == told.store;
@@ -63,13 +63,13 @@ impl StoreIncarnations {
         })
     }
 
-    /// Takes what was noted durably.
+    /// Updates a node's incarnation, which must already be durable.
     pub fn set(&mut self, node: NodeId, mark: StoreMark) {
         self.0.insert(node, mark);
     }
 }
 
-/// The note of a member's data.
+/// The change that records a node's incarnation.
 pub fn note(node: NodeId, mark: StoreMark) -> Change {
     let mut key = BytesMut::with_capacity(9);
     key.put_u8(TAG);
@@ -92,9 +92,9 @@ fn read((key, mut value): (Bytes, Bytes)) -> Option<(NodeId, StoreMark)> {
     Some((NodeId(u64::from_be_bytes(node)), StoreMark { store, age }))
 }
 
-/// The mark of a server's own data when it starts. `noted`: what is noted of it, which stays until
-/// the others have spoken; `drawn`: the bits for a store that has none noted; `may_replace`: that
-/// store is empty, and its member may have had another one.
+/// A node's own incarnation at startup. The recorded one, `noted`, is unchanged until the peers
+/// have replied. Without one, the store gets the random id `drawn`. `may_replace` means that the
+/// store is empty and that the node may have had another before.
 pub fn at_start(noted: Option<StoreMark>, drawn: Incarnation, may_replace: bool) -> StoreMark {
     noted.unwrap_or(StoreMark {
         store: drawn,
@@ -109,7 +109,7 @@ pub fn after_torn_tail(noted: Option<StoreMark>) -> Option<StoreMark> {
     noted.map(aged)
 }
 
-/// The same data after some more time in use.
+/// The incarnation with its age incremented.
 pub fn aged(mark: StoreMark) -> StoreMark {
     StoreMark {
         age: mark.age.saturating_add(1),
@@ -117,9 +117,9 @@ pub fn aged(mark: StoreMark) -> StoreMark {
     }
 }
 
-/// Whether it is time to note once more that data of a server's `own` is in use, `since_ms` after
-/// the last time, while so many others are `heard`. Where nobody hears of it, that is of no use,
-/// and an old copy would in time look newer than what the others know.
+/// Whether to increment the age of this node's store, `since_ms` after the last increment, with
+/// `heard` peers reachable. An isolated store must not age: an old copy would eventually look newer
+/// than its peers' records.
 pub fn ages(own: StoreMark, heard: usize, since_ms: u64) -> bool {
     own.age > 0 && heard > 0 && since_ms >= AGE_MS
 }
@@ -127,9 +127,9 @@ pub fn ages(own: StoreMark, heard: usize, since_ms: u64) -> bool {
 /// Why a node must not serve under its id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Objection {
-    /// The member has had another store.
+    /// The node's peers know it by a different store.
     OtherStore,
-    /// The member's store has been older than it is.
+    /// The peers have seen this store at a greater age, so it was rolled back.
     OldCopy,
 }
 
@@ -142,10 +142,10 @@ impl fmt::Display for Objection {
     }
 }
 
-/// What speaks against a server with data of its `own`, where others know this of its member.
+/// Checks a node's `own` incarnation against the one `known` to its peers.
 pub fn objection(own: StoreMark, known: StoreMark) -> Option<Objection> {
     match known {
-        // An empty disk was there for a while, and has answered nobody.
+        // The peers saw an empty disk that never served a request.
         StoreMark { store, age: 0 } if store != own.store && own.age > 0 => None,
         StoreMark { store, .. } if store != own.store => Some(Objection::OtherStore),
         StoreMark { age, .. } if age > own.age => Some(Objection::OldCopy),
@@ -156,22 +156,21 @@ pub fn objection(own: StoreMark, known: StoreMark) -> Option<Objection> {
 /// The progress of a node's first heartbeats after startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greetings {
-    /// How many others it greets.
+    /// The number of peers contacted.
     pub others: usize,
-    /// How many have answered.
+    /// The number that have replied.
     pub answered: usize,
-    /// How many may still answer. For a server with data these are all that have not: who refuses
-    /// the connection may be about to start.
+    /// The number that may still reply. A node with data counts all that have not, because a peer
+    /// that refuses the connection may be about to start.
     pub awaited: usize,
 }
 
-/// Whether a server that has started may answer, if none of those that it has greeted objected.
-/// Whoever knows something may be the last to answer, so it waits for all.
+/// Whether a starting node may serve, given that no peer has objected. It waits for all peers,
+/// because the only one that can object may reply last.
 ///
-/// `is_new`: its data is new, and its member may have had another. Then half of the others must
-/// have said that they know of none, however long that takes: an empty disk has nothing to answer
-/// with meanwhile. Who has had its data for long does not wait for long: the others may be down,
-/// and data that was there yesterday is most likely whole.
+/// `is_new` means that the store is empty and may replace an earlier one. At least half of the
+/// peers must then reply, however long that takes, since an empty disk has nothing to serve anyway.
+/// A node with data waits only briefly: its peers may be down, and its data is most likely intact.
 pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
     let Greetings {
         others,
@@ -184,9 +183,9 @@ pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
     }
 }
 
-/// Whether a server with data notes that this is in use as soon as it may answer, so that a copy of
-/// before the start lacks something. If anybody has not spoken yet, that one may know better: then
-/// it is left to [`ages`].
+/// Whether a node with data increments its age as soon as it may serve, so that a copy from before
+/// this start is detected. If a peer has not replied, it may still object, so this is left to
+/// [`ages`].
 pub fn ages_at_start(greetings: Greetings) -> bool {
     greetings.answered > 0 && greetings.answered == greetings.others
 }

@@ -64,14 +64,14 @@ pub(super) fn votes_key(of: EpochHash) -> Bytes {
     [&[TAG, VOTES][..], &of.0].concat().into()
 }
 
-/// A value with its checksum.
+/// Appends a checksum to a value.
 pub(super) fn sealed(value: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(value.len() + 4);
     bytes.put_slice(value);
     layout::seal(bytes)
 }
 
-/// A value without its checksum.
+/// Verifies and strips a value's checksum.
 pub(super) fn unseal(mut bytes: Bytes) -> Result<Bytes, StoreError> {
     layout::unseal(&mut bytes).map_err(|_| damaged("does not match its checksum"))?;
     Ok(bytes)
@@ -103,10 +103,7 @@ pub(super) fn encode_votes(votes: &Acceptor<Bytes>) -> Bytes {
     layout::seal(bytes)
 }
 
-/// Reads votes.
-///
-/// # Errors
-/// If they are damaged.
+/// Decodes votes, and fails if they are corrupt.
 pub(super) fn decode_votes(value: Bytes) -> Result<Acceptor<Bytes>, StoreError> {
     let mut bytes = unseal(value)?;
     let promised = take_ballot(&mut bytes)?;

@@ -16,51 +16,51 @@ use annulet_protocol::view::{Member, View};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Records read at a time.
+/// The number of records read at a time.
 const PAGE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// A loaded metadata log.
 #[derive(Debug)]
 pub struct Opened {
-    /// It.
+    /// The log.
     pub chain: MetadataLog,
-    /// What must be durable before anything else.
+    /// The changes to make durable before the log is used.
     pub batch: Batch,
-    /// What of the cluster file does not count any more.
+    /// The settings of the cluster file that no longer apply.
     pub ignored: Vec<String>,
-    /// Whether this server was a member once and is none any more. It must not serve again: its
-    /// place was given to others, who go on without what it holds.
+    /// Whether this node was removed from the cluster. It must not serve again, because other nodes
+    /// have taken over its partitions.
     pub left: bool,
 }
 
 /// Why the metadata log cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The store cannot be read, or what is in it is damaged.
+    /// The store cannot be read, or is corrupt.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The cluster file has other members or buckets, or cuts the ring in another way.
+    /// The cluster file has different members, buckets or partitioning.
     #[error(
         "the cluster file has {0} than when the cluster first stored data or changed its buckets; \
          this can no longer be changed in the file: restore the original file"
     )]
     Changed(&'static str),
-    /// There is neither.
+    /// There is neither a stored log nor an initial view.
     #[error("the data directory has no metadata log, and no initial view was given")]
     Nothing,
 }
 
-/// Whether a chain is stored.
+/// Whether the store has a metadata log.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn is_begun(store: &impl Store) -> Result<bool, StoreError> {
     Ok(read(store, layout::first_key())?.is_some())
 }
 
-/// Reads what is stored, or begins a chain with a view: the cluster file's, which counts until the
-/// chain has gone on, or the one that a server joins under. `None`: the chain must be stored.
+/// Loads the stored log, or starts one from `file`. That is the cluster file's view, which applies
+/// until the log advances, or the view under which a node joins. Without it, a log must be stored.
 ///
 /// # Errors
 /// [`OpenError`].
@@ -86,8 +86,8 @@ fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, 
     let settled = read_settled(store)?.max(Some(stored.epoch));
     let was_member = read_records(store, &mut chain, settled)?;
     if let Some(file) = &file {
-        // Who has moved by this file goes by it for the others as well: they may all have moved at
-        // once, and nobody would find a keeper to tell.
+        // If the file changed this node's address, trust it for all nodes. They may all have moved
+        // at once, and then none could reach a voter to report its address.
         let has_moved = address_of(&chain.view, node) != address_of(file, node);
         let held = chain.held.iter_mut().map(|(_, view)| view);
         for view in held.chain([&mut chain.view]) {
@@ -111,7 +111,7 @@ fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, 
         } else {
             check(&stored, &file)?;
             if is_first {
-                // Servers that have stored nothing yet would take it, and be alone with it.
+                // Nodes without data would accept this file, and split off from the rest.
                 return Err(OpenError::Changed("different buckets"));
             }
             ignored = differences(&stored, &file);
@@ -128,9 +128,9 @@ fn load(store: &impl Store, node: NodeId, file: Option<View>) -> Result<Opened, 
     })
 }
 
-/// What a server that joins notes of the epochs that led to the view which its chain begins with:
-/// it may be asked again for a change that they made. Records that do not lead there are left out,
-/// and so are those of later epochs, which would count as held.
+/// Stores the records that led to a joining node's first view, so that it recognises retries of
+/// their changes. Skips records that are not ancestors of the view, and later ones, which would
+/// count as part of the log.
 pub fn earlier(view: &View, records: &[Bytes]) -> Batch {
     let mut batch = Batch::new();
     let mut last = view.tip.hash;
@@ -192,8 +192,8 @@ fn read_settled(store: &impl Store) -> Result<Option<u64>, StoreError> {
     settled.map(layout::decode_number).transpose()
 }
 
-/// Goes along the records after the chain's view. The last one may not be acted under yet, nor the
-/// one before it if it begins the chain anew. Says whether this server ever was a member.
+/// Replays the records after the log's view. The last record may be unsettled, as may the one
+/// before a forced reconfiguration. Returns whether this node was ever a member.
 fn read_records(
     store: &impl Store,
     chain: &mut MetadataLog,
@@ -238,9 +238,9 @@ fn address_of(view: &View, node: NodeId) -> Option<&String> {
     view.member(node).map(|member| &member.address)
 }
 
-/// Puts the members of a view where the file says: `all`, or but for those that the chain has moved
-/// since it began. A record that changes something else of a member repeats the address that it
-/// had.
+/// Copies the file's addresses into a view. Unless `all` is set, it skips members whose address the
+/// log has changed. It compares addresses, because every record that changes a member repeats its
+/// address.
 fn take_addresses(view: &mut View, first: &View, file: &View, all: bool) {
     for at in 0..view.members.len() {
         let Member { id, address, .. } = &view.members[at];
@@ -252,9 +252,9 @@ fn take_addresses(view: &mut View, first: &View, file: &View, all: bool) {
     }
 }
 
-/// Whether all that may be stored under one first view is found by another one, and is what it was:
-/// nothing is copied between the two. The number of a bucket that is missing would be given to
-/// another one, and with it what is stored.
+/// Whether `view` finds and interprets all data stored under `before` in the same way, since no
+/// data moves between first views. No bucket may be missing: a new bucket would reuse its number
+/// and inherit its data.
 fn finds_all(view: &View, before: &View) -> bool {
     let ring = |view: &View| (view.seed, view.table.partitions);
     let never_changes = |b: &Bucket| (b.mode, b.replicas, b.merge, b.durability);
@@ -268,13 +268,13 @@ fn finds_all(view: &View, before: &View) -> bool {
         && before.buckets.iter().all(is_kept)
 }
 
-/// Whether no record is stored. One that cannot be read is one.
+/// Whether the store has no records. An unreadable record counts as a record.
 fn is_empty(store: &impl Store) -> bool {
     let first = store.range(Family::Records, &Span::prefix(&[], 1, usize::MAX));
     first.is_ok_and(|first| first.entries.is_empty())
 }
 
-/// Refuses a file that is about other members, or another ring.
+/// Rejects a file with a different cluster id, members or ring.
 fn check(stored: &View, file: &View) -> Result<(), OpenError> {
     let without_address = |member: &Member| Member {
         address: String::new(),
@@ -296,7 +296,7 @@ fn check(stored: &View, file: &View) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// What of the file would have to be changed through the chain.
+/// The file's settings that differ, and can now be changed only through the log.
 fn differences(stored: &View, file: &View) -> Vec<String> {
     let mut ignored = Vec::new();
     let mut note = |differs: bool, what: &str| {

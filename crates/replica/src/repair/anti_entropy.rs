@@ -117,7 +117,7 @@ impl<S> Local<'_, S> {
     }
 }
 
-/// What the caller has to do next.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Send these requests at the same time, pass each reply to [`AntiEntropy::handle_answers`],
@@ -162,7 +162,7 @@ struct Cycle {
     findings: Findings,
 }
 
-/// What the passes of one cycle have found.
+/// The findings of one cycle's passes.
 #[derive(Debug, Default)]
 struct Findings {
     began_ms: u64,
@@ -174,7 +174,7 @@ struct Findings {
     outdated: BTreeSet<NodeId>,
     delays: BTreeSet<PurgeDelay>,
     waiting: Waiting,
-    /// Something is under way that the next cycle can complete.
+    /// Whether the next cycle can complete work in progress, and so should start early.
     hurry: bool,
 }
 
@@ -220,7 +220,7 @@ impl AntiEntropy {
         }
     }
 
-    /// The next thing to do.
+    /// The next action.
     pub fn next(&mut self, local: &Local<'_, impl Store>) -> Action {
         loop {
             if let Some(work) = self.maintenance.pop_front() {
@@ -264,7 +264,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Takes a peer's answers to an [`Action::Ask`]. `None`: the request failed.
+    /// Handles a peer's answers to an [`Action::Ask`]. `None`: the request failed.
     pub fn handle_answers(
         &mut self,
         local: &Local<'_, impl Store>,
@@ -283,7 +283,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Takes the answers to the tasks of an [`Action::Merge`]. `None`: they were not decided.
+    /// Handles the answers to the tasks of an [`Action::Merge`]. `None`: they were not decided.
     pub fn handle_merged(&mut self, answers: Option<&[Answer]>) {
         let pass = self.cycle.as_mut().and_then(|cycle| cycle.pass.as_mut());
         let merged = pass.map_or(0, |pass| pass.handle_merged(answers.unwrap_or_default()));
@@ -293,7 +293,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Takes the outcome of an [`Action::Maintain`].
+    /// Handles the outcome of an [`Action::Maintain`].
     pub fn handle_progress(&mut self, progress: Progress) {
         let of_full = self.scans.submitted.take();
         self.dropped_early.extend(progress.dropped_early);

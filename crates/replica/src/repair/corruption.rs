@@ -27,24 +27,26 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// Most damaged records that are remembered at a time, and as many more of strong buckets. Others
-/// are found again by the next look.
+/// The most corrupt records tracked at a time, with as many again for strong buckets. The next
+/// sweep finds the others again.
 const REMEMBERED_MAX: usize = 10_000;
-/// How long to wait after owners did not answer.
+/// The retry delay after too few replicas answered.
 const AGAIN_MS: u64 = 10_000;
-/// How long a damaged record is left alone, in milliseconds: as long as any operation may take.
+/// The delay before a corrupt record is repaired, in milliseconds: the longest that an operation
+/// may take.
 pub const DAMAGE_WAIT_MS: u64 = BUDGET_MS_MAX as u64;
 
 /// The known corrupt records and the state of their repair.
 #[derive(Clone, Debug)]
 pub struct CorruptionRepair {
-    /// How long a damaged record is left alone, in milliseconds.
+    /// The delay before a corrupt record is repaired, in milliseconds.
     pub wait_ms: u64,
-    /// Those that may come back, and when each is due.
+    /// The repairable records, each with the time at which it is due.
     known: BTreeMap<Bytes, u64>,
-    /// Those of strong buckets, which stay damaged, and must not keep others from coming back.
+    /// The corrupt records of strong buckets. They cannot be repaired, and must not crowd out the
+    /// others.
     lasting: BTreeSet<Bytes>,
-    /// Which of these was looked at last.
+    /// The last key of `lasting` that was rechecked.
     looked_at: Bytes,
 }
 
@@ -57,16 +59,16 @@ impl Default for CorruptionRepair {
 /// A read to send to the other replicas of a corrupt record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Inquiry {
-    /// Storage key of the damaged record.
+    /// The storage key of the corrupt record.
     pub key: Bytes,
-    /// What to ask.
+    /// The request.
     pub read: Read,
-    /// Whom to ask: the other owners.
+    /// The other replicas.
     pub owners: Nodes,
 }
 
 impl CorruptionRepair {
-    /// One that knows of none yet.
+    /// Starts with no known corruption.
     pub fn new(wait_ms: u64) -> Self {
         Self {
             wait_ms,
@@ -76,8 +78,8 @@ impl CorruptionRepair {
         }
     }
 
-    /// Notes a damaged record. Says whether it was not known before. `now_ms`: by a clock that
-    /// nobody sets, as for [`Self::due`].
+    /// Records a corrupt record, and returns whether it was added. `now_ms` is a monotonic time, as
+    /// in [`Self::due`].
     pub fn note(&mut self, key: Bytes, now_ms: u64) -> bool {
         let is_known = self.known.contains_key(&key) || self.lasting.contains(&key);
         if is_known || self.known.len() >= REMEMBERED_MAX {
@@ -87,16 +89,16 @@ impl CorruptionRepair {
         true
     }
 
-    /// How many are known.
+    /// The number of known corrupt records.
     pub fn count(&self) -> usize {
         self.known.len() + self.lasting.len()
     }
 
-    /// The next record to ask for, whose time has come. It is due again later, unless it is
-    /// settled.
+    /// The next record that is due for repair. It is due again later unless enough replicas answer.
     pub fn due(&mut self, view: &View, own: NodeId, now_ms: u64) -> Option<Inquiry> {
         loop {
-            // The longest due goes first: the owners of others may be away.
+            // Take the most overdue first, so that records whose replicas are down do not starve
+            // the rest.
             let due = self.known.iter().min_by_key(|(_, due_ms)| **due_ms);
             let due = due.filter(|(_, due_ms)| **due_ms <= now_ms);
             let key = due.map(|(key, _)| key.clone())?;
@@ -112,16 +114,16 @@ impl CorruptionRepair {
                 self.known.insert(key, now_ms + AGAIN_MS);
                 return Some(inquiry);
             }
-            // Nobody can tell: it is of no bucket, or this server is its only owner.
+            // There is no replica to ask, or the bucket no longer exists.
             self.known.remove(&key);
         }
     }
 
-    /// Looks at those that stay damaged, each in its turn, up to one that still is. Those that can
-    /// be read are known no more: the disk has failed for a moment only.
+    /// Rechecks the corrupt strong records in turn, and stops at the first that is still
+    /// unreadable. Those that can be read are forgotten, since their disk error was transient.
     ///
-    /// Where many stay damaged, one that is well may be known for as many looks. That does no harm:
-    /// only [`Self::count`] tells of it, and no answer and no move waits for what is known here.
+    /// A readable record may stay listed for as many calls as there are corrupt ones. That affects
+    /// only [`Self::count`]: no reply or move waits for this list.
     pub fn look_again(&mut self, store: &impl Store) {
         loop {
             let after = (Bound::Excluded(&self.looked_at), Bound::Unbounded);
@@ -137,7 +139,7 @@ impl CorruptionRepair {
         }
     }
 
-    /// Takes what owners said. Gives the task that settles it, or `None` if too few did.
+    /// Handles the replicas' answers. Returns the repair task, or `None` if too few answered.
     pub fn handle_answers(
         &mut self,
         view: &View,
@@ -172,7 +174,7 @@ impl CorruptionRepair {
                     head: record.head,
                     value: Some(record.value),
                 }),
-                // Expired long ago: nobody has the value any more.
+                // The value expired long ago and was dropped.
                 Answer::FoundHead(head) if head.verify_expiry(number, name).is_ok() => {
                     Some(Copy { head, value: None })
                 }
@@ -198,7 +200,7 @@ impl CorruptionRepair {
     }
 }
 
-/// The record of concurrent values that these bytes are, if all of it is well.
+/// Decodes a siblings record, if all its checksums match.
 fn sound(bucket: u32, key: &[u8], bytes: &[u8]) -> Option<Siblings> {
     let record = Siblings::unseal(bucket, key, bytes).ok()?;
     let is_sound = |sibling: &Sibling| sibling.write.is_sound(bucket, key);
@@ -209,14 +211,14 @@ fn sound(bucket: u32, key: &[u8], bytes: &[u8]) -> Option<Siblings> {
 /// Another replica's copy of a corrupt record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Copy {
-    /// The head.
+    /// The record header.
     pub head: Head,
-    /// The value; `None`: it expired long ago, or there never was one.
+    /// The value, or `None` if it expired long ago or the record never had one.
     pub value: Option<Bytes>,
 }
 
 impl Copy {
-    /// The fresher one is greater; of two equal ones the one that still has the value.
+    /// Orders by freshness, and then prefers the copy that still has its value.
     fn order(&self, other: &Self) -> Ordering {
         let has_value = |copy: &Self| copy.value.is_some();
         let freshness = self.head.freshness(&other.head);

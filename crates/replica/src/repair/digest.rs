@@ -43,7 +43,7 @@ impl Digest {
         })
     }
 
-    /// Whether it is of an `lww` record that lacks its value although it has not expired.
+    /// Whether this is an `lww` record whose value was dropped before it expired.
     pub fn is_dropped_early(&self, now_ms: u64) -> bool {
         let is_value = Stamp::default() < self.stamp && self.stamp < self.dead;
         is_value && self.value_bytes.is_none() && self.dead.millis() > now_ms

@@ -40,7 +40,7 @@ pub struct Replaced {
     pub after: Option<Bytes>,
 }
 
-/// What a batch does to the digest of one record.
+/// A batch's change to the digest of one record.
 struct Difference<'a> {
     key: &'a Bytes,
     /// `None`: the previous record is corrupt.
@@ -222,7 +222,7 @@ impl Fingerprints {
         inner.ranges.iter().map(put).collect()
     }
 
-    /// Takes in the changes of one batch of writes.
+    /// Applies the changes of one batch of writes.
     pub fn apply(&self, replaced: &[Replaced]) {
         let mut sorted: Vec<_> = replaced.iter().collect();
         sorted.sort_by(|one, other| one.key.cmp(&other.key));
@@ -243,8 +243,8 @@ impl Fingerprints {
         inner.retain(|range| !deleted.contains(&range.partition));
     }
 
-    /// Has the range of a corrupt record scanned again. Any thread may call this, and it must be
-    /// called before the other replicas are asked for their copies.
+    /// Forces a rescan of a corrupt record's range. Any thread may call this, and it must be called
+    /// before the other replicas are asked for their copies.
     ///
     /// The summary still describes the lost record. If it matched the other replicas', this one
     /// would report a tombstone as merged, and could then restore the value that it deleted.

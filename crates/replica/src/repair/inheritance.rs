@@ -131,7 +131,7 @@ impl Inheritance {
         asked.into_iter().map(questions).collect()
     }
 
-    /// Takes one replica's answers.
+    /// Handles one replica's answers.
     pub fn take(&mut self, node: NodeId, answers: &[Answer]) {
         let mut heirs = self.ranges.iter_mut().filter(|heir| heir.is_source(node));
         for answer in answers {

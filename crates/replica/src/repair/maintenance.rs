@@ -333,7 +333,7 @@ impl<S: Store> Step<'_, S> {
         kept
     }
 
-    /// Removes a record. Returns the entry that is left, which is none.
+    /// Removes a record. Always returns `None`, the key's new entry.
     fn remove(&mut self, key: &Bytes, entry: &Bytes) -> Option<Bytes> {
         let batch = &mut self.done.batch;
         batch.push(Change::Delete(Family::Records, key.clone()));

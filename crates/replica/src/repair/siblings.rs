@@ -28,22 +28,22 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use round::Left;
 use std::collections::BTreeMap;
 
-/// Tag of a note that other owners may not have some records.
+/// The tag byte of the entries.
 const UNSPREAD: u8 = 3;
-/// How long a client has to send a record on itself, in milliseconds.
+/// The time that a client has to replicate a record itself, in milliseconds.
 pub const CLIENT_HAS_MS: u64 = 10_000;
-/// Most notes that are read at once, and their bytes.
+/// The most entries, and the most bytes, in one read.
 const SLICE: (usize, usize) = (1_024, 1 << 20);
-/// Slices of notes that one round reads at most: most keys are of clients that said that all have
-/// the record, and fill no round.
+/// The most reads of entries in one round. Clients confirm most keys, and those do not fill the
+/// round.
 const SLICES_MAX: usize = 4;
-/// Time between two looks at what was left, in milliseconds.
+/// The pause between two retry passes, in milliseconds.
 const PAUSE_MS: u64 = 5_000;
-/// Age of the notes that a server takes for new when it starts, or when another one is back, in
-/// milliseconds: clients that it was about to do the work of may have died.
+/// Entries up to this old count as new when this node starts or a replica returns, in milliseconds.
+/// Their clients may have crashed.
 const RECENT_MS: u64 = 60_000;
 
-/// Key of the note about what one batch of one start of a server minted.
+/// The key of the entry for one batch of one incarnation.
 pub fn note(stamp: Stamp, incarnation: Incarnation) -> Bytes {
     let mut bytes = BytesMut::with_capacity(17);
     bytes.put_u8(UNSPREAD);
@@ -52,19 +52,19 @@ pub fn note(stamp: Stamp, incarnation: Incarnation) -> Bytes {
     bytes.freeze()
 }
 
-/// What a note says: these storage keys, with the last stamp of each.
+/// Encodes an entry's value: storage keys, each with the timestamp of its latest dot.
 pub fn encode(minted: &BTreeMap<Bytes, Stamp>) -> Bytes {
     let mut bytes = BytesMut::new();
     for (key, stamp) in minted {
         bytes.put_u64(stamp.0);
-        // A storage key is some bytes longer than the longest key, of 4 KiB.
+        // This fits: a storage key is only a few bytes longer than the key limit of 4 KiB.
         bytes.put_u16(key.len() as u16);
         bytes.put_slice(key);
     }
     bytes.freeze()
 }
 
-/// The keys of a note. The store sees to it that it is whole.
+/// Decodes an entry's value. The store guarantees its integrity.
 fn decode(mut value: Bytes) -> BTreeMap<Bytes, Stamp> {
     let mut keys = BTreeMap::new();
     while let (Ok(stamp), Ok(length)) = (value.try_get_u64(), value.try_get_u16())
@@ -75,7 +75,7 @@ fn decode(mut value: Bytes) -> BTreeMap<Bytes, Stamp> {
     keys
 }
 
-/// The first key that a note of this millisecond could have.
+/// The lowest possible entry key of this millisecond.
 fn first_of(ms: u64) -> Bytes {
     note(Stamp::at(ms), Incarnation([0; 16]))
 }
@@ -87,33 +87,33 @@ fn first_of(ms: u64) -> Bytes {
 /// and lacks every later write. Entries that remain after the first pass are retried repeatedly.
 #[derive(Clone, Debug)]
 pub struct SiblingRepair {
-    /// How long a client has to send a record on itself, in milliseconds.
+    /// The time that a client has to replicate a record itself, in milliseconds.
     pub client_has_ms: u64,
-    /// Up to where notes have been looked at once. `None`: nowhere yet.
+    /// The position of the first pass, or `None` before it starts.
     fresh: Option<Place>,
     again: Again,
-    /// Owners that did not answer last.
+    /// The replicas that did not answer their last request.
     silent: BTreeMap<NodeId, Silence>,
 }
 
-/// The note that a look goes on with, and the last of its keys that was looked at.
+/// The entry at which a pass resumes, and the last of its keys that was visited.
 type Place = (Bytes, Bytes);
 
-/// Another look at what was left.
+/// The retry pass over the entries that the first pass left.
 #[derive(Clone, Debug, Default)]
 struct Again {
     at: Place,
-    /// The first note that had not been looked at when the last such look was over.
+    /// The position of the first pass when the last retry pass finished.
     until: Bytes,
     due_ms: u64,
 }
 
-/// An owner that does not answer.
+/// An unresponsive replica.
 #[derive(Clone, Debug)]
 struct Silence {
-    /// The first new note that it was not asked about.
+    /// The first new entry that it missed.
     from: Bytes,
-    /// Until when nobody asks it.
+    /// It is skipped until this time.
     until_ms: u64,
 }
 
@@ -124,7 +124,7 @@ impl Default for SiblingRepair {
 }
 
 impl SiblingRepair {
-    /// One that has not looked yet.
+    /// Starts before the first pass.
     pub fn new(client_has_ms: u64) -> Self {
         Self {
             client_has_ms,
@@ -134,13 +134,13 @@ impl SiblingRepair {
         }
     }
 
-    /// The next records to compare; an empty round: none now. What is noted of records that are no
-    /// more, or have no other owner, is settled at once by the tasks. `confirmed` takes from the
-    /// keys of a note those that every owner is known to have, and says whether there are any: see
+    /// The next records to compare; the round is empty if none are due. The tasks remove keys whose
+    /// record is gone or has no other replica. `confirmed` removes an entry's confirmed keys and
+    /// returns whether there were any: see
     /// [`Confirmed::take_from`](confirmed::Confirmed::take_from).
     ///
     /// # Errors
-    /// What the store says.
+    /// If the store cannot be read.
     pub fn round(
         &mut self,
         store: &impl Store,
@@ -149,7 +149,7 @@ impl SiblingRepair {
         now_ms: u64,
         confirmed: impl FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool,
     ) -> Result<(Round, Vec<Task>), StoreError> {
-        // A time further off is of a clock that was ahead, and has been set right.
+        // A more distant deadline was set by a fast clock that has since been corrected.
         let asleep = |until: u64, longest: u64| now_ms < until && until <= now_ms + longest;
         let silent_ms = 2 * self.client_has_ms;
         let silent = self.silent.iter();
@@ -175,7 +175,7 @@ impl SiblingRepair {
         let pause_ms = PAUSE_MS.min(self.client_has_ms);
         if passed && !asleep(self.again.due_ms, pause_ms) {
             let Again { at, until, .. } = &mut self.again;
-            // Nor is a note of a time to come left to the first look, which is not there yet.
+            // Include entries with future timestamps, which the first pass will not reach soon.
             let ahead = first_of(now_ms.saturating_add(1));
             let over = look.pass(Some(until.clone()), at)? && look.pass_from(ahead, None, at)?;
             look.round.more_old = !over;
@@ -192,9 +192,8 @@ impl SiblingRepair {
         Ok((round, tasks))
     }
 
-    /// Passes over those owners that were asked and did not answer, for twice the time that a
-    /// client has; what was new meanwhile is new again for who answers after that. Call it before
-    /// [`Round::end`].
+    /// Skips the replicas that did not answer, for twice `client_has_ms`. When one answers again,
+    /// the first pass rewinds to the entries that it missed. Call this before [`Round::end`].
     pub fn handle_answers(&mut self, round: &Round, now_ms: u64) {
         let until_ms = now_ms + 2 * self.client_has_ms;
         for owner in round.silent() {
@@ -204,7 +203,7 @@ impl SiblingRepair {
             });
             silence.until_ms = until_ms;
         }
-        // After a long absence nothing is new that is old: the other look comes to it.
+        // Rewind only over recent entries. The retry pass covers older ones.
         let recent = first_of(now_ms.saturating_sub(RECENT_MS));
         for owner in &round.answered {
             let Some(silence) = self.silent.remove(owner) else {
@@ -220,25 +219,25 @@ impl SiblingRepair {
     }
 }
 
-/// One look at notes, for one round.
+/// A scan of entries that fills one round.
 struct Look<'a, S, C> {
     store: &'a S,
     view: &'a View,
     own: NodeId,
     confirmed: C,
     round: Round,
-    /// Slices of notes that were read.
+    /// The number of reads so far.
     slices: usize,
 }
 
 impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
-    /// Goes on with the notes before `until` until the round is full. Says whether it came to the
-    /// last of them.
+    /// Scans the entries before `until` until the round is full. Returns whether it reached the
+    /// end.
     fn pass(&mut self, until: Option<Bytes>, at: &mut Place) -> Result<bool, StoreError> {
         self.pass_from(Bytes::from_static(&[UNSPREAD]), until, at)
     }
 
-    /// The same of the notes from `from` on.
+    /// Like `pass`, but skips the entries before `from`.
     fn pass_from(
         &mut self,
         from: Bytes,
@@ -268,10 +267,10 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
         }
     }
 
-    /// Takes up what is left of a note, from the key on that this look has come to. Says whether
-    /// there was room for all of it.
+    /// Adds an entry's remaining keys to the round, resuming at `at`. Returns whether all of them
+    /// fit.
     fn take_up(&mut self, note: Bytes, keys: BTreeMap<Bytes, Stamp>, at: &mut Place) -> bool {
-        // No key lies between one and the same with a zero behind it.
+        // Appending a zero byte gives the next possible key.
         let next = ([&note[..], &[0]].concat().into(), Bytes::new());
         if self.round.notes.contains_key(&note) {
             *at = next;
@@ -297,12 +296,12 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
     }
 }
 
-/// How many records were minted here before this time that other owners may lack, as far as it is
-/// looked: at the first notes. `covered`: whether all are known to have what was minted at a key up
-/// to a stamp.
+/// The number of writes coordinated here before `before_ms` that other replicas may lack. Only the
+/// oldest entries are counted. `covered` tells whether all replicas have a key's writes up to a
+/// timestamp.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub fn unspread(
     store: &impl Store,
     before_ms: u64,

@@ -16,17 +16,17 @@ use annulet_protocol::record::Kind;
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
-/// Most entries looked at in a step.
+/// The most entries examined in one step.
 const STEP: usize = 1_024;
-/// Most bytes looked at in a step.
+/// The most bytes examined in one step.
 const STEP_BYTES: usize = 1 << 20;
-/// How long an expired value is kept, in milliseconds: longer than any clock is off and any renewal
-/// is under way.
+/// How long an expired value is kept, in milliseconds. It exceeds any clock skew and any TTL
+/// renewal in flight.
 pub const EXPIRED_KEPT_MS: u64 = 3_600_000;
 /// A shorter strong value waits for the purge, because its tombstone would be almost as large.
 const STRONG_BYTES_MIN: u32 = 64;
 
-/// All of the ring.
+/// The whole ring.
 pub(super) const RING: OwnershipChange = OwnershipChange {
     from: KeyHash(0),
     until: KeyHash(u64::MAX),
@@ -43,23 +43,23 @@ pub struct Sweep {
     after: Bytes,
     /// Chooses the bucket and ring position of the first step.
     random_start: Option<u64>,
-    /// It began with the first record, so at the end everything was looked at.
+    /// Whether this pass began at the first record, and so covers all of them.
     is_whole: bool,
 }
 
 /// The findings of one step of the sweep.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Found {
-    /// What is to be noted.
+    /// The tasks that drop expired values.
     pub tasks: Vec<Task>,
     /// The storage keys of expired strong values. A strong read of each removes the value.
     pub expired_strong: Vec<Bytes>,
-    /// Entries that cannot be read, by storage key.
+    /// The storage keys of corrupt entries.
     pub damaged: Vec<Bytes>,
     /// The storage keys of values that were dropped before they expired. A scan of their ranges
     /// makes anti-entropy restore them.
     pub dropped_early: Vec<Bytes>,
-    /// Everything was looked at once; the next step begins anew.
+    /// Whether a full pass has finished. The next step starts a new one.
     pub over: bool,
 }
 
@@ -70,7 +70,7 @@ impl Default for Sweep {
 }
 
 impl Sweep {
-    /// A look that begins with the first record.
+    /// A sweep that starts at the first record.
     pub fn new(expired_kept_ms: u64) -> Self {
         Self {
             expired_kept_ms,
@@ -80,9 +80,8 @@ impl Sweep {
         }
     }
 
-    /// The same, but it begins anywhere in the ring, by a random number, and comes to what lies
-    /// before that later. So a server that is always restarted before it has looked at everything
-    /// still comes to all of it in the end.
+    /// Starts at a random position instead. A node that always restarts before a pass finishes then
+    /// still examines all its data eventually.
     #[must_use]
     pub fn beginning_anywhere(self, random: u64) -> Self {
         Self {
@@ -92,10 +91,10 @@ impl Sweep {
         }
     }
 
-    /// Looks at the next entries, and judges their expiry by safe time.
+    /// Examines the next entries, and judges their expiry by safe time.
     ///
     /// # Errors
-    /// What the store says of a part that cannot be read; the next step goes on behind it.
+    /// If a part of the store cannot be read. The next step resumes after that part.
     pub fn step(
         &mut self,
         store: &impl Store,

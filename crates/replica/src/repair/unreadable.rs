@@ -15,16 +15,16 @@ pub(crate) struct Part {
     pub(crate) entries: Vec<(Bytes, Bytes)>,
     /// The storage key to resume after, if more may follow.
     pub(crate) reached: Option<Bytes>,
-    /// Where nothing can be read: then there are no entries.
+    /// The unreadable part, if this is one. `entries` is then empty.
     pub(crate) gap: Option<Gap>,
 }
 
 /// An unreadable part of the store.
 #[derive(Clone, Debug)]
 pub(crate) struct Gap {
-    /// From which position up to which one.
+    /// Its start and end on the ring.
     pub(crate) at: (KeyHash, KeyHash),
-    /// What the store says of all of it: where it says something else, the next part begins.
+    /// The store's error for the whole gap. A different error starts a new gap.
     pub(crate) why: StoreError,
 }
 
@@ -103,18 +103,18 @@ fn is_unreadable(error: &StoreError) -> bool {
     matches!(error, StoreError::Damaged(_) | StoreError::Unreadable(_))
 }
 
-/// The first position of the ring from which records can be read again, or cannot for another
-/// reason: what is damaged is given up, and nothing else with it. `end` if there is none before it.
-/// `at`: a position from which none can be read, and `why`.
+/// Finds the end of a gap: the first ring position after `at` that is readable or fails with an
+/// error other than `why`, or else `end`. The kinds of error are kept apart so that only corrupt
+/// data is abandoned.
 fn behind(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
     let is_over = |at: u64| {
         let span = Span::arc(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
         let error = store.range(Family::Records, &span).err();
         error.is_none_or(|error| discriminant(&error) != discriminant(why))
     };
-    // Each step is an eighth longer than the one before: what lies between two damaged parts is
-    // only left out if it is shorter than an eighth of the first one. Even the first step is not as
-    // short as it could be, since a disk that fails may take long to refuse each.
+    // Each step is an eighth longer than the last, so readable data between two gaps is skipped
+    // only if it is shorter than an eighth of the first gap. The first step is not minimal, because
+    // each failed read may be slow on a failing disk.
     let mut step = ((end - at) >> 32).max(1);
     let (mut last, mut next) = (at, at.saturating_add(step).min(end));
     while next < end && !is_over(next) {

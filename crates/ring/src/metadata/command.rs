@@ -20,15 +20,15 @@ use std::collections::BTreeSet;
 /// Why a command was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// It is so already, or is not as the asker thinks.
+    /// The change was already made, or the command assumes a different state.
     #[error("{0}")]
     Conflict(String),
-    /// It breaks a rule.
+    /// The command breaks a rule.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// The record that makes a change of a bucket on top of a view. The keepers stay.
+/// The record that applies a bucket command to a view. The voters are unchanged.
 ///
 /// # Errors
 /// [`Rejection`].
@@ -46,9 +46,8 @@ pub fn propose(
     )
 }
 
-/// The record that makes a change of a member, or of how many own each partition, on top of a view.
-/// Who leaves is no keeper any more. `lost`: members that do not answer, in order of id, of which
-/// none becomes a keeper.
+/// The record that applies a membership or cluster command to a view. A decommissioned voter is
+/// replaced. None of the unreachable nodes in `lost`, sorted by id, becomes a voter.
 ///
 /// # Errors
 /// [`Rejection`].
@@ -105,7 +104,7 @@ fn with_voters(
                 .for_each(|member| member.state = *state);
         }
     }
-    // Who is not concerned stays: more of them are made in their own time.
+    // Change the voters only if one of them is affected. Reconciliation adds more later.
     let is_active = |keeper: &NodeId| {
         let active = |member: &Member| member.id == *keeper && member.state == MemberState::Active;
         members.iter().any(active)
@@ -123,8 +122,8 @@ fn with_voters(
     )
 }
 
-/// The record that admits a server. It may have the address of the member that it replaces, which
-/// nobody reaches any more ([`taken_by`]).
+/// The record that admits a node. The node may reuse the address of the member that it replaces
+/// (see [`taken_by`]).
 ///
 /// # Errors
 /// [`Rejection`].
@@ -149,8 +148,9 @@ pub fn propose_join(
     )
 }
 
-/// The member that a newcomer would drive from its address. That is not the one that it replaces,
-/// nor any that had the address before that one and is still to go: nobody reaches them any more.
+/// The member whose address conflicts with a joining node's. The replaced member does not conflict,
+/// nor do decommissioning members that had the address before it: they are no longer reachable
+/// there.
 pub fn taken_by<'a>(
     view: &'a View,
     newcomer: &Member,
@@ -163,8 +163,8 @@ pub fn taken_by<'a>(
     there.find(|member| !(is_replaced(member) || takes_over && member.state.is_to_go()))
 }
 
-/// The record that lets members that have shown that they hold the view own their share.
-/// `None`: none of them is still joining.
+/// The record that activates joining nodes that have the view, so that they get their share. `None`
+/// if none of them is still joining.
 #[must_use]
 pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<EpochRecord> {
     let joining = |member: &&Member| member.state == MemberState::Joining;
@@ -178,7 +178,7 @@ pub fn activate(view: &View, change: ChangeId, ready: &[NodeId]) -> Option<Epoch
         .map(active)
         .take(annulet_protocol::limits::MEMBER_CHANGES_MAX)
         .collect();
-    // They become keepers by a later record: these must exist to be asked.
+    // They become voters only in a later record, once they can be asked to vote.
     (!members.is_empty()).then(|| EpochRecord {
         members,
         ..after(view, change)
@@ -438,7 +438,7 @@ fn named<'a>(view: &'a View, name: &str, number: Option<u32>) -> Result<&'a Buck
     found.ok_or_else(|| Rejection::Conflict(format!("bucket `{name}` no longer exists")))
 }
 
-/// Operations of a strong bucket are all of a majority: another level would do nothing there.
+/// Rejects levels other than `quorum` for a strong bucket, where they would have no effect.
 fn check_levels(mode: Mode, levels: impl IntoIterator<Item = Level>) -> Result<(), Rejection> {
     let mut levels = levels.into_iter();
     match levels.find(|level| mode == Mode::Strong && *level != Level::Quorum) {

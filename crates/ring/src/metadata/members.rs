@@ -6,10 +6,8 @@ use annulet_protocol::placement::NOBODY;
 use annulet_protocol::view::{Member, MemberState, View};
 use std::cell::Cell;
 
-/// Changes the members of a view. The lists go on naming those that they named.
-///
-/// # Errors
-/// Says which rule is broken.
+/// Changes the members of a view, and renumbers the lists to match. The error names the broken
+/// rule.
 pub(super) fn change(view: &mut View, changes: &[MemberChange]) -> Result<(), String> {
     let before = view.members.ids().to_vec();
     for change in changes {
@@ -70,13 +68,13 @@ fn set(view: &mut View, settings: &MemberSettings) -> Result<(), String> {
     Ok(())
 }
 
-/// Lets the lists name the members by the places that they have now.
+/// Updates the lists to the members' new indices.
 fn renumber(view: &mut View, before: &[NodeId]) -> Result<(), String> {
     let members = view.members.ids();
     if members == before {
         return Ok(());
     }
-    // Both are in order of id.
+    // Both are sorted by id.
     let mut later = (0u32..).zip(members).peekable();
     let places: Vec<_> = before
         .iter()

@@ -6,10 +6,8 @@ use annulet_protocol::metadata::{ListChange, ListPlace, NextList, Step};
 use annulet_protocol::placement::{Joint, List, RegionTable};
 use annulet_protocol::view::{MemberState, View};
 
-/// Cuts the ring into twice as many partitions.
-///
-/// # Errors
-/// If there would be too many; the view is checked as a whole as well.
+/// Splits every partition in two, unless that exceeds the limit. The caller validates the resulting
+/// view.
 pub(super) fn double(view: &mut View) -> Result<(), String> {
     let doubled = view.table.partitions.checked_mul(2);
     if doubled.is_none_or(|doubled| doubled > annulet_protocol::limits::PARTITIONS_MAX) {
@@ -22,20 +20,15 @@ pub(super) fn double(view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// Sets how many owners each list is to have.
-///
-/// # Errors
-/// As [`check_length`].
+/// Sets the maximum replication factor, subject to [`check_length`].
 pub(super) fn set_length(view: &mut View, length: u8) -> Result<(), String> {
     check_length(view, length)?;
     view.table.list_length = length;
     Ok(())
 }
 
-/// Whether each list can be told to have so many owners.
-///
-/// # Errors
-/// If no list can have so many, or a bucket has more replicas.
+/// Checks that a maximum replication factor is in range, and not below any bucket's replication
+/// factor.
 pub(crate) fn check_length(view: &View, length: u8) -> Result<(), String> {
     if !(1..=REPLICAS_MAX).contains(&usize::from(length)) {
         return Err(format!(
@@ -51,11 +44,8 @@ pub(crate) fn check_length(view: &View, length: u8) -> Result<(), String> {
     }
 }
 
-/// Changes lists in the epoch of this number. `before`: the members of the epoch before, by whose
-/// order the changes name owners.
-///
-/// # Errors
-/// Says which rule is broken.
+/// Applies an epoch's list changes, which name nodes by their index in `before`, the previous
+/// epoch's members. The error names the broken rule.
 pub(super) fn change(
     view: &mut View,
     changes: &[ListChange],
@@ -93,7 +83,7 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
     let Some(step) = renamed(view, *step, before) else {
         return refuse("is assigned to a node that is not a member");
     };
-    // A table is large: nobody has one made for a region that has no members.
+    // A table is large, so do not let a record allocate one for a region without nodes.
     if !view.members.iter().any(|member| member.region == *region) {
         return refuse("is in a region without nodes");
     }
@@ -120,7 +110,7 @@ fn open(view: &mut View, next: &NextList, before: &[NodeId], epoch: u64) -> Resu
     Ok(())
 }
 
-/// Makes a partition stable. Says whether its list is empty now.
+/// Completes or aborts a partition's move. Returns whether its list is now empty.
 fn settle(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<bool, String> {
     let ListPlace { partition, since } = place;
     let set = view.table.lists_epoch(partition);
@@ -135,9 +125,10 @@ fn settle(view: &mut View, place: ListPlace, takes: bool, epoch: u64) -> Result<
     Ok(table.is_some_and(|table| table.list(partition).next().is_none()))
 }
 
-/// The step by the indices that members have now. `None`: it brings somebody who is none.
+/// Translates a step to the members' current indices. `None` if it adds a node that is not a
+/// member.
 fn renamed(view: &View, step: Step, before: &[NodeId]) -> Option<Step> {
-    // There are at most `MEMBERS_MAX` of them.
+    // The cast is safe: there are at most `MEMBERS_MAX` members.
     let index = |owner: u32| view.place(*before.get(owner as usize)?).map(|at| at as u32);
     Some(match step {
         Step::Replaced { position, owner } => Step::Replaced {
@@ -152,7 +143,7 @@ fn renamed(view: &View, step: Step, before: &[NodeId]) -> Option<Step> {
     })
 }
 
-/// The table of a region; one without owners if it had none.
+/// The table of a region, which is created empty if it is missing.
 fn region_table<'a>(view: &'a mut View, region: &str) -> &'a RegionTable {
     let members = view.members.len();
     let table = &mut view.table;
@@ -168,7 +159,7 @@ fn region_table<'a>(view: &'a mut View, region: &str) -> &'a RegionTable {
     &table.regions[at]
 }
 
-/// Drops the tables of regions in which nobody owns or is to own anything.
+/// Drops the tables of regions that have no current or next replicas.
 fn drop_regions(view: &mut View) {
     let joint = &view.table.joint;
     view.table.regions.retain(|table| {
@@ -177,6 +168,6 @@ fn drop_regions(view: &mut View) {
 }
 
 fn current(table: &RegionTable, partition: u32) -> List {
-    // Indices are kept in four bytes.
+    // The cast is safe: indices are stored in at most four bytes.
     table.list(partition).map(|index| index as u32).collect()
 }

@@ -20,7 +20,7 @@ use annulet_protocol::metadata::{
 use annulet_protocol::view::View;
 use bytes::Bytes;
 
-/// How often one server is brought what it lacks, in one attempt.
+/// The most times that one node is sent missing epochs in one stage.
 const BROUGHT_MAX: usize = 3;
 
 /// The state machine of one attempt to decide the next epoch.
@@ -28,19 +28,19 @@ const BROUGHT_MAX: usize = 3;
 pub struct Proposer {
     of: EpochId,
     keepers: Vec<NodeId>,
-    /// The keepers of the record that is proposed.
+    /// The voters of the proposed record.
     heirs: Vec<NodeId>,
-    /// What is proposed where nothing was accepted before.
+    /// The record to propose if none was accepted earlier.
     own: Bytes,
     ballot: Ballot,
     stage: Stage,
     asked: Vec<Asked>,
     names: u32,
-    /// The highest ballot that was in the way.
+    /// The highest ballot that preempted this attempt.
     above: Ballot,
-    /// What a server said last that would not.
+    /// The reason for the latest refusal.
     refusal: Option<String>,
-    /// A keeper may have accepted the proposer's own record.
+    /// Whether a voter may have accepted the proposer's own record.
     exposed: bool,
 }
 
@@ -54,11 +54,11 @@ enum Stage {
     Over,
 }
 
-/// One of those that are asked in a stage.
+/// A voter's progress in the current stage.
 #[derive(Clone, Debug)]
 struct Asked {
     node: NodeId,
-    /// The question that is out; answers to earlier ones are ignored.
+    /// The id of the outstanding request. Replies to earlier ones are ignored.
     name: u32,
     said: Said,
     brought: usize,
@@ -68,55 +68,55 @@ struct Asked {
 enum Said {
     Nothing,
     Yes,
-    /// Another ballot was in the way.
+    /// Preempted by another ballot.
     Rejected,
-    /// No answer, or one that is of no use.
+    /// No usable reply.
     Failed,
 }
 
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Ask a server; itself, too.
+    /// Send a request to a node, which may be this one.
     Ask(Question, ChainQuestion),
-    /// Offer a server all that follows this epoch in the chain that is held here.
+    /// Offer a node the local records that follow this epoch.
     Bring(Question, EpochId),
-    /// Hold this decided record, then say so.
+    /// Store this decided record durably, then call [`Proposer::handle_taken`].
     Take(Bytes),
-    /// The attempt is over.
+    /// The attempt is finished.
     Done(Outcome),
 }
 
 /// Identifies a request: its recipient, and its id within this attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Question {
-    /// Whom.
+    /// The recipient.
     pub node: NodeId,
-    /// Its name.
+    /// The request id.
     pub name: u32,
 }
 
 /// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// This record was decided, and a majority of its keepers holds it: it may be acted under. It
-    /// may be another one than was proposed.
+    /// This record was decided and a majority of its voters holds it, so it may take effect. It may
+    /// differ from the proposed one.
     Settled(Bytes),
-    /// This record was decided, but too few of its keepers could be told.
+    /// This record was decided, but too few of its voters could be reached.
     Unsettled(Bytes),
-    /// This ballot, or the attempt's own, was in the way.
+    /// The attempt was preempted by this ballot, which may equal its own.
     Lost(Ballot),
-    /// Too few keepers answered.
+    /// Too few voters answered.
     Unreachable {
-        /// What one of them said.
+        /// The reason that one of them gave for refusing.
         why: Option<String>,
     },
 }
 
 impl Proposer {
-    /// An attempt to have this record follow the epoch of a view.
+    /// An attempt to decide `own` as the successor of the view's epoch.
     pub fn new(view: &View, own: Bytes, ballot: Ballot) -> Self {
-        // What cannot be read is refused by the keepers, whoever they are.
+        // The voters refuse an undecodable record, so it does not matter which are asked.
         let named = EpochRecord::decode(&own).map_or_else(|_| Vec::new(), |record| record.keepers);
         let keepers = view.tip.keepers.clone();
         Self {
@@ -138,7 +138,7 @@ impl Proposer {
         }
     }
 
-    /// An attempt to bring a decided record, which is held here, to its keepers.
+    /// An attempt to replicate a decided, locally stored record to its voters.
     pub fn spreading(view: &View, record: Bytes) -> Self {
         Self {
             stage: Stage::Taking(record.clone()),
@@ -146,13 +146,13 @@ impl Proposer {
         }
     }
 
-    /// Whether a keeper may have accepted the record that was proposed, so that it may be decided
-    /// by somebody else later.
+    /// Whether a voter may have accepted the proposed record, so that another proposer may still
+    /// decide it.
     pub fn is_exposed(&self) -> bool {
         self.exposed
     }
 
-    /// Begins.
+    /// Starts the attempt.
     pub fn start(&mut self) -> Vec<Effect> {
         match self.stage {
             Stage::Taking(_) => self.handle_taken(),
@@ -160,7 +160,7 @@ impl Proposer {
         }
     }
 
-    /// A server answers.
+    /// Handles a node's reply.
     pub fn handle_answer(&mut self, from: Question, answer: ChainAnswer) -> Vec<Effect> {
         let Some(at) = self.expected(from) else {
             return Vec::new();
@@ -203,7 +203,7 @@ impl Proposer {
         self.judge()
     }
 
-    /// A server does not answer, or could not be asked.
+    /// Handles a request that failed or timed out.
     pub fn handle_failure(&mut self, from: Question) -> Vec<Effect> {
         let Some(at) = self.expected(from) else {
             return Vec::new();
@@ -212,7 +212,7 @@ impl Proposer {
         self.judge()
     }
 
-    /// The decided record is durable here.
+    /// Continues once the decided record is durable locally.
     pub fn handle_taken(&mut self) -> Vec<Effect> {
         let Stage::Taking(record) = &self.stage else {
             return Vec::new();
@@ -225,7 +225,7 @@ impl Proposer {
                 }
                 self.enter(Stage::Spreading(record, decoded.point()))
             }
-            // What could not be read was not held either.
+            // An undecodable record was not stored either.
             Err(error) => {
                 self.refusal = Some(error.to_string());
                 self.over(Outcome::Unsettled(record))
@@ -237,7 +237,7 @@ impl Proposer {
         matches!(self.stage, Stage::Spreading(..))
     }
 
-    /// The place of whoever was asked this and has not answered yet.
+    /// The index of the voter with this outstanding request.
     fn expected(&self, from: Question) -> Option<usize> {
         let expected = |asked: &Asked| {
             asked.node == from.node && asked.name == from.name && asked.said == Said::Nothing
@@ -245,7 +245,7 @@ impl Proposer {
         self.asked.iter().position(expected)
     }
 
-    /// What a server holds; in the stages of the vote, after it was brought what it lacked.
+    /// Handles a node's log head. During the vote, this is its reply to a catch-up.
     fn holds(&mut self, at: usize, point: EpochId) -> Vec<Effect> {
         let target = match &self.stage {
             Stage::Spreading(_, target) => *target,
@@ -308,7 +308,7 @@ impl Proposer {
         vec![Effect::Done(outcome)]
     }
 
-    /// Begins a stage: all its keepers are asked.
+    /// Starts a stage by asking all its voters.
     fn enter(&mut self, stage: Stage) -> Vec<Effect> {
         if let Stage::Accepting(record) = &stage {
             self.exposed |= *record == self.own;
@@ -333,7 +333,7 @@ impl Proposer {
         (0..self.asked.len()).map(|at| self.ask(at)).collect()
     }
 
-    /// The question of this stage.
+    /// The current stage's request for one voter.
     fn ask(&self, at: usize) -> Effect {
         let (of, ballot) = (self.of, self.ballot);
         let question = match &self.stage {
@@ -354,7 +354,7 @@ impl Proposer {
         Effect::Ask(Question { node, name }, question)
     }
 
-    /// Goes on if a majority said yes, and gives up if none can any more.
+    /// Advances once a majority has agreed, and fails once a majority is impossible.
     fn judge(&mut self) -> Vec<Effect> {
         let count = |said| self.asked.iter().filter(|asked| asked.said == said).count();
         let majority = self.asked.len() / 2 + 1;

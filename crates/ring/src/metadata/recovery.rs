@@ -31,7 +31,7 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often all are asked again because one of them is sealed for a higher generation.
+/// The most retries after finding a node that is fenced for a higher generation.
 const ROUNDS_MAX: usize = 8;
 
 /// The state machine of one forced reconfiguration, or of its dry run.
@@ -39,19 +39,19 @@ const ROUNDS_MAX: usize = 8;
 pub struct Recovery {
     node: NodeId,
     id: ChangeId,
-    /// The newest epoch that is held here.
+    /// The view of the newest local epoch.
     base: View,
-    /// The number of the first epoch that is held here.
+    /// The number of the first local epoch.
     first: u64,
     proceed: bool,
     fetched: bool,
     stage: Stage,
-    /// What is asked for in this round; 0: nobody is sealed yet.
+    /// The generation to fence for in this round, or 0 before fencing starts.
     generation: u64,
     rounds: usize,
     asked: Vec<Asked>,
     names: u32,
-    /// Who answered before anybody was sealed.
+    /// The nodes that replied before fencing started.
     answered: BTreeSet<NodeId>,
 }
 
@@ -73,7 +73,7 @@ struct Asked {
 enum Said {
     Nothing,
     Stands(Box<Stands>, Relation),
-    /// It is sealed for this generation, or holds an epoch of it.
+    /// The node is fenced for this generation, or has an epoch of it.
     Above(u64),
     Failed(String),
 }
@@ -81,54 +81,55 @@ enum Said {
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Ask a member; itself, too.
+    /// Send a request to a member, which may be this node.
     Ask(Question, ChainQuestion),
-    /// Hold these records, then say so.
+    /// Store these records durably, then call [`Recovery::handle_taken`].
     Take(Vec<Bytes>),
-    /// It is over.
+    /// The recovery is finished.
     Done(Box<Report>),
 }
 
 /// The state of each node, and the outcome of the recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Every member, and what it said.
+    /// Every member, with its reply.
     pub members: Vec<MemberFound>,
     /// The newest epoch that was found.
     pub newest: EpochId,
-    /// Its keepers.
+    /// That epoch's voters.
     pub keepers: Vec<NodeId>,
-    /// What became of it.
+    /// The result.
     pub outcome: Outcome,
 }
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It can be done like this; nothing was changed.
+    /// The dry run found that this reconfiguration is possible. Nothing was changed.
     Possible(ForcedReconfiguration),
-    /// This member holds more than whoever asks, who should fetch it and begin again.
+    /// This member has newer epochs. The caller should fetch them and start again.
     Behind(NodeId),
-    /// It is not needed or not possible; nothing was changed.
+    /// Recovery is unnecessary or impossible. Nothing was changed.
     Refused(String),
-    /// Some members are sealed, and nothing was begun.
+    /// Some members may be fenced, but no new generation was started.
     Interrupted(String),
-    /// This record begins the chain anew. It is held here, and goes to its keepers now.
+    /// This record starts the new generation. It is stored locally, and must now be replicated to
+    /// its voters.
     Begun(Bytes, ForcedReconfiguration),
 }
 
-/// The chain that the answers are on.
+/// The newest log that the replies show.
 struct Found {
     view: View,
-    /// What leads to it from the base.
+    /// The records that lead from the base to `view`.
     records: Vec<Bytes>,
     hashes: BTreeMap<u64, EpochHash>,
 }
 
 impl Recovery {
-    /// A recovery by `node`, whose newest epoch is that of `base`, and whose chain begins with
-    /// epoch `first`. `proceed`: else it only says what would be done. `fetched`: `base` is as new
-    /// as it can be made.
+    /// A recovery run by `node`, whose log runs from epoch `first` to that of `base`. It is a dry
+    /// run unless `proceed` is set. `fetched` means that the caller has already fetched all the
+    /// epochs that it can.
     pub fn new(
         node: NodeId,
         id: ChangeId,
@@ -152,7 +153,7 @@ impl Recovery {
         }
     }
 
-    /// Begins.
+    /// Starts the recovery.
     pub fn start(&mut self) -> Vec<Effect> {
         self.ask_all()
     }
@@ -177,8 +178,8 @@ impl Recovery {
         self.asked.iter().map(ask).collect()
     }
 
-    /// A member answers. `relation`: how its newest epoch, if it tells one, stands to the chain
-    /// that is held here.
+    /// Handles a member's reply. `relation` is how its log head, if it reports one, relates to the
+    /// local log.
     pub fn handle_answer(
         &mut self,
         from: Question,
@@ -194,7 +195,7 @@ impl Recovery {
         self.said(from, said)
     }
 
-    /// A member does not answer, or could not be asked.
+    /// Handles a request that failed or timed out.
     pub fn handle_failure(&mut self, from: Question, why: String) -> Vec<Effect> {
         self.said(from, Said::Failed(why))
     }
@@ -216,7 +217,7 @@ impl Recovery {
         }
     }
 
-    /// The records are durable here.
+    /// Continues once the records are durable locally.
     pub fn handle_taken(&mut self) -> Vec<Effect> {
         let Stage::Taking(record, anew) = &self.stage else {
             return Vec::new();
@@ -225,12 +226,12 @@ impl Recovery {
         self.over(outcome)
     }
 
-    /// The records cannot be held here.
+    /// Handles a failure to store the records.
     pub fn handle_not_taken(&mut self, why: String) -> Vec<Effect> {
         self.over(Outcome::Interrupted(why))
     }
 
-    /// Everybody has said where it stands, and nobody is sealed yet.
+    /// Evaluates the first round, which only collects log heads.
     fn looked(&mut self) -> Vec<Effect> {
         let ahead = |(node, stands, relation): (NodeId, &Stands, Relation)| {
             let fetchable = relation == Relation::Ahead && stands.known && !self.fetched;
@@ -275,7 +276,7 @@ impl Recovery {
         self.ask_all()
     }
 
-    /// Everybody that answers is sealed, or will not be for this generation.
+    /// Evaluates a fencing round.
     fn sealed(&mut self) -> Vec<Effect> {
         let above = self.asked.iter().filter_map(|asked| match asked.said {
             Said::Above(generation) => Some(generation),
@@ -312,7 +313,7 @@ impl Recovery {
         }
     }
 
-    /// Those that said where they stand.
+    /// The nodes that reported their state.
     fn stands(&self) -> impl Iterator<Item = (NodeId, &Stands, Relation)> {
         self.asked.iter().filter_map(|asked| match &asked.said {
             Said::Stands(stands, relation) => Some((asked.node, &**stands, *relation)),
@@ -324,7 +325,7 @@ impl Recovery {
         self.stands().any(|(answers, ..)| answers == node)
     }
 
-    /// The highest generation that any answer holds or is sealed for.
+    /// The highest generation that any node has or is fenced for.
     fn highest(&self) -> u64 {
         let highest =
             |(_, stands, _): (NodeId, &Stands, _)| stands.sealed.max(stands.newest.generation);
@@ -332,7 +333,7 @@ impl Recovery {
         highest.unwrap_or(0).max(self.base.tip.generation)
     }
 
-    /// The chain of the newest epoch, if all answers are on it.
+    /// The log of the newest epoch, if it contains every reported log head.
     fn found(&self) -> Result<Found, String> {
         let own = self.stands().find(|(node, ..)| *node == self.node);
         if own.is_none_or(|(_, stands, _)| stands.newest != self.base.point()) {
@@ -383,10 +384,10 @@ impl Recovery {
         ))
     }
 
-    /// The newest epoch of the chain that is here.
+    /// The local log, extended to the newest epoch that the replies supply.
     fn newest(&self) -> Result<Found, String> {
         let ahead = self.stands().filter(|(_, stands, relation)| {
-            // What does not hold what is here is no way from it.
+            // Only a log that contains the local head can extend it.
             *relation == Relation::Ahead && stands.known
         });
         let farthest = ahead.max_by_key(|(_, stands, _)| stands.newest.ordinal());
@@ -412,7 +413,8 @@ impl Recovery {
         }
     }
 
-    /// The records that lead from the base to the new generation, and how it goes on.
+    /// The records that lead from the base to the new generation, and the resulting
+    /// reconfiguration.
     fn anew(&self, found: Found) -> Result<(Vec<Bytes>, ForcedReconfiguration), String> {
         let Found {
             mut view,
@@ -429,7 +431,7 @@ impl Recovery {
             records.push(bytes.clone());
             view = apply(&view, &record).map_err(|error| error.to_string())?;
         }
-        // Who holds less than the chain here begins with cannot be brought along by records.
+        // A node whose head precedes the local log's first epoch cannot be caught up from here.
         let reached = self
             .stands()
             .filter(|(_, stands, _)| stands.newest.number >= self.first);
@@ -492,7 +494,7 @@ impl Recovery {
     }
 }
 
-/// Whether an answer is on a chain.
+/// Whether a node's log head is in the log that was found.
 fn is_on(found: &Found, stands: &Stands, relation: Relation) -> bool {
     let EpochId { number, hash, .. } = stands.newest;
     match relation {

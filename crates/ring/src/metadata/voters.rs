@@ -3,18 +3,18 @@
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::{Member, MemberState, View};
 
-/// One, three or five of the active members, as many as there are, so that regions and then zones
-/// have as even a share as they can. The same for the same members; they are in order of id.
+/// Chooses one, three or five active members, spread as evenly as possible over regions and then
+/// zones. The result is deterministic and sorted by id.
 pub(super) fn choose(members: &[Member]) -> Vec<NodeId> {
     choose_from(members, &[])
 }
 
-/// The keepers after these: the same as long as all are active, there should be as many, and no
-/// others would have a more even share of regions and then zones; else others, of which as many as
-/// can be were keepers before. `lost`: members that do not answer, in
-/// order of id, which may be nearly all. Who is a keeper stays one all the same, since a pause must
-/// not change the ring, and no other of them becomes one: too many that are gone, and nothing could
-/// be decided any more.
+/// The voters to follow `before`. They are unchanged if all are active, their number is right, and
+/// no other choice is spread more evenly. Otherwise as many as possible are kept.
+///
+/// `lost` is the unreachable members, sorted by id, and may be nearly all of them. An unreachable
+/// voter stays one, because a pause must not change the configuration. No other unreachable member
+/// becomes a voter, because that could cost the majority.
 pub(crate) fn follow(members: &[Member], before: &[NodeId], lost: &[NodeId]) -> Vec<NodeId> {
     debug_assert!(lost.is_sorted(), "they are looked up by their order");
     let is_lost = |member: &Member| lost.binary_search(&member.id).is_ok();
@@ -32,7 +32,7 @@ pub(crate) fn follow(members: &[Member], before: &[NodeId], lost: &[NodeId]) -> 
     }
 }
 
-/// How many of these are in one region at most, and in one zone: so many go together.
+/// The most voters in one region, and in one zone: how many can fail together.
 fn crowding(members: &[Member], keepers: &[NodeId]) -> (usize, usize) {
     let keepers = members.iter().filter(|m| keepers.contains(&m.id));
     let keepers: Vec<_> = keepers.collect();
@@ -49,15 +49,15 @@ fn crowding(members: &[Member], keepers: &[NodeId]) -> (usize, usize) {
     )
 }
 
-/// The keepers of a chain that is begun anew, of the members that answer. None: none of them is
-/// active.
+/// The voters after a forced reconfiguration, chosen from the members that replied. Empty if none
+/// of them is active.
 pub(super) fn anew(members: &[Member], before: &[NodeId], answer: &[NodeId]) -> Vec<NodeId> {
     let answer = |member: &&Member| answer.contains(&member.id);
     let members: Vec<_> = members.iter().filter(answer).cloned().collect();
     choose_from(&members, before)
 }
 
-/// These keepers as a record names them: not at all, if they are those of the view before.
+/// The voters as a record lists them: empty if they are unchanged.
 pub(crate) fn if_others(keepers: &[NodeId], before: &View) -> Vec<NodeId> {
     match *keepers == before.tip.keepers {
         true => Vec::new(),
@@ -65,7 +65,7 @@ pub(crate) fn if_others(keepers: &[NodeId], before: &View) -> Vec<NodeId> {
     }
 }
 
-/// How many keepers so many active members have.
+/// The number of voters for this many active members.
 fn count(active: usize) -> usize {
     match active {
         0 => 0,

@@ -23,7 +23,7 @@ pub struct BucketLoss {
     pub without_owner: Vec<u32>,
 }
 
-/// What is lost of each bucket if these members are gone, those of which nothing is left out.
+/// What each bucket can lose if these members are gone. Unaffected buckets are omitted.
 pub fn losses(view: &View, is_gone: impl Fn(NodeId) -> bool) -> Vec<BucketLoss> {
     let gone: Vec<_> = view.members.iter().map(|m| is_gone(m.id)).collect();
     let mut by_layout = BTreeMap::new();

@@ -36,21 +36,21 @@ pub use steps::{Limits, Move, NodeStatus, moves};
 
 /// The most partitions a table may have.
 pub const MAX_PARTITIONS: u32 = 1 << 20;
-/// The most owners a list may have, per region.
+/// The most replicas in one region's preference list.
 pub const MAX_LIST_LENGTH: usize = 7;
 /// The most candidates of one build; it also keeps every sum of capacities within 64 bits.
 pub const MAX_CANDIDATES: usize = 1 << 20;
 
-/// Partitions of the smallest cluster.
+/// The minimum number of partitions.
 const LEAST_PARTITIONS: u32 = 256;
-/// Partition replicas that a node should hold on average, or more: with so many, rounding costs two
-/// or three in a hundred.
+/// The minimum average of partition replicas per node, at which rounding causes 2 to 3% of
+/// imbalance.
 const REPLICAS_PER_NODE: usize = 32;
-/// No node: a place in a list that is empty, or to be filled.
+/// An empty slot in a list.
 const NONE: u32 = u32::MAX;
 
-/// Into how many partitions a cluster of so many members should be cut: a power of two. They are
-/// never joined again, so that a smaller cluster keeps what it has.
+/// The number of partitions for a cluster of this size: a power of two. Partitions are never
+/// merged, so a cluster that shrinks keeps its number.
 #[must_use]
 pub fn partitions_for(members: usize, list_length: usize) -> u32 {
     let least = members
@@ -78,7 +78,7 @@ pub struct Candidate {
 pub struct TableSpec {
     /// Number of partitions: a power of two, 1 to [`MAX_PARTITIONS`].
     pub partitions: u32,
-    /// Owners per partition and region, 1 to [`MAX_LIST_LENGTH`]. A region with fewer nodes has
+    /// Replicas per partition and region, 1 to [`MAX_LIST_LENGTH`]. A region with fewer nodes has
     /// shorter lists.
     pub list_length: usize,
 }
@@ -88,9 +88,9 @@ pub struct TableSpec {
 pub struct RegionPlan {
     /// Name of the region.
     pub region: String,
-    /// Owners per list: the wished length, or the number of nodes in the region if that is less.
+    /// Replicas per list: the requested length, or the region's number of nodes if that is less.
     pub length: usize,
-    /// One list per partition: `owners[p * length + i]` is the member index of owner `i` of
+    /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
     /// partition `p`.
     pub owners: Vec<u32>,
     /// The members whose capacity the constraints leave partly idle, in member order.
@@ -98,7 +98,7 @@ pub struct RegionPlan {
 }
 
 impl RegionPlan {
-    /// The owners of one partition, in order.
+    /// The replicas of one partition, in order.
     ///
     /// # Panics
     /// If `partition` is not below the number of partitions that the plan was built for.
@@ -115,9 +115,8 @@ impl RegionPlan {
 pub struct Unused {
     /// Member index.
     pub member: u32,
-    /// Partition replicas that the member would hold if the whole region were shared by capacity
-    /// alone, less those it holds. Zero if it holds at least that share, which it may although some
-    /// of its capacity stays idle.
+    /// The member's share of partition replicas by capacity alone, minus those that it holds. This
+    /// can be zero even if some of its capacity is idle.
     pub replicas: u32,
     /// The part of its capacity, in parts per million, that is idle when the unconstrained members
     /// are full.
@@ -127,16 +126,16 @@ pub struct Unused {
 /// Why a table cannot be built. The planner is stateless, so nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PlanError {
-    /// There is nobody to own a partition.
+    /// There are no nodes.
     #[error("cannot build a partition table without nodes")]
     NoCandidates,
     /// More candidates than [`MAX_CANDIDATES`].
     #[error("{0} nodes exceed the limit of {MAX_CANDIDATES}")]
     TooManyCandidates(usize),
-    /// A member has no capacity; one that should hold nothing is not a candidate.
+    /// A member has capacity 0. A node that should hold nothing must not be a candidate.
     #[error("node {0} has capacity 0")]
     NoCapacity(usize),
-    /// The number of partitions is no power of two, or is beyond [`MAX_PARTITIONS`].
+    /// The number of partitions is not a power of two, or exceeds [`MAX_PARTITIONS`].
     #[error("the number of partitions must be a power of two from 1 to {MAX_PARTITIONS}, not {0}")]
     Partitions(u32),
     /// The list length is 0 or beyond [`MAX_LIST_LENGTH`].
@@ -144,21 +143,20 @@ pub enum PlanError {
     ListLength(usize),
 }
 
-/// Builds a table from nothing: one plan per region, in the order of the regions' names.
+/// Builds a first table: one plan per region, sorted by region name.
 ///
-/// In every region, with `length` owners per list:
-/// - no list names a node twice, and none names a zone more often than [`zone_limit`] says: once,
-///   where there are at least `length` zones;
+/// In every region, with `length` replicas per list:
+/// - no list has a node twice, or a zone more often than [`zone_limit`], which is 1 if there are at
+///   least `length` zones;
 /// - each node holds its quota: the water-filled share by capacity, rounded up or down;
-/// - in each prefix of `k` owners, each node stands `quota * k / length` times, rounded up or down;
-/// - with at least as many zones as owners, each aligned range of `partitions / 2^j` holds `quota /
-///   2^j` replicas of each node, rounded up or down: load that is hot in one part of the ring meets
-///   all nodes.
+/// - each node appears in `quota * k / length` prefixes of length `k`, rounded up or down;
+/// - with at least `length` zones, each aligned range of `partitions / 2^j` holds `quota / 2^j`
+///   replicas of each node, rounded up or down, so a hot part of the ring loads all nodes.
 ///
-/// Cost: O(partitions * length * log(partitions)) time and a few words of memory per owner.
+/// Cost: O(partitions * length * log(partitions)) time and a few words of memory per replica.
 ///
 /// # Errors
-/// See [`PlanError`]; every combination of valid candidates and a valid wish has a table.
+/// [`PlanError`] for invalid input. Valid candidates and a valid spec always have a table.
 pub fn build(candidates: &[Candidate], wish: &TableSpec) -> Result<Vec<RegionPlan>, PlanError> {
     check(candidates.iter(), wish)?;
     let plans = regions_of((0u32..).zip(candidates))
@@ -167,11 +165,11 @@ pub fn build(candidates: &[Candidate], wish: &TableSpec) -> Result<Vec<RegionPla
     Ok(plans.collect())
 }
 
-/// Nodes by region and zone, by their names.
+/// Nodes by region name and zone name.
 type Regions<'a> = BTreeMap<&'a str, BTreeMap<Option<&'a str>, Vec<Node>>>;
 
 fn regions_of<'a>(candidates: impl IntoIterator<Item = (u32, &'a Candidate)>) -> Regions<'a> {
-    // To compare two empty names takes forty times as long as others on processors with AVX-512.
+    // With AVX-512, comparing two empty strings is forty times slower than comparing others.
     let named = |name: &'a str| Some(name).filter(|name| !name.is_empty());
     let mut regions = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
     for (member, candidate) in candidates {
@@ -187,12 +185,11 @@ fn regions_of<'a>(candidates: impl IntoIterator<Item = (u32, &'a Candidate)>) ->
     regions.collect()
 }
 
-/// The most owners that one list may take from one zone: the smallest number with which lists of
-/// `length` owners exist.
+/// The most replicas that one list may have in one zone: the smallest limit that allows lists of
+/// `length`.
 ///
-/// `zone_sizes` are the numbers of nodes in each zone of the region. This is `ceil(length /
-/// zones)`, which is 1 where there are at least `length` zones; more only where some zones have too
-/// few nodes to give their part. `length` is at most the number of nodes.
+/// `zone_sizes` is the number of nodes in each zone, and `length` is at most their sum. The result
+/// is `ceil(length / zones)`, or more if some zones have too few nodes to contribute their part.
 #[must_use]
 pub fn zone_limit(zone_sizes: &[usize], length: usize) -> usize {
     let room = |limit: usize| {
@@ -206,29 +203,27 @@ pub fn zone_limit(zone_sizes: &[usize], length: usize) -> usize {
         .unwrap_or(length)
 }
 
-/// A node of the region that is being built; its place in the region's node list is what the steps
-/// number it by.
+/// A node of the region being planned. The steps identify it by its index in the region's nodes.
 #[derive(Debug, Clone, Copy)]
 struct Node {
     member: u32,
     capacity: u32,
 }
 
-/// The nodes of a region, zone by zone in the order of the zones' names, and what is asked of them.
+/// The nodes of a region, sorted by zone name, and the shape of its table.
 #[derive(Debug)]
 struct Region {
     nodes: Vec<Node>,
     /// The range of `nodes` in each zone.
     zones: Vec<Range<usize>>,
     partitions: u32,
-    /// Owners per list, at most the number of nodes.
+    /// Replicas per list, at most the number of nodes.
     length: usize,
     /// See [`zone_limit`].
     zone_limit: usize,
 }
 
 impl Region {
-    /// The nodes of these zones, and what the wish asks of them.
     fn new(zones_by_name: impl Iterator<Item = Vec<Node>>, wish: &TableSpec) -> Self {
         let mut nodes = Vec::new();
         let mut zones = Vec::new();
@@ -257,8 +252,7 @@ impl Region {
             .collect()
     }
 
-    /// All nodes, the first of each zone before the second of any: ties decided in this order
-    /// favour no zone.
+    /// All nodes, round-robin by zone, so that breaking ties in this order favours no zone.
     fn zones_in_turn(&self) -> Vec<usize> {
         let mut order: Vec<(usize, usize)> = self
             .zones

@@ -27,9 +27,9 @@ pub type Lists = SmallVec<[RegionReplicas; 1]>;
 /// The replicas of one key in all regions, including the next ones of a joint partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSet {
-    /// The lists as they are.
+    /// The current lists.
     pub regions: Lists,
-    /// The lists to be, while they have other owners: then every quorum is one of both.
+    /// The next lists, if they have different replicas. Every quorum then needs both.
     pub next: Option<Box<Lists>>,
     /// The epoch that set these lists.
     pub epoch: u64,
@@ -38,10 +38,9 @@ pub struct ReplicaSet {
 }
 
 impl ReplicaSet {
-    /// Reads the owners of a key off the table. A bucket's owners are the first of each list, as
-    /// many as it has replicas, or all where the list is shorter.
-    // Every operation looks up its owners: what follows touches one place of the table, and the ids
-    // of members, which are close together.
+    /// Looks up the replicas of a key: the first `bucket.replicas` nodes of each list, or the whole
+    /// list if it is shorter.
+    // This runs for every operation, so it reads only one table entry and the compact member ids.
     #[inline]
     pub fn of(view: &View, bucket: &Bucket, hash: KeyHash) -> Self {
         let partition = hash.partition(view.table.partitions);
@@ -57,10 +56,10 @@ impl ReplicaSet {
         }
     }
 
-    /// The first owners of a partition, whatever its lists are like.
+    /// The general case of [`Self::of`].
     fn of_any(view: &View, layout: Layout<'_>, partition: u32) -> Self {
         let (table, most) = (&view.table, usize::from(layout.replicas));
-        // Written where it stays: nothing is copied from one place to another.
+        // Built in place, to avoid copies.
         let mut owners = Self {
             regions: Lists::new(),
             next: None,
@@ -84,7 +83,7 @@ impl ReplicaSet {
         owners
     }
 
-    /// The owners of lists that do not change.
+    /// The replica set of a partition that is not moving.
     pub fn stable(regions: Lists, epoch: u64) -> Self {
         Self {
             regions,
@@ -94,7 +93,7 @@ impl ReplicaSet {
         }
     }
 
-    /// All owners, each once: those of the lists as they are, region by region, then those to be.
+    /// All distinct replicas: the current ones by region, then the incoming ones.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
         let current = nodes_of(&self.regions);
         let owns = |node: &NodeId| nodes_of(&self.regions).any(|owner| owner == *node);
@@ -102,17 +101,17 @@ impl ReplicaSet {
         current.chain(next.filter(move |node| !owns(node)))
     }
 
-    /// How many there are.
+    /// The number of distinct current and incoming replicas.
     pub fn count(&self) -> usize {
         self.all().count()
     }
 
-    /// Whether this node is one of them.
+    /// Whether this node is a current or incoming replica.
     pub fn contains(&self, node: NodeId) -> bool {
         self.all().any(|owner| owner == node)
     }
 
-    /// Index of the region in which this node is an owner.
+    /// The index of the region in which this node is a replica.
     pub fn region_of(&self, node: NodeId) -> Option<usize> {
         let mut lists = self
             .regions
@@ -145,9 +144,9 @@ impl ReplicaSet {
             .filter(move |node| self.region_of(*node) == Some(region))
     }
 
-    /// Who stands in for owners that cannot be reached: the distinct owners of the partitions that
-    /// follow in the table, those of region `home` first, and the key's own owners last, since one
-    /// of them may be all there is. At most `most`, in the order to ask them.
+    /// Up to `most` fallback nodes for unreachable replicas, in the order to try them. They are the
+    /// replicas of the following partitions, those of region `home` first. The key's own replicas
+    /// come last, since they may be the only nodes.
     pub fn fallbacks(&self, view: &View, hash: KeyHash, home: usize, most: usize) -> Vec<NodeId> {
         let partitions = view.table.partitions;
         let first = hash.partition(partitions);
@@ -161,11 +160,11 @@ impl ReplicaSet {
             .filter(is_allowed)
             .filter_map(|region| view.table.regions.get(region))
         {
-            // Beyond so many partitions without a new node there is hardly another one.
+            // Give up after many partitions without a new node: there are unlikely to be more.
             let mut idle = 0;
             for step in 1..partitions {
                 let before = found.len();
-                // A power of two: the sum wraps where the ring does.
+                // The count is a power of two, so overflow wraps as the ring does.
                 for index in table.list(first.wrapping_add(step) % partitions) {
                     let Some(id) = view.members.ids().get(index) else {
                         continue;
@@ -185,14 +184,14 @@ impl ReplicaSet {
     }
 }
 
-/// The lists of a partition as they are, whole, one for each region of the table.
+/// The full current lists of a partition, one per region.
 pub fn current_lists(view: &View, partition: u32) -> Vec<Nodes> {
     let regions = view.table.regions.iter();
     let lists = regions.map(|table| nodes(view, usize::MAX, table.list(partition)));
     lists.collect()
 }
 
-/// The same of a joint partition as they are to be.
+/// The full next lists of a joint partition, one per region.
 pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     let regions = view.table.regions.iter();
     let list = regions.map(|table| match table.region == joint.region {
@@ -206,8 +205,8 @@ pub fn next_lists(view: &View, joint: &Joint) -> Vec<Nodes> {
     list.collect()
 }
 
-/// The owners of a stable partition in the usual cluster, of one region with lists of three. They
-/// are found in so few steps that a processor waits for the memory of several look-ups at once.
+/// The fast path for a stable partition in one region with lists of three. It is short enough for
+/// the CPU to overlap the cache misses of several lookups.
 #[inline]
 fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
     let ([lists], None) = (&view.table.regions[..], view.table.joint(partition)) else {
@@ -218,8 +217,7 @@ fn three(view: &View, partition: u32) -> Option<[NodeId; 3]> {
     Some([id(first)?, id(second)?, id(third)?])
 }
 
-/// The first owners of a joint partition as they are to be. `None`: in a bucket of few replicas
-/// they may be the same.
+/// The next replicas of a joint partition, or `None` if the layout's prefixes keep the same nodes.
 #[cold]
 fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Option<Box<Lists>> {
     let (tables, most) = (
@@ -238,19 +236,19 @@ fn next(view: &View, layout: Layout<'_>, joint: &Joint, current: &Lists) -> Opti
     (!have_same_nodes(&lists, current)).then(|| Box::new(lists))
 }
 
-/// The first of these members, at most so many.
+/// The ids of the first `most` of these members.
 fn nodes(view: &View, most: usize, indices: impl Iterator<Item = usize>) -> Nodes {
     let mut nodes = Nodes::new();
     take(view, most, indices, &mut nodes);
     nodes
 }
 
-/// Puts the first of these members, at most so many, behind those that are there.
+/// Appends the ids of the first `most` of these members.
 #[inline]
 fn take(view: &View, most: usize, indices: impl Iterator<Item = usize>, nodes: &mut Nodes) {
     let ids = view.members.ids();
-    // Not by `extend`: that takes the iterator through memory, and the processor then begins no
-    // look-up before the one before it is over, which is four times as slow in a large table.
+    // `extend` spills the iterator to memory, which stops the CPU from overlapping lookups and is
+    // four times slower in a large table.
     for id in indices.take(most).filter_map(|index| ids.get(index)) {
         nodes.push(*id);
     }
@@ -260,13 +258,13 @@ fn nodes_of(lists: &Lists) -> impl Iterator<Item = NodeId> + '_ {
     lists.iter().flat_map(|list| list.nodes.iter().copied())
 }
 
-/// Whether the same nodes own, in whatever order.
+/// Whether both have the same nodes, in any order.
 fn have_same_nodes(one: &Lists, other: &Lists) -> bool {
     let holds = |lists: &Lists, node| nodes_of(lists).any(|owner| owner == node);
     nodes_of(one).count() == nodes_of(other).count() && nodes_of(one).all(|node| holds(other, node))
 }
 
-/// Partitions passed in a row that bring no new fallback.
+/// The search for fallbacks stops after this many consecutive partitions without a new node.
 const FRUITLESS_MAX: u32 = 1_024;
 
 #[cfg(test)]

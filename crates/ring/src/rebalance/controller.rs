@@ -38,13 +38,12 @@ use annulet_protocol::view::{Member, MemberState, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Time between two looks while nothing is under way, in milliseconds.
+/// The pause between passes when nothing is in progress, in milliseconds.
 pub const EVERY_MS: u64 = 1_000;
-/// The same after something was proposed. While what is under way is not over, it is twice as long
-/// from look to look, up to [`EVERY_MS`], and never shorter than a look: with many servers, and
-/// with much to copy, there is no hurry.
+/// The pause after a proposal. While work is in progress it doubles with each pass, up to
+/// [`EVERY_MS`]. It is never shorter than the pass itself, since a large rebalance is slow anyway.
 const SOON_MS: u64 = 50;
-/// The silence, unless configured.
+/// The default of [`Controller::silent_ms`].
 const SILENT_MS: u64 = 10_000;
 /// The time that a node has to answer a question about the metadata log, in milliseconds.
 pub const QUESTION_MS: u64 = 2_000;
@@ -53,51 +52,51 @@ pub const QUESTION_MS: u64 = 2_000;
 const MOVES_MAX: usize = JOINT_MAX - Limits::TOTAL_BASE;
 /// The most concurrent moves to one node, and from one.
 const NODE_MOVES_MAX: usize = 16;
-/// The same of who had still to hand over, unless configured: nothing else waits for it, and what
-/// only it has would be lost with it. A restart may take minutes.
+/// The default of [`Controller::handing_ms`]. It is long because the wait blocks nothing else, data
+/// that only that node has would be lost, and a restart may take minutes.
 const HANDING_MS: u64 = 600_000;
-/// Silent members that are asked again at a time, and as many whose disks are filling up.
+/// The most unreachable nodes to retry in one pass, and likewise for nodes short of disk space.
 const AWAY_MAX: usize = 64;
 /// A survey of thousands of nodes misses some by chance, so a node is asked in every pass until it
 /// has been missed this many times in a row.
 const MISSES_UNTIL_AWAY: u32 = 3;
-/// For so many times as long as they were waited for, none of them is asked again.
+/// Unreachable nodes are retried after this multiple of the time spent waiting for them.
 const AWAY_REST: u64 = 4;
 
 /// The state that the controller keeps between passes.
 #[derive(Clone, Debug)]
 pub struct Controller {
-    /// How long a member that is to leave does not answer until nobody waits for it any more, in
-    /// milliseconds.
+    /// How long a decommissioning node must be unreachable before the controller stops waiting for
+    /// it, in milliseconds.
     pub silent_ms: u64,
-    /// The same if it owns nothing any more, and had still to hand over when it answered last.
+    /// The same limit for a node that has no partitions left, but was still draining when it last
+    /// answered.
     pub handing_ms: u64,
-    /// Members that are to leave and had something when they answered last.
+    /// The decommissioning nodes that still had data when they last answered.
     handing: BTreeSet<NodeId>,
-    /// Members that did not answer when they were asked last.
+    /// The nodes that did not answer their last request.
     silent: BTreeMap<NodeId, Silence>,
-    /// Members that said that their disks are filling up when they were asked last, and when that
-    /// was.
+    /// The nodes that last reported being short of disk space, with the time of the report.
     filling: BTreeMap<NodeId, u64>,
-    /// From when on silent members are asked again.
+    /// The earliest time to retry unreachable nodes.
     again_ms: u64,
-    /// When it looked last, and how long it was to rest then.
+    /// The time of the last pass, and the pause that followed it.
     looked_ms: u64,
     pause_ms: u64,
-    /// The epoch after which nothing was to follow, as an ordinal, and whose disks were filling up.
+    /// The ordinal of the last epoch that needed no change, and the nodes then short of disk space.
     still: Option<(u64, Vec<NodeId>)>,
-    /// Time until the next look if what is under way is not over.
+    /// The next pause if work is still in progress.
     soon_ms: u64,
     /// The rest of a step that exceeds one epoch. It applies only directly after the last part.
     rest: Option<EpochRecord>,
 }
 
-/// How long a member is known not to answer.
+/// The period during which a node has not answered.
 #[derive(Clone, Copy, Debug)]
 struct Silence {
-    /// When it was first asked in vain.
+    /// The time of the first unanswered request.
     since_ms: u64,
-    /// When it was last.
+    /// The time of the last one.
     until_ms: u64,
     misses: u32,
 }
@@ -108,54 +107,53 @@ pub struct Look {
     view: Arc<View>,
     change: ChangeId,
     stage: Stage,
-    /// Those that were asked last.
+    /// The recipients of the latest request.
     asked: Vec<NodeId>,
-    /// When they were.
+    /// The time of that request.
     asked_ms: u64,
-    /// Owners of what would begin to move, as far as they were asked.
+    /// The replicas of the planned moves that have been asked so far.
     owners: BTreeSet<NodeId>,
     /// See [`Findings::done`].
     done: Vec<u32>,
-    /// See [`Findings::handed`]; until they are asked, all that may have.
+    /// See [`Findings::handed`]. Until the replies arrive, it holds all candidates.
     handed: Vec<NodeId>,
 }
 
-/// What those say that were asked last.
+/// The question that the pass is waiting on.
 #[derive(Clone, Debug)]
 enum Stage {
-    /// Whether they hold the view.
+    /// Whether the joining nodes have the view.
     Joining,
-    /// What they have copied, or handed over.
+    /// What the nodes have streamed or drained.
     Copies,
-    /// Whether they are there, so that this record can follow.
+    /// Whether the replicas that this record affects are up.
     Owners(EpochRecord),
 }
 
 /// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Ask these members, all at once; [`Look::handle_answers`] is to follow, also if there are
-    /// none to ask.
+    /// Ask these nodes concurrently, then call [`Look::handle_answers`], even if there are none.
     Ask(Vec<NodeId>, ChainQuestion),
-    /// Plan what follows the view ([`reconcile::follow`]); [`Look::handle_plan`] is to follow. It
-    /// takes some hundred milliseconds where there are tens of thousands of servers.
+    /// Plan the next step with [`reconcile::follow`], then call [`Look::handle_plan`]. Planning
+    /// takes a few hundred milliseconds with tens of thousands of nodes.
     Plan(Findings),
-    /// The look is over: have this record decided. `None`: nothing is to follow now.
+    /// The pass is finished. Propose this record, if there is one.
     Done(Option<EpochRecord>),
 }
 
 /// The replies that a pass has collected as input for planning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Joint partitions of which every owner to be has all that it should.
+    /// The joint partitions whose next replicas have all finished streaming.
     pub done: Vec<u32>,
-    /// Members that own nothing any more and have handed over all that they had.
+    /// The nodes that have no partitions left and have drained all their data.
     pub handed: Vec<NodeId>,
-    /// Members that have not answered for long.
+    /// The nodes that have been unreachable for too long to wait for.
     pub lost: Vec<NodeId>,
-    /// Those that did not when they were asked last, the lost ones among them.
+    /// The nodes that did not answer their last request, including the `lost` ones.
     pub silent: Vec<NodeId>,
-    /// Those whose disks are filling up.
+    /// The nodes that are short of disk space.
     pub filling: Vec<NodeId>,
 }
 
@@ -186,7 +184,7 @@ pub fn limits(view: &View) -> Limits {
     }
 }
 
-/// Whether a server is the first keeper of a view that is there.
+/// Whether a node is the controller: the first reachable metadata voter.
 pub fn leads(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bool {
     let mut keepers = view.tip.keepers.iter().copied();
     keepers.find(|keeper| *keeper == own || is_heard(*keeper)) == Some(own)
@@ -198,12 +196,13 @@ pub fn is_surveyed(view: &View) -> bool {
 }
 
 impl Controller {
-    /// Whether nothing is to follow a view until somebody asks for something.
+    /// Whether the view needs no further automatic change.
     pub fn is_done_with(&self, view: &View) -> bool {
         self.filling.is_empty() && self.is_still(view)
     }
 
-    /// Whether nothing was to follow a view while the same disks were filling up as now.
+    /// Whether an earlier pass found nothing to do, with this view and the same nodes short of
+    /// space.
     fn is_still(&self, view: &View) -> bool {
         let still = self.still.as_ref();
         still.is_some_and(|(epoch, filling)| {
@@ -211,8 +210,8 @@ impl Controller {
         })
     }
 
-    /// Takes what came of a look that took so long: whether it found a record, which was decided
-    /// since. Gives the time until the next look, in milliseconds.
+    /// Handles the end of a pass. `found` is whether it produced a record that was then decided.
+    /// Returns the pause until the next pass, in milliseconds.
     pub fn handle_end(&mut self, view: &View, found: bool, took_ms: u64) -> u64 {
         self.pause_ms = self.pause(view, found, took_ms);
         if self.rest.is_some() {
@@ -251,7 +250,7 @@ impl Controller {
             self.soon_ms = (2 * self.soon_ms).min(EVERY_MS);
             return pause_ms;
         }
-        // Those that do not answer now may come back.
+        // An unreachable node may return, and the view may then need a change.
         if self.silent.is_empty() && !reconcile::lacks_keepers(view) {
             let filling = self.filling.keys().copied().collect();
             self.still = Some((view.ordinal(), filling));
@@ -259,18 +258,18 @@ impl Controller {
         EVERY_MS
     }
 
-    /// Begins a look. Who has not looked for long, since another keeper led or its machine stood
-    /// still, does not know who has answered meanwhile: no silence of before counts.
+    /// Starts a pass. After a long gap, because another voter was the controller or this machine
+    /// was paused, the recorded silences are stale and are discarded.
     fn wake(&mut self, now_ms: u64) {
         let rested_ms = now_ms.saturating_sub(self.looked_ms);
-        // To plan and to decide takes no longer than the pause that follows.
+        // Planning and deciding take no longer than the pause that follows.
         if rested_ms > 2 * self.pause_ms + self.silent_ms {
             self.silent.clear();
         }
         self.looked_ms = now_ms;
     }
 
-    /// Silent members to be asked again: who comes back goes on, and is to have its share.
+    /// The unreachable nodes to retry now, so that one that returns gets its share.
     fn away(&self, now_ms: u64) -> Vec<NodeId> {
         if now_ms < self.again_ms {
             return Vec::new();
@@ -279,7 +278,7 @@ impl Controller {
         longest_ago(away.map(|(node, silence)| (*node, silence.until_ms)))
     }
 
-    /// Takes what those say who answer, of all that a look has asked.
+    /// Records which of the `asked` nodes answered, and which are short of disk space.
     fn note(&mut self, asked: &[NodeId], answers: &[(NodeId, ChainAnswer)], now_ms: u64) {
         self.looked_ms = now_ms;
         let there: BTreeSet<_> = answers.iter().map(|(from, _)| from).collect();
@@ -309,8 +308,8 @@ impl Controller {
             let member = look.view.member(node);
             member.is_some_and(|member| member.state == MemberState::Lost)
         };
-        // Others wait for who is silent and owns something, but nobody does once it has only to
-        // hand over.
+        // An unreachable node that still has partitions blocks moves. One that only has to drain
+        // blocks nothing, so it gets longer.
         let mut handing: Vec<_> = self.silent.keys().copied().collect();
         handing.retain(|node| self.handing.contains(node) && !is_given_up(*node));
         if !handing.is_empty() {
@@ -336,8 +335,8 @@ impl Controller {
 }
 
 impl Look {
-    /// Begins to look at a view. `change` names the record that may come of it; `now_ms`: what a
-    /// clock shows that never jumps.
+    /// Starts a pass over a view. `change` identifies the resulting record, if any. `now_ms` is a
+    /// monotonic time.
     pub fn begin(
         controller: &mut Controller,
         view: Arc<View>,
@@ -345,7 +344,7 @@ impl Look {
         now_ms: u64,
     ) -> (Self, Effect) {
         controller.wake(now_ms);
-        // Who is silent is asked again with all others that are.
+        // An unreachable joining node is retried with the other unreachable nodes.
         let is_asked = |member: &&Member| {
             let joins = member.state == MemberState::Joining;
             joins && !controller.silent.contains_key(&member.id)
@@ -371,7 +370,7 @@ impl Look {
         (look, Effect::Ask(joining, question))
     }
 
-    /// Takes what those say who answer. `now_ms`: as in [`Look::begin`].
+    /// Handles the replies to [`Effect::Ask`]. `now_ms` is a monotonic time.
     pub fn handle_answers(
         &mut self,
         controller: &mut Controller,
@@ -401,14 +400,14 @@ impl Look {
             self.take_copies(controller, answers);
             let waits_for_room = !controller.filling.is_empty() && controller.silent.is_empty();
             if waits_for_room && controller.is_still(&self.view) {
-                // No disk has more room than before: to plan again would only take time.
+                // The same nodes are short of space, so planning again would find nothing.
                 return Effect::Done(None);
             }
         }
         Effect::Plan(controller.findings(self))
     }
 
-    /// Takes the record that was planned. `None`: none, or there is no plan.
+    /// Handles the planned record. `None` means that there is nothing to do, or planning failed.
     pub fn handle_plan(&mut self, record: Option<EpochRecord>) -> Effect {
         let Some(record) = record else {
             return Effect::Done(None);
@@ -441,7 +440,7 @@ impl Look {
         }
         asked.retain(|node| !silent.contains_key(node));
         self.handed = reconcile::emptied(view);
-        // Moves do not wait at each look for who has ten minutes to come back.
+        // An unreachable draining node has minutes to return, and must not delay every pass.
         let rests = |node: &NodeId| silent.contains_key(node) && controller.handing.contains(node);
         asked.extend(self.handed.iter().copied().filter(|node| !rests(node)));
         asked.extend(controller.away(now_ms));
@@ -450,7 +449,7 @@ impl Look {
             let missed = missed.filter(|(_, silence)| silence.misses < MISSES_UNTIL_AWAY);
             asked.extend(missed.map(|(node, _)| *node));
         }
-        // What waits for room on their disks begins soon after there is some.
+        // Poll nodes that are short of space, so that their moves start soon after it is freed.
         let filling = controller.filling.iter();
         let filling = filling.map(|(node, said_ms)| (*node, *said_ms));
         asked.extend(longest_ago(filling));
@@ -483,7 +482,7 @@ impl Look {
     }
 }
 
-/// A few of the members that were asked at these times: those for whom it is longest ago.
+/// Up to [`AWAY_MAX`] of these nodes, least recently asked first.
 fn longest_ago(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeId> {
     let mut asked: Vec<_> = asked.collect();
     asked.sort_by_key(|(_, asked_ms)| *asked_ms);
@@ -491,7 +490,7 @@ fn longest_ago(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeId> {
     asked.map(|(node, _)| node).collect()
 }
 
-/// Joint partitions of which every owner to be says that it has all that it should.
+/// The joint partitions whose next replicas all report that they have finished streaming.
 pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>) -> Vec<u32> {
     let of_this = said.iter().filter(|(_, said)| said.is_of(view));
     let places = |said: &CopiesOver| -> BTreeSet<(u32, u64)> {
@@ -508,7 +507,7 @@ pub fn copied(view: &View, said: &BTreeMap<NodeId, CopiesOver>) -> Vec<u32> {
     done.map(|joint| joint.partition).collect()
 }
 
-/// Whether something is under way that ends by itself.
+/// Whether a move, join or drain is in progress.
 fn is_under_way(view: &View) -> bool {
     let joining = |state| state == MemberState::Joining;
     !view.table.joint.is_empty()
@@ -516,7 +515,7 @@ fn is_under_way(view: &View) -> bool {
         || !reconcile::emptied(view).is_empty()
 }
 
-/// Those that say that they hold a view, or a later one.
+/// The nodes that report having this view or a later one.
 fn ready(view: &View, answers: &[(NodeId, ChainAnswer)]) -> Vec<NodeId> {
     let holds = |answer: &ChainAnswer| match answer {
         ChainAnswer::Holds(point) => point.ordinal() >= view.ordinal(),
@@ -526,7 +525,7 @@ fn ready(view: &View, answers: &[(NodeId, ChainAnswer)]) -> Vec<NodeId> {
     ready.map(|(node, _)| *node).collect()
 }
 
-/// Owners of what a record begins to move: those who come, and those who are there.
+/// The current and incoming replicas of the partitions that a record starts moving.
 fn owners_moved(view: &View, record: &EpochRecord) -> BTreeSet<NodeId> {
     let mut owners = BTreeSet::new();
     for change in &record.lists {

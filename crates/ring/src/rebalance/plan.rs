@@ -250,7 +250,7 @@ impl RebalancePlan {
         })
     }
 
-    /// Whether nothing moves, and nothing is to move.
+    /// Returns whether no partition is moving and the plan changes nothing.
     #[must_use]
     pub fn is_still(&self) -> bool {
         self.under_way == 0
@@ -259,7 +259,7 @@ impl RebalancePlan {
     }
 }
 
-/// Owners that each list would have.
+/// The length of the preference lists after the changes.
 fn list_length(view: &View, changes: &[RingChange]) -> Result<usize, RebalancePlanError> {
     let mut lengths = changes.iter().filter_map(|change| match change {
         RingChange::ListLength(length) => Some(*length),

@@ -25,15 +25,15 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The nodes that are unreachable or short of disk space, each list sorted by id.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Missing<'a> {
-    /// They have not for long: nobody waits for those of them that are to leave, and nothing is
-    /// aimed at the others any more.
+    /// Unreachable for a long time. Decommissioning does not wait for them, and no move targets
+    /// them.
     pub lost: &'a [NodeId],
-    /// They did not when they were asked last: nothing is given to them that takes a quorum away
-    /// from those who answer. The lost ones are among them.
+    /// Did not answer their last request; includes the `lost` nodes. No move may cost the reachable
+    /// replicas their quorum by adding one of these.
     pub silent: &'a [NodeId],
-    /// They were not heard of lately: none of them becomes a keeper.
+    /// Without a recent heartbeat. None of them becomes a voter.
     pub absent: &'a [NodeId],
-    /// Their disks are filling up: what others have does not go to them.
+    /// Short of disk space. They are not sent data that other nodes still have.
     pub filling: &'a [NodeId],
 }
 
@@ -51,15 +51,15 @@ impl Missing<'_> {
     }
 }
 
-/// The record that should follow a view; `None`: everything is as it should be, or has to wait for
-/// moves that are under way. `done`: joint partitions whose copies are over. `handed`: those of
-/// [`emptied`] that have handed over all that they had. `limits`: how much may move at a time.
+/// The record that should follow a view, or `None` if the view is balanced or must wait for moves
+/// in progress. `over` is the joint partitions that have finished streaming, and the nodes of
+/// [`emptied`] that have drained all their data. `limits` bounds the concurrent moves.
 ///
 /// With [raised](Limits::is_raised) limits, the record may change more lists than one epoch can.
 /// The [controller](super::controller) splits it.
 ///
 /// # Errors
-/// [`PlanError`]: there is no table for the members that are to own something, so nothing moves.
+/// [`PlanError`] if no table can be built for the active nodes. Nothing moves then.
 pub fn follow(
     view: &View,
     change: ChangeId,
@@ -78,8 +78,7 @@ pub fn follow(
     follow_uncut(view, change, over, missing, limits)
 }
 
-/// The same in as many partitions as there are, however few: for those who look at what becomes of
-/// each of them.
+/// Like [`follow`], but never doubles the partitions, for callers that track each partition.
 ///
 /// # Errors
 /// As [`follow`].
@@ -101,12 +100,12 @@ pub fn follow_uncut(
         LIST_CHANGES_MAX
     };
     record.lists = settle(&mut after, done, missing, record.number, changes_max);
-    // They are applied before the lists change.
+    // Membership changes apply before list changes, so they use the old view.
     record.members = gone(view, &keepers, |node| {
         handed.contains(&node) || missing.is_lost(node)
     });
     let opened = open(&after, missing, limits)?;
-    // What cannot be over now counts for nothing in the limits, and there may be much of it.
+    // Blocked moves do not count towards the limits, and there may be many.
     let room = JOINT_MAX.saturating_sub(after.table.joint.len());
     let room = room.min(changes_max - record.lists.len());
     record.lists.extend(opened.into_iter().take(room));
@@ -114,7 +113,7 @@ pub fn follow_uncut(
     Ok((changes || !record.keepers.is_empty()).then_some(record))
 }
 
-/// A record on top of a view that changes nothing yet but the keepers.
+/// A record on top of a view that changes only the voters.
 fn begun(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
     EpochRecord {
         generation: view.tip.generation,
@@ -126,14 +125,14 @@ fn begun(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
     }
 }
 
-/// Whether others are to be keepers once those that are absent are there: there are too few, or too
-/// many in one place.
+/// Whether the voters would change if all nodes were reachable, because there are too few or too
+/// many share a failure domain.
 pub fn lacks_keepers(view: &View) -> bool {
     let keepers = &view.tip.keepers;
     voters::follow(&view.members, keepers, &[]) != *keepers
 }
 
-/// Whether the members that own something hold too few partition replicas each.
+/// Whether the active nodes hold too few partition replicas each.
 fn is_to_double(view: &View) -> bool {
     let active = view
         .members
@@ -143,7 +142,7 @@ fn is_to_double(view: &View) -> bool {
     view.table.partitions < wanted && view.table.joint.len() <= JOINT_MAX / 2
 }
 
-/// Owners that each list is to have, where there are so many members.
+/// The target length of the preference lists, in regions with enough nodes.
 pub(crate) fn list_length(view: &View) -> usize {
     let longest = view.table.regions.iter().map(|table| table.length).max();
     match view.table.list_length {
@@ -152,9 +151,10 @@ pub(crate) fn list_length(view: &View) -> usize {
     }
 }
 
-/// Makes partitions stable: those that are done, and as they were those that were to go to somebody
-/// who is lost or is to own nothing any more, would have fewer owners than they are to have by
-/// now, or wait for somebody who is lost and can go first, be it out of another region's list.
+/// Completes the moves in `done`, and aborts a move if:
+/// - its incoming node is lost or no longer active,
+/// - it would shorten a list below the current target length, or
+/// - it waits for a lost node that could be replaced first, even in another region's list.
 fn settle(
     view: &mut View,
     done: &[u32],
@@ -196,7 +196,7 @@ fn settle(
                 }
             }
         }
-        // Lists change by one owner at a time: of two that are lost one stays in any case.
+        // A move replaces one replica, so if two are lost, one stays in either case.
         let is_silent = |index: &u32| {
             let status = standing(view, missing, *index as usize);
             !status.answers() && status != NodeStatus::GivenUp
@@ -242,9 +242,9 @@ fn is_in(view: &View, node: NodeId, state: MemberState) -> bool {
     member.is_some_and(|member| member.state == state)
 }
 
-/// Members that do not answer and may come back, and how many moves wait for each of them: none is
-/// over before all its [`awaited`] have said that they have copied what they should, for which
-/// there must be enough owners to ask; and none begins that one of them would hold up.
+/// The number of moves that wait for each unreachable active node. A move finishes only when all
+/// its [`awaited`] nodes have streamed, which needs enough reachable sources. Moves that have not
+/// started because the node would block them count too.
 ///
 /// # Errors
 /// As [`follow`].
@@ -258,7 +258,7 @@ pub fn waiting(view: &View, silent: &[NodeId]) -> Result<BTreeMap<NodeId, usize>
         arriving: usize::MAX,
         giving: usize::MAX,
     };
-    // What would begin if everybody answered.
+    // The moves that would start if all nodes were reachable.
     let opened = open(view, Missing::default(), at_once)?;
     let opened = opened.into_iter().filter_map(|change| joint(view, change));
     let silent: BTreeSet<_> = silent.iter().copied().collect();
@@ -304,7 +304,7 @@ fn lacking(
     lacking
 }
 
-/// What a partition is to become by a change of a list. `None`: the change begins no move.
+/// The joint configuration that a list change creates, or `None` if it starts no move.
 fn joint(view: &View, change: ListChange) -> Option<Joint> {
     let ListChange::Opened(next) = change else {
         return None;
@@ -319,8 +319,7 @@ fn joint(view: &View, change: ListChange) -> Option<Joint> {
     })
 }
 
-/// Members that are to leave and stand in no list any more. They may still have to hand over what
-/// they owned.
+/// The decommissioning nodes that are in no preference list. They may still have data to drain.
 pub fn emptied(view: &View) -> Vec<NodeId> {
     let leaves = |member: &Member| member.state.is_to_go();
     if !view.members.iter().any(leaves) {
@@ -343,7 +342,7 @@ pub fn emptied(view: &View) -> Vec<NodeId> {
     emptied.map(|(member, _)| member.id).collect()
 }
 
-/// Members that were to leave, own nothing any more, keep no epochs, and have `done` all else.
+/// Removes the decommissioning nodes that have no partitions, are not voters, and are `done`.
 fn gone(view: &View, keepers: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<MemberChange> {
     let emptied = emptied(view).into_iter();
     let gone = emptied.filter(|node| !keepers.contains(node) && done(*node));
@@ -365,7 +364,7 @@ fn standing(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
     }
 }
 
-/// Further lists that may begin to change.
+/// The further moves that can start now.
 fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListChange>, PlanError> {
     let candidate = |member: &Member| Candidate {
         capacity: member.capacity,

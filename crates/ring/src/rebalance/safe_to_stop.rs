@@ -24,23 +24,23 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The state of a node and its peers at the time of the check.
 #[derive(Clone, Debug)]
 pub struct StopInput<'a> {
-    /// The view that it acts under.
+    /// The node's view.
     pub view: &'a View,
-    /// The server.
+    /// The node to stop.
     pub own: NodeId,
-    /// Peers that answer, each with the ordinal of the newest epoch that it holds.
+    /// The reachable peers, each with the ordinal of its newest epoch.
     pub peers: &'a BTreeMap<NodeId, u64>,
-    /// Servers that take no new writes, itself perhaps among them.
+    /// The nodes that reject writes, possibly including this one.
     pub hindered: &'a BTreeMap<NodeId, WriteBlock>,
-    /// Whether it has asked others what it missed since its start.
+    /// Whether the node has asked its peers for the epochs that it missed, since it started.
     pub has_begun: bool,
-    /// Records that it keeps for owners that were away.
+    /// The number of hints that it holds for each replica.
     pub hints: &'a BTreeMap<NodeId, u64>,
-    /// Records that were minted here and that other owners may lack.
+    /// The number of `siblings` writes that it coordinated and that other replicas may lack.
     pub unspread: u64,
-    /// Arcs that it owns no more and has still to hand over.
+    /// The number of token ranges that it has yet to drain.
     pub handing_over: usize,
-    /// Whether it is not known here what became of a vote for the next epoch.
+    /// Whether it does not know the outcome of a vote on the next epoch.
     pub undecided: bool,
     /// The repair lag of reachable peers behind this node.
     pub lags: &'a BTreeMap<NodeId, RepairLag>,
@@ -51,14 +51,14 @@ pub struct StopInput<'a> {
 pub enum WriteBlock {
     /// Its disk is full.
     Disk,
-    /// Its clock is off its peers'.
+    /// Its clock is skewed against its peers'.
     Clock,
     /// It is recovering ranges after a crash.
     Recovery,
 }
 
 impl WriteBlock {
-    /// That of who greets so, if there is one.
+    /// The reason that a heartbeat reports, if any.
     #[must_use]
     pub fn of(hello: &Hello) -> Option<Self> {
         let disk = (hello.disk == DiskState::Full).then_some(Self::Disk);
@@ -71,48 +71,48 @@ impl WriteBlock {
 /// A reason not to stop the node yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The server does not serve yet: it does not know how things are.
+    /// The node is still starting, and its state may be stale.
     Starting,
     /// Peers are at a higher epoch.
     Behind(u64),
-    /// Partitions would have no quorum in buckets of so many replicas.
+    /// Partitions would lose their quorum in buckets with this replication factor.
     Quorum {
-        /// Replicas of the buckets.
+        /// The buckets' replication factor.
         replicas: u8,
-        /// How many partitions.
+        /// The number of partitions.
         partitions: u32,
-        /// Other owners of them that do not answer or are behind. Nobody: there are too few owners
-        /// to do without one.
+        /// Their other replicas that are unreachable or behind. If empty, there are too few
+        /// replicas to spare one.
         missing: BTreeSet<NodeId>,
     },
-    /// Writes would have no quorum, since this other owner takes none.
+    /// Writes would lose their quorum, because this other replica rejects them.
     Hindered(NodeId, WriteBlock),
-    /// Too few keepers would be left to decide on anything.
+    /// The metadata voters would lose their majority.
     Keepers {
-        /// Other keepers that answer and are not behind.
+        /// The number of other voters that are reachable and up to date.
         others: usize,
-        /// All keepers.
+        /// The total number of voters.
         keepers: usize,
     },
-    /// Records wait here for an owner that was away.
+    /// The node holds undelivered hints.
     Hints {
-        /// The owner.
+        /// The replica that they are for.
         owner: NodeId,
-        /// How many.
+        /// The number of hints.
         records: u64,
     },
-    /// Records were minted here that other owners may lack.
+    /// Other replicas may lack this many `siblings` writes that the node coordinated.
     Unspread(u64),
     /// This peer has not pulled this node's writes for so many milliseconds, or since it started.
     RepairLag(NodeId, Option<u64>),
-    /// Arcs have still to be handed over to those who own them now.
+    /// This many token ranges have yet to be drained to their new replicas.
     HandingOver(usize),
-    /// It is not known here what became of a vote for the next epoch.
+    /// The node does not know the outcome of a vote on the next epoch.
     Undecided,
 }
 
-/// Peers whose answers matter: those that own something together with this server, in whatever
-/// region, and the keepers if it is one.
+/// The peers whose state matters: those in any region that share a partition with this node, and
+/// the other voters if it is one.
 #[must_use]
 pub fn to_ask(view: &View, own: NodeId) -> BTreeSet<NodeId> {
     let mut peers = BTreeSet::new();
@@ -128,7 +128,7 @@ pub fn to_ask(view: &View, own: NodeId) -> BTreeSet<NodeId> {
     peers
 }
 
-/// Why a server should not be stopped now; nothing: it can be.
+/// The reasons not to stop the node now. Empty if it is safe to stop.
 #[must_use]
 pub fn reasons(known: &StopInput<'_>) -> Vec<Reason> {
     let mut reasons = Vec::new();
@@ -170,7 +170,7 @@ pub fn reasons(known: &StopInput<'_>) -> Vec<Reason> {
     reasons
 }
 
-/// The lists of each partition, one for each region: as they are, and as they are to be.
+/// Visits each partition's current lists, one per region, and its next lists if it is joint.
 fn each_version(view: &View, mut look: impl FnMut(u32, &[Nodes])) {
     for partition in 0..view.table.partitions {
         look(partition, &current_lists(view, partition));
@@ -180,16 +180,16 @@ fn each_version(view: &View, mut look: impl FnMut(u32, &[Nodes])) {
     }
 }
 
-/// Partitions without a quorum, and those of their owners that are missed.
+/// The partitions without a quorum, and their missing replicas.
 type Lost = (BTreeSet<u32>, BTreeSet<NodeId>);
 
-/// What would be lost while only these peers are there, by the number of replicas of buckets.
+/// The quorums lost if only these peers are up, by replication factor.
 fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTreeMap<u8, Lost> {
     let layouts = Layout::all(view);
     let mut lost = BTreeMap::<u8, Lost>::new();
     each_version(view, |partition, lists| {
         let since = view.table.lists_epoch(partition);
-        // Where it acts under an epoch of an earlier generation it serves nobody.
+        // A peer whose epoch is of an earlier generation serves no requests.
         let since = ordinal(view.tip.generation, since);
         let answers = |node: &NodeId| peers.get(node).is_some_and(|epoch| *epoch >= since);
         for layout in &layouts {
@@ -207,9 +207,9 @@ fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTre
     lost
 }
 
-/// Owners that take no writes, and whose places this server fills in the quorums of those. If it
-/// takes none either, it fills no place: where all disks are full, each may be stopped for a larger
-/// one.
+/// The replicas that reject writes, where write quorums therefore depend on this node. Empty if
+/// this node rejects writes too, so that if all disks are full, each node can be stopped to get a
+/// larger one.
 fn lost_writes(known: &StopInput<'_>) -> Vec<Reason> {
     if known.hindered.is_empty() || known.hindered.contains_key(&known.own) {
         return Vec::new();
@@ -234,7 +234,7 @@ fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) ->
         others.filter(|node| answers(node)).count()
     };
     let all: Nodes = regions.iter().flatten().copied().collect();
-    // All regions together may have no quorum with this server either: its stop changes nothing.
+    // If all regions together lack a quorum even with this node, stopping it changes nothing.
     if others(&all) + 1 == majority(all.len()) {
         all
     } else if others(region) < majority(region.len()) {
@@ -261,7 +261,7 @@ fn lost_keepers(known: &StopInput<'_>) -> Option<Reason> {
 }
 
 impl Reason {
-    /// The reason for people, and what to do.
+    /// Describes the reason and its remedy for an operator.
     #[must_use]
     pub fn describe(&self, view: &View) -> String {
         let place = |id: &NodeId| match view.member(*id) {
@@ -337,7 +337,7 @@ impl Reason {
     }
 }
 
-/// Most servers and buckets that a reason names.
+/// The most nodes or buckets that a reason names.
 const NAMED_MAX: usize = 5;
 
 fn buckets_of(view: &View, replicas: u8) -> String {

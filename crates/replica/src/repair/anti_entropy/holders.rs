@@ -33,7 +33,7 @@ pub(super) type Waiting = BTreeMap<RangeId, Option<PurgeDelay>>;
 pub(super) struct Holders {
     /// As of the previous cycle.
     waiting: Waiting,
-    /// The last range and former replica that had their turn.
+    /// The last range and former replica asked about, for round-robin.
     last_range: Option<RangeId>,
     last_former: Option<NodeId>,
     formers: Vec<FormerReplica>,
@@ -107,7 +107,7 @@ impl Holders {
         (!self.asked.is_empty()).then(|| Action::Ask(requests.collect()))
     }
 
-    /// Takes a holder's reply. `None`: the request failed.
+    /// Handles a holder's reply. `None`: the request failed.
     pub(super) fn handle_answers(
         &mut self,
         node: NodeId,
@@ -279,7 +279,7 @@ fn in_turn<T: Copy + Ord>(items: BTreeSet<T>, last: Option<T>) -> impl Iterator<
 
 /// Up to this many members, each one is a holder of every range.
 const ALL_MEMBERS_MAX: usize = 16;
-/// In a larger cluster, this many fallback nodes of each region are: those that clients try first.
+/// In a larger cluster, the first this many fallback nodes of each region are holders.
 const FALLBACKS: usize = 8;
 /// The status names a holder whose clock delays a round for longer than this.
 const BEHIND_MS_MAX: u64 = 2_000;

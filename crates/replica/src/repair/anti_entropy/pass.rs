@@ -274,7 +274,8 @@ impl Pass {
         (!changes.is_empty()).then(|| Maintenance::mark(local.partitions(), changes))
     }
 
-    /// Takes its ranges out of this set, and restores the values that they dropped too early.
+    /// Moves this pass's ranges out of the set, and marks them for restoring values that were
+    /// dropped too early.
     pub(super) fn restore(&mut self, dropped_early: &mut BTreeSet<RangeId>) {
         for compared in &mut self.ranges {
             compared.restores = dropped_early.remove(&compared.range);
@@ -364,7 +365,7 @@ impl Pass {
         }
     }
 
-    /// Takes the answers to the submitted records. Returns how many were merged.
+    /// Handles the answers to the submitted records. Returns how many were merged.
     pub(super) fn handle_merged(&mut self, answers: &[Answer]) -> u64 {
         let mut merged = 0;
         for (at, index) in std::mem::take(&mut self.submitted).into_iter().enumerate() {

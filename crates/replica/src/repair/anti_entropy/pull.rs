@@ -158,7 +158,7 @@ impl Pull {
         }))
     }
 
-    /// Takes the other replica's fingerprints of the parts of a token range.
+    /// Handles the other replica's fingerprints of the parts of a token range.
     pub(super) fn take_parts(
         &mut self,
         local: &Local<'_, impl Store>,
@@ -201,7 +201,7 @@ impl Pull {
         }
     }
 
-    /// Takes the other replica's keys, and notes those whose records may be newer than `own`.
+    /// Handles the other replica's keys, and queues those whose records may be newer than `own`.
     pub(super) fn take_list(
         &mut self,
         takes_values: bool,

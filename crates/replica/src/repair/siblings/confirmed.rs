@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Most keys that are remembered, half of them from before the last turn.
+/// The most keys remembered, in two generations of equal size.
 const KEYS_MAX: usize = 200_000;
 
 /// For each storage key hash, the timestamp up to which every replica has the writes coordinated
@@ -21,14 +21,14 @@ const KEYS_MAX: usize = 200_000;
 #[derive(Clone, Debug, Default)]
 pub struct Confirmed {
     stamps: HashMap<u64, Stamp>,
-    /// Those from before the last turn.
+    /// The previous generation.
     before: HashMap<u64, Stamp>,
 }
 
 impl Confirmed {
-    /// Notes what a client says, of what this start of the server minted. `epoch`: that of its
-    /// request. Where the owners changed after it, or it is one that this server does not have,
-    /// those that the client knows may be others.
+    /// Records a client's confirmation of a write that this incarnation coordinated. It is ignored
+    /// if the request's `epoch` is unknown here or precedes a change of replicas, because the
+    /// client may have written to other nodes.
     pub fn note(&mut self, view: &View, own: Incarnation, epoch: u64, spread: &Spread) {
         let bucket = view.bucket(spread.bucket);
         let minted = bucket.is_some_and(|bucket| bucket.mode == Mode::Siblings);
@@ -44,7 +44,7 @@ impl Confirmed {
         self.hold(&storage_key(hash, spread.bucket, &spread.key), spread.stamp);
     }
 
-    /// How many keys are remembered.
+    /// The number of keys remembered.
     pub fn count(&self) -> usize {
         self.stamps.len() + self.before.len()
     }
@@ -57,23 +57,21 @@ impl Confirmed {
         *held = (*held).max(stamp);
     }
 
-    /// Whether every owner is known to have what was minted at this key up to this stamp. It
-    /// forgets nothing.
+    /// Whether every replica is known to have this key's writes up to this timestamp.
     pub fn covers(&self, key: &[u8], minted: Stamp) -> bool {
         let key = xxh3_64(key);
         let stamps = [&self.stamps, &self.before].map(|stamps| stamps.get(&key).copied());
         stamps.into_iter().flatten().any(|stamp| stamp >= minted)
     }
 
-    /// Removes the keys of a note of which every owner has what it is about. Says whether there are
-    /// any.
+    /// Removes an entry's confirmed keys, and returns whether there were any.
     pub fn take_from(&mut self, note: &mut BTreeMap<Bytes, Stamp>) -> bool {
         let before = note.len();
         note.retain(|key, minted| {
             let key = xxh3_64(key);
             let stamps = [&mut self.stamps, &mut self.before].map(|stamps| {
                 let stamp = stamps.get(&key).copied();
-                // A later note is about what was minted later.
+                // Later entries are about later writes, which this confirmation cannot cover.
                 if stamp.is_some_and(|stamp| stamp <= *minted) {
                     stamps.remove(&key);
                 }

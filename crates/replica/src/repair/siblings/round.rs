@@ -14,36 +14,36 @@ use annulet_ring::placement::replicas::{Nodes, ReplicaSet};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Most records of one round.
+/// The most records in one round.
 const ROUND_MAX: usize = 1_024;
-/// Bytes of records and keys after which a round is full. One that is longer than a request may be,
-/// since several owners took long values at once, is so the last of its round.
+/// The bytes of records and keys at which a round is full. Concurrent large writes can make a
+/// record exceed the request limit; such a record is therefore the last of its round.
 const ROUND_BYTES: usize = 1 << 20;
 
 /// A batch of records to compare with their other replicas and send to those that are stale.
 #[derive(Clone, Debug, Default)]
 pub struct Round {
     entries: Vec<Entry>,
-    /// What each owner is asked, by the places of the entries.
+    /// For each replica, the indices in `entries` to ask it about.
     asked: BTreeMap<NodeId, Vec<usize>>,
-    /// The notes that it is about.
+    /// The stored entries that this round covers, by key.
     pub(super) notes: BTreeMap<Bytes, Left>,
-    /// The places of the entries, by their storage keys.
+    /// The index in `entries` of each storage key.
     places: BTreeMap<Bytes, usize>,
-    /// Bytes of all records.
+    /// The total size of the records and keys.
     bytes: usize,
-    /// Whether the records themselves are sent.
+    /// Whether this round sends the records instead of comparing them.
     sends: bool,
-    /// The first note that was new to it.
+    /// The position of the first pass when this round began.
     pub(super) from: Bytes,
-    /// Owners that nobody asks now.
+    /// The unresponsive replicas to skip.
     passed_over: Nodes,
-    /// Owners that have answered.
+    /// The replicas that have answered.
     pub(super) answered: Nodes,
-    /// Whether notes wait for the next round, so that it should come soon.
+    /// Whether entries are waiting, so that the next round should start soon.
     pub(super) more: bool,
-    /// Whether old notes wait for it. They are looked at again and again: only while they become
-    /// fewer should it come soon.
+    /// Whether the retry pass has entries waiting. It revisits them indefinitely, so they hasten
+    /// the next round only while it makes progress.
     pub(super) more_old: bool,
 }
 
@@ -60,28 +60,27 @@ struct Entry {
     bucket: u32,
     key: Bytes,
     record: Siblings,
-    /// Owners that are not known to have it.
+    /// The replicas that are not known to have the record.
     lacking: Nodes,
-    /// Owners that said so.
+    /// The replicas that reported lacking it.
     found_lacking: Nodes,
-    /// Notes that are about it.
+    /// The keys of the stored entries that list it.
     notes: Vec<Bytes>,
 }
 
-/// Whether nothing is stored under a key.
 fn is_gone(store: &impl Store, storage_key: &Bytes) -> bool {
     let found = store.read(Family::Records, std::slice::from_ref(storage_key));
     matches!(found.as_slice(), [Ok(None)])
 }
 
-/// The other owners of a key; `None`: it is of no bucket.
+/// The other replicas of a key, or `None` if its bucket does not exist.
 fn others(view: &View, own: NodeId, storage_key: &[u8]) -> Option<Nodes> {
     let (hash, bucket, _) = parse_storage_key(storage_key)?;
     let owners = view.bucket(bucket).map(|b| ReplicaSet::of(view, b, hash))?;
     Some(owners.all().filter(|node| *node != own).collect())
 }
 
-/// A record that other owners may lack. `None`: it cannot be read, and is somebody else's business.
+/// Reads a record that other replicas may lack. `None` if it is missing or unreadable.
 fn entry(store: &impl Store, storage_key: Bytes, lacking: Nodes) -> Option<Entry> {
     let (_, bucket, name) = parse_storage_key(&storage_key)?;
     let key = storage_key.slice(storage_key.len() - name.len()..);
@@ -104,12 +103,12 @@ fn entry(store: &impl Store, storage_key: Bytes, lacking: Nodes) -> Option<Entry
 }
 
 impl Left {
-    /// What is left of the keys of a note when those of which every owner has the record are gone.
+    /// An entry's keys without the confirmed ones.
     pub(super) fn of(
         mut keys: BTreeMap<Bytes, Stamp>,
         confirmed: &mut impl FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool,
     ) -> Self {
-        // A note of nothing goes.
+        // An empty entry is deleted.
         let changed = confirmed(&mut keys) || keys.is_empty();
         Self { keys, changed }
     }
@@ -120,7 +119,7 @@ impl Left {
 }
 
 impl Round {
-    /// An empty one, of notes from this one on, that does not ask these owners.
+    /// An empty round that starts at entry `from` and skips these replicas.
     pub(super) fn new(from: Bytes, passed_over: Nodes) -> Self {
         Self {
             from,
@@ -133,7 +132,7 @@ impl Round {
         self.entries.len() >= ROUND_MAX || self.bytes >= ROUND_BYTES
     }
 
-    /// Takes up a record of a note. Several notes may be about one record.
+    /// Adds a record that an entry lists. Several entries may list the same record.
     pub(super) fn add(
         &mut self,
         store: &impl Store,
@@ -150,7 +149,7 @@ impl Round {
             let mut asked = lacking.clone();
             asked.retain(|owner| !self.passed_over.contains(owner));
             if asked.is_empty() {
-                // It would be read in vain.
+                // No replica would be asked, so skip the read.
                 return;
             }
             if let Some(mut entry) = entry(store, storage_key.clone(), lacking) {
@@ -160,7 +159,7 @@ impl Round {
                 return self.ask(asked, entry);
             }
         }
-        // What is of no bucket any more, or damaged, is somebody else's business.
+        // A corrupt record or one of a deleted bucket stays listed until other tasks deal with it.
         if alone || is_gone(store, &storage_key) {
             let left = self.notes.get_mut(note);
             left.into_iter().for_each(|left| left.remove(&storage_key));
@@ -175,7 +174,7 @@ impl Round {
         self.entries.push(entry);
     }
 
-    /// What the notes that have changed have to say now.
+    /// The tasks that rewrite the changed entries.
     pub(super) fn settle(&mut self) -> Vec<Task> {
         let mut tasks = Vec::new();
         for (note, left) in &mut self.notes {
@@ -188,23 +187,24 @@ impl Round {
         tasks
     }
 
-    /// Whether nobody is asked anything.
+    /// Whether the round has no requests to send.
     pub fn is_empty(&self) -> bool {
         self.asked.is_empty()
     }
 
-    /// Whether notes are waiting, so that the next round should come soon. It is for the last round
-    /// to say, the one that nobody is asked in.
+    /// Whether entries are waiting, so that the next round should start soon. Call this on the last
+    /// round, which is empty.
     pub fn has_more(&self) -> bool {
         self.more
     }
 
-    /// Those who were asked to compare and did not answer yet. To take long records may take long.
+    /// The replicas that have not answered a comparison. Sends do not count, because merging large
+    /// records may be slow.
     pub(super) fn silent(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.asked.keys().copied().filter(|_| !self.sends)
     }
 
-    /// Whom to ask what. Every one's answers go to [`Round::take`].
+    /// The requests for each replica. Pass its answers to [`Round::take`].
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> + '_ {
         self.asked.iter().map(|(owner, places)| {
             let question = |place: &usize| self.question(&self.entries[*place]);
@@ -231,7 +231,7 @@ impl Round {
         }
     }
 
-    /// Takes what an owner answered, in order.
+    /// Handles a replica's answers, which are in request order.
     pub fn take(&mut self, owner: NodeId, answers: &[Answer]) {
         let Some(places) = self.asked.remove(&owner) else {
             return;
@@ -242,14 +242,15 @@ impl Round {
             match answer {
                 Answer::Written(_) => entry.lacking.retain(|lacking| *lacking != owner),
                 Answer::Lacking(_) => entry.found_lacking.push(owner),
-                // It is asked again in a later round.
+                // A later round retries it.
                 _ => {}
             }
         }
     }
 
-    /// Ends the comparison: what is spread, and the round that sends the rest; an empty one if
-    /// nothing is to be sent. Those who did not answer are asked again in a later pass.
+    /// Finishes the round. Returns the tasks that remove fully replicated keys, and the round that
+    /// sends the differing records, which may be empty. A later pass retries the replicas that did
+    /// not answer.
     pub fn end(self) -> (Vec<Task>, Self) {
         let mut next = Self {
             sends: true,

@@ -13,15 +13,15 @@
 
 use std::cmp::Reverse;
 
-/// What PD² compares two tasks by, smallest first: the deadline; whether the next window begins
-/// before this one ends; the group deadline, the later the more urgent.
+/// PD²'s priority, smallest first: the deadline, then whether the next window overlaps this one,
+/// then the later group deadline.
 type Urgency = (usize, Reverse<bool>, Reverse<usize>);
 
 /// Counts per node and position: `counts[node * length + position]`.
 ///
-/// `quotas` sum to a multiple of `length`, one `length`-th of which is the sum at each position.
+/// `quotas` must sum to a multiple of `length`, and each position gets an equal part of that sum.
 /// The first `k` counts of a node sum to `quota * k / length`, rounded up or down. `tie_order`
-/// names every node once: who comes first where several would do.
+/// lists every node once, and breaks ties.
 pub(super) fn count(quotas: &[u32], tie_order: &[usize], length: usize) -> Vec<u32> {
     let extras = |node: usize| quotas[node] as usize % length;
     let mut counts: Vec<u32> = quotas

@@ -11,10 +11,10 @@
 
 use super::{MAX_LIST_LENGTH, Region};
 
-/// Lists looked at per wanted swap, to bound the time on tables where nothing more can be gained.
+/// The lists examined per swap, which bounds the time on tables that cannot be improved.
 const TRIES: usize = 8;
 
-/// Improves `lists`, as of [`super::zones::spread`], in place.
+/// Improves the lists from [`super::zones::spread`] in place.
 pub(super) fn improve(region: &Region, lists: &mut [u32]) {
     let zones = region.zones.len();
     if zones < 2 || zones >= region.length {
@@ -43,7 +43,8 @@ pub(super) fn improve(region: &Region, lists: &mut [u32]) {
     }
 }
 
-/// The lists, and which of them have a zone twice in the prefix of `zones` owners.
+/// The lists, with an index of the *crowded* ones: those that repeat a zone in their first `zones`
+/// positions.
 struct Table<'a> {
     lists: &'a mut [u32],
     zone_of: Vec<u32>,
@@ -51,7 +52,7 @@ struct Table<'a> {
     length: usize,
     zone_limit: usize,
     /// Per position and zone (`position * zones + zone`), the crowded lists that have that zone
-    /// there. Entries that no longer hold are dropped when met.
+    /// there. Stale entries are dropped lazily.
     crowded: Vec<Vec<usize>>,
 }
 
@@ -64,7 +65,7 @@ impl Table<'_> {
         self.zone_of[self.lists[partition * self.length + position] as usize] as usize
     }
 
-    /// How often each zone stands among the first `prefix` owners.
+    /// How often each zone appears in the first `prefix` positions.
     fn zone_counts(&self, partition: usize, prefix: usize) -> [usize; MAX_LIST_LENGTH] {
         let mut counts = [0; MAX_LIST_LENGTH];
         for position in 0..prefix {
@@ -118,8 +119,8 @@ impl Table<'_> {
         self.lists.swap(a, b);
     }
 
-    /// A crowded list that has zone `wanted` at `position` and may swap its owner there with that
-    /// of `partition`; and a position behind the prefix to swap as well, if that is needed.
+    /// A crowded list that has zone `wanted` at `position` and can swap that node with
+    /// `partition`'s, and a position after the prefix that must be swapped too, if any.
     fn find_swap(
         &mut self,
         partition: usize,
@@ -145,7 +146,7 @@ impl Table<'_> {
         None
     }
 
-    /// Whether the other list doesn't lose the zone that `partition` would gain, or gains one too.
+    /// Whether the swap leaves the other list with at least as many zones in its prefix.
     fn gains(&self, partition: usize, other: usize, position: usize) -> bool {
         let (given, taken) = (
             self.zone_at(partition, position),
@@ -155,8 +156,8 @@ impl Table<'_> {
         prefix[taken] > 1 || prefix[given] == 0
     }
 
-    /// Whether both lists stay valid when their owners at `position`, and `behind` if given, swap.
-    /// The second swap takes back in whole lists what the first does to their zones.
+    /// Whether both lists stay valid after swapping their nodes at `position`, and at `behind` if
+    /// given. The second swap restores each list's zone counts.
     fn may_swap(
         &self,
         partition: usize,

@@ -71,8 +71,8 @@ struct Filling {
     full_zones: Vec<Option<Level>>,
 }
 
-/// Shares the replicas of a region among its nodes. `held`: what each holds now; where a share may
-/// be rounded up or down, who holds more keeps it.
+/// Divides a region's replicas among its nodes. `held` is each node's current count, and rounding
+/// favours keeping it.
 pub(super) fn share(region: &Region, held: &[u32]) -> Shares {
     let filling = fill(region);
     let zone_totals = round_zones(region, &filling, held);
@@ -109,10 +109,9 @@ fn zone_cap(region: &Region, zone: &Range<usize>) -> u64 {
     cap(region) * zone.len().min(region.zone_limit) as u64
 }
 
-/// Finds the levels: fills everyone, sets aside the zones that overflow, and shares what is left
-/// again. A zone that overflows at a level overflows at any higher one, so none is set aside in
-/// vain; and each takes at least a whole position of the lists, so there are at most `length`
-/// rounds.
+/// Finds the levels: fills all nodes, caps the zones that overflow, and repeats with the rest. A
+/// zone that overflows at one level overflows at any higher one, so no cap is premature. Each
+/// capped zone takes at least a whole list position, so there are at most `length` rounds.
 fn fill(region: &Region) -> Filling {
     let mut full_zones = vec![None; region.zones.len()];
     let mut left = cap(region) * region.length as u64;
@@ -149,7 +148,7 @@ fn fill(region: &Region) -> Filling {
     }
 }
 
-/// The level at which nodes that hold at most `cap` each hold `total` together; `total` is at most
+/// The level at which the nodes hold `total` together, with at most `cap` each. `total` is at most
 /// `nodes * cap`.
 fn water_level(nodes: &[Node], total: u64, cap: u64) -> Level {
     let mut capacities: Vec<u64> = nodes.iter().map(|node| u64::from(node.capacity)).collect();
@@ -174,7 +173,7 @@ fn water_level(nodes: &[Node], total: u64, cap: u64) -> Level {
     level
 }
 
-/// Whole totals of the zones.
+/// The rounded total of each zone.
 fn round_zones(region: &Region, filling: &Filling, held: &[u32]) -> Vec<u64> {
     let shares: Vec<(u64, u64)> = region
         .zones
@@ -191,9 +190,9 @@ fn round_zones(region: &Region, filling: &Filling, held: &[u32]) -> Vec<u64> {
     round(&shares, &held, cap(region) * region.length as u64)
 }
 
-/// Largest remainders: rounds shares, whole numbers with remainders over one denominator, so that
-/// they sum to `total`, which is within the sums of all shares rounded down and up. Those who hold
-/// more than the whole number come first, then larger remainders, then the first.
+/// Rounds shares by largest remainders so that they sum to `total`, which must be reachable by
+/// rounding. A share is an integer and a remainder over a common denominator. Shares that already
+/// hold more than their integer part are rounded up first, and ties go to the lower index.
 fn round(shares: &[(u64, u64)], held: &[u64], total: u64) -> Vec<u64> {
     let mut rounded: Vec<u64> = shares.iter().map(|share| share.0).collect();
     let mut by_remainder: Vec<usize> = (0..shares.len()).filter(|&i| shares[i].1 > 0).collect();

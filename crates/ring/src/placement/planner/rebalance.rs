@@ -26,27 +26,27 @@ mod order;
 pub struct Present {
     /// Name of the region.
     pub region: String,
-    /// Owners per list, 1 to [`MAX_LIST_LENGTH`](super::MAX_LIST_LENGTH).
+    /// Replicas per list, 1 to [`MAX_LIST_LENGTH`](super::MAX_LIST_LENGTH).
     pub length: usize,
-    /// One list per partition, of member indices; `owners[p * length + i]` is owner `i` of
-    /// partition `p`, `u32::MAX` nobody: where a list is shorter than others, its last places are
-    /// empty. The number of partitions is a power of two.
+    /// One list per partition: `owners[p * length + i]` is the member index of replica `i` of
+    /// partition `p`. Shorter lists are padded with `u32::MAX`. The number of partitions is a power
+    /// of two.
     pub owners: Vec<u32>,
 }
 
-/// Plans the table that should follow the present one: one plan per region, in the order of the
-/// regions' names. It keeps what [`build`](super::build) promises of lists, quotas and zones; in
-/// each prefix of `k` owners, each node stands within one of `quota * k / length` times.
+/// Plans the successor of the current table: one plan per region, sorted by region name. It keeps
+/// the guarantees of [`build`](super::build) on lists, quotas and zones. Each node appears in
+/// `quota * k / length` prefixes of length `k`, plus or minus one.
 ///
-/// `members`: those that the present lists name by their index, and others; `None` is to own
-/// nothing any more. Where the wish has more partitions, each list is first given to as many halves
-/// or quarters of its arc, which moves nothing. A region without members loses its lists; one
-/// without lists is built.
+/// The current lists index into `members`, where `None` is a node that should hold nothing. If the
+/// spec has more partitions, each partition is first split, which moves no data. A region without
+/// members loses its lists, and one without lists is built from scratch.
 ///
-/// Time: that of a scan of the table and some work for each replica that moves.
+/// Cost: one scan of the table, plus some work for each replica that moves.
 ///
 /// # Errors
-/// See [`PlanError`]: of the members that stay; and for fewer partitions than there are.
+/// [`PlanError`] if the remaining members or the spec are invalid, or the spec has fewer partitions
+/// than the table.
 pub fn rebalance(
     present: &[Present],
     members: &[Option<Candidate>],
@@ -124,8 +124,8 @@ fn rebalance_region(region: &Region, present: &Present, members: usize) -> Regio
     }
 }
 
-/// The present lists by the region's own numbers of nodes, in as many partitions as are wanted;
-/// [`NONE`] stands for who goes.
+/// The current lists in the region's node indices, split to the target number of partitions. A
+/// leaving node becomes [`NONE`].
 fn by_node(region: &Region, present: &Present, node_of: &[u32]) -> Vec<u32> {
     let node = |&member: &u32| node_of.get(member as usize).copied().unwrap_or(NONE);
     let halves = region.partitions as usize * present.length / present.owners.len();
@@ -137,7 +137,7 @@ fn by_node(region: &Region, present: &Present, node_of: &[u32]) -> Vec<u32> {
     halved.flatten().map(node).collect()
 }
 
-/// How often each node stands at each position of lists: `counts[node * length + position]`.
+/// How often each node appears at each position: `counts[node * length + position]`.
 fn counts(region: &Region, lists: &[u32]) -> Vec<u32> {
     let mut counts = vec![0; region.nodes.len() * region.length];
     for list in lists.chunks_exact(region.length) {
@@ -150,7 +150,7 @@ fn counts(region: &Region, lists: &[u32]) -> Vec<u32> {
     counts
 }
 
-/// How often each node stands in lists.
+/// The number of lists that contain each node.
 fn held(region: &Region, lists: &[u32]) -> Vec<u32> {
     let mut held = vec![0; region.nodes.len()];
     for &node in lists.iter().filter(|node| **node != NONE) {
@@ -159,8 +159,8 @@ fn held(region: &Region, lists: &[u32]) -> Vec<u32> {
     held
 }
 
-/// Lists that were longer, with fewer owners. Dropped is who goes anyway, else one of a zone that
-/// would stand there too often, else who holds most above its quota; the last of those alike.
+/// Shortens the lists to the region's length. It drops a leaving node first, then one whose zone is
+/// over its limit, then the one furthest above its quota. Ties drop the last in the list.
 fn shortened<'a>(
     region: &Region,
     quotas: &[u32],

@@ -24,7 +24,7 @@ pub struct Move {
     pub region: String,
     /// The partition.
     pub partition: u32,
-    /// Member indices of the owners to be.
+    /// The member indices of the next list.
     pub next: Vec<u32>,
 }
 
@@ -33,9 +33,9 @@ pub struct Move {
 pub struct Limits {
     /// Moves in the whole cluster.
     pub total: usize,
-    /// Moves that bring the same node something it does not have.
+    /// Moves to one node.
     pub arriving: usize,
-    /// Moves of lists in which the same node stands, and so gives copies away.
+    /// Moves for which one node is a source.
     pub giving: usize,
 }
 
@@ -52,17 +52,17 @@ impl Limits {
 /// Whether a node should hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeStatus {
-    /// It is to own its share.
+    /// It should hold its share.
     Stays,
-    /// It is to own nothing any more.
+    /// It should hold nothing.
     Leaves,
-    /// The same, and it does not answer: nobody may wait for it.
+    /// It should hold nothing, and is unreachable, so no move may wait for it.
     Lost,
-    /// The same, and what only it had is given up, too.
+    /// Like `Lost`, and the loss of the data that only it held was accepted.
     GivenUp,
-    /// It is to own its share, and does not answer: it may come back.
+    /// It should hold its share, and is unreachable but may return.
     Away,
-    /// It is to own its share, and its disk is filling up.
+    /// It should hold its share, and is short of disk space.
     Filling,
 }
 
@@ -81,14 +81,14 @@ impl NodeStatus {
         }
     }
 
-    /// Whether nobody may wait for it.
+    /// Whether moves must not wait for it.
     fn is_lost(self) -> bool {
         matches!(self, Self::Lost | Self::GivenUp)
     }
 }
 
 impl Present {
-    /// The list of a partition, without the empty places.
+    /// The list of a partition, without its padding.
     pub(crate) fn list(&self, partition: u32) -> &[u32] {
         let start = partition as usize * self.length;
         let list = self.owners.get(start..start + self.length);
@@ -97,8 +97,8 @@ impl Present {
         &list[..length.unwrap_or(list.len())]
     }
 
-    /// The lists as they are when these moves are over. Moves of other regions, or of partitions
-    /// that there are not, change nothing.
+    /// The lists after these moves complete. Moves of other regions or of unknown partitions are
+    /// ignored.
     #[must_use]
     pub fn after(&self, moves: &[Move]) -> Self {
         let here = || moves.iter().filter(|one| one.region == self.region);
@@ -130,12 +130,12 @@ impl Present {
     }
 }
 
-/// When a move can be over, the soonest first.
+/// When a move can complete, soonest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Prospect {
-    /// As soon as its copies are.
+    /// As soon as its data is streamed.
     Open,
-    /// When a lost owner is back, or given up with what only it had.
+    /// When a lost replica returns, or its loss is accepted.
     HeldUp,
     /// When a node is back or has disk space again, or another region has replaced a lost one.
     Waits,
@@ -148,9 +148,9 @@ enum Urgency {
     Lacks,
     /// A replica is lost.
     Rebuilds,
-    /// An owner is to own nothing any more.
+    /// A replica is leaving.
     Leaves,
-    /// Load is to be spread.
+    /// The move evens out the load.
     Balance,
     /// Only the order changes: nothing is copied in buckets that use the whole list.
     Order,
@@ -235,7 +235,7 @@ pub fn moves<Z: PartialEq>(
     situation.note(&mut budget, under_way);
     let mut chosen = budget.choose(&candidates, true);
     if budget.total == 0 {
-        // Nodes that hold what they should are to change places.
+        // Only swaps between nodes that already hold their quota are left.
         chosen = budget.choose(&candidates, false);
     }
     chosen
@@ -263,13 +263,13 @@ fn drop_blocked(candidates: &mut Vec<Possible<'_>>, has_room: bool) {
     });
 }
 
-/// The lists of a plan, without long runs of them that are as the present ones: nearly all are, and
-/// to compare many at once takes a fraction of the time.
+/// The lists of a plan, skipping runs that equal the current lists. Nearly all do, and comparing
+/// whole runs is much faster.
 fn unlike<'a>(
     plan: &'a RegionPlan,
     present: Option<&'a Present>,
 ) -> impl Iterator<Item = (u32, &'a [u32])> {
-    /// Lists of a run.
+    /// The number of lists in a run.
     const RUN: usize = 64;
     let length = plan.length.max(1);
     let present = present.filter(|lists| lists.length == length);
@@ -281,7 +281,7 @@ fn unlike<'a>(
     runs.flat_map(move |(at, run)| ((at * RUN) as u32..).zip(run.chunks(length)))
 }
 
-/// The lists as they are, and what is known of those that own them.
+/// The current lists, and the status of their nodes.
 struct Situation<'a, S> {
     present: &'a [Present],
     rules: &'a CopyRules<'a>,
@@ -289,7 +289,8 @@ struct Situation<'a, S> {
 }
 
 impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
-    /// Notes what moves already. What cannot be over now must not keep others from their turn.
+    /// Accounts for the moves in progress. Blocked ones use no budget, so that they do not starve
+    /// others.
     fn note(&self, budget: &mut Budget, under_way: &[Move]) {
         for one in under_way {
             let lists = self.present.iter().find(|lists| lists.region == one.region);
@@ -333,9 +334,8 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
     }
 }
 
-/// Whether those that answer have a quorum of the next list wherever they have one of the list as
-/// it is, in buckets of any number of replicas: while a list is joint, both are needed. Of a list
-/// that ends nobody needs one.
+/// Whether the reachable nodes have a quorum of the next list at every replication factor at which
+/// they have one of the current list. A joint partition needs both. An empty list needs none.
 fn keeps_quorums(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
     let has = |list: &[u32], replicas: usize| {
         let list = &list[..list.len().min(replicas)];
@@ -346,9 +346,9 @@ fn keeps_quorums(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStat
     replicas.all(|replicas| !has(have, replicas) || has(next, replicas))
 }
 
-/// Whether a node whose disk is filling up is to have what another one has. Copies that are missing
-/// come to it all the same, in the place of who is lost and where lists are too short: too few of
-/// them are worse than little room.
+/// Whether a move shifts an existing replica to a node that is short of disk space. Such a node may
+/// still replace a lost replica or lengthen a list, because under-replication is worse than low
+/// disk space.
 fn crowds(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
     let fills_up = |node: &u32| standing(*node) == NodeStatus::Filling;
     let has = |node: &u32| !standing(*node).is_lost();
@@ -369,7 +369,7 @@ fn urgency(have: &[u32], want: &[u32], standing: &impl Fn(u32) -> NodeStatus) ->
     }
 }
 
-/// The next list on the way from one that is not the other yet.
+/// The next list on the way from `have` to `want`, which must differ.
 fn step<Z: PartialEq>(
     have: &[u32],
     want: &[u32],
@@ -377,10 +377,10 @@ fn step<Z: PartialEq>(
     zone: &impl Fn(u32) -> Z,
 ) -> Vec<u32> {
     let first = |lost: NodeStatus| have.iter().position(|owner| standing(*owner) == lost);
-    // Nobody has to hear from who is given up, so that one can stay for another move.
+    // Replace a `Lost` node first: no move waits for a `GivenUp` one, so it can stay for now.
     let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::GivenUp));
     let goes = lost.or_else(|| match have.len() < want.len() {
-        // One more comes before anybody goes.
+        // Lengthen the list before removing any node.
         true => None,
         false => have.iter().position(|owner| !want.contains(owner)),
     });
@@ -401,12 +401,12 @@ fn step<Z: PartialEq>(
     next
 }
 
-/// Where in `want` the next newcomer stands; it takes the place at `goes`, if anybody goes. Its
-/// zone then has no more owners in the list than some zone has in `have` or in `want`.
+/// The index in `want` of the next incoming node, which replaces the one at `goes`, if any. Its
+/// zone then has no more replicas in the list than some zone has in `have` or in `want`.
 ///
-/// `None`: nobody is to come, or nobody may yet. The latter is only where the list is to get
-/// shorter, so that the place can go first: were the zones of all newcomers full, none of them
-/// would have more owners in the end, and the zone of who goes would have fewer.
+/// `None` if no node is incoming, or none fits yet. The latter happens only if the list shrinks, so
+/// the outgoing node can be dropped first: if the zones of all incoming nodes are full, none of
+/// them grows overall, while the outgoing node's zone shrinks.
 fn newcomer<Z: PartialEq>(
     have: &[u32],
     want: &[u32],
@@ -424,25 +424,25 @@ fn newcomer<Z: PartialEq>(
         let has_more = |list: &[u32]| list.iter().any(|owner| in_zone_of(*owner, list) > beside);
         has_more(have) || has_more(want)
     };
-    // Best the one that stands there in the end.
+    // Prefer the node that the plan puts at this position.
     let there = goes.filter(|at| *at < want.len());
     let places = there.into_iter().chain(0..want.len());
     places.filter(|at| !have.contains(&want[*at])).find(fits)
 }
 
-/// A move that could begin, and the list that there is.
+/// A candidate move, with the partition's current list.
 type Possible<'a> = (Prospect, Urgency, &'a [u32], Move);
 
 /// The most rounds of [`Budget::choose`]. The last one allows a receiver its whole limit.
 const ROUNDS_MAX: usize = 8;
 
-/// What may still begin.
+/// The remaining allowance for new moves.
 struct Budget {
     limits: Limits,
     total: usize,
     arriving: HashMap<u32, usize>,
     giving: HashMap<u32, usize>,
-    /// How much more each member is to hold than it does; of those not named, nothing.
+    /// Each member's planned replicas minus its current ones. A missing entry means zero.
     lacking: HashMap<u32, i64>,
 }
 
@@ -457,16 +457,16 @@ impl Budget {
         }
     }
 
-    /// Notes a list that is to be another in the end. What does not differ, which is nearly all of
-    /// a table, changes nothing of who lacks how much.
+    /// Accounts for a list that the plan changes. Unchanged lists, nearly all of a table, need not
+    /// be passed.
     fn differ(&mut self, have: &[u32], want: &[u32]) {
         want.iter().for_each(|owner| self.lack(*owner, 1));
         have.iter().for_each(|owner| self.lack(*owner, -1));
     }
 
-    /// The first of these that may begin, at most one of a partition. `in_order`: only such as give
-    /// to who holds too little, since who does not must first give something away: else a plan that
-    /// is made anew each time would have the same nodes give and take for long.
+    /// The first candidates that fit the limits, at most one per partition. With `in_order`, a node
+    /// receives only if it is below its quota, and must otherwise give first. Without that rule,
+    /// replanning would keep the same nodes giving and receiving for a long time.
     ///
     /// A large cluster has more receivers than moves, and a receiver's moves share its bandwidth.
     /// There, equally urgent moves are chosen in rounds, each of which allows a receiver one more.
@@ -525,7 +525,7 @@ impl Budget {
         }
     }
 
-    /// Notes who will hold more by a move, and who less.
+    /// Accounts for the replicas that a move adds and removes.
     fn expect(&mut self, have: &[u32], next: &[u32]) {
         arrivals(have, next).for_each(|node| self.lack(*node, -1));
         arrivals(next, have).for_each(|node| self.lack(*node, 1));
@@ -536,7 +536,7 @@ impl Budget {
     }
 }
 
-/// Who is to own what it does not yet.
+/// The nodes of `next` that are not in `have`.
 fn arrivals<'a>(have: &'a [u32], next: &'a [u32]) -> impl Iterator<Item = &'a u32> {
     next.iter().filter(|owner| !have.contains(owner))
 }

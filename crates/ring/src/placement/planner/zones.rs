@@ -24,8 +24,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::Region;
 
-/// The seed of every build. Any value does; changing it changes every table that is built from
-/// nothing.
+/// The seed of every build. Any value works, but changing it changes every first table.
 const SEED: [u8; 32] = *b"annulet partition table, build 1";
 
 /// No partner.
@@ -34,8 +33,8 @@ const NONE: u32 = u32::MAX;
 /// Spreads the counted slots over the partitions: `lists[p * length + i]` is the node at position
 /// `i` of partition `p`.
 ///
-/// `counts[node * length + position]` as of [`super::positions::count`]; each position's counts sum
-/// to the number of partitions, each node's to at most that, and each zone's to at most
+/// `counts[node * length + position]` comes from [`super::positions::count`]. Each position's
+/// counts sum to the number of partitions, each node's to at most that, and each zone's to at most
 /// `zone_limit` times that.
 pub(super) fn spread(region: &Region, counts: &[u32]) -> Vec<u32> {
     let (partitions, length) = (region.partitions as usize, region.length);
@@ -62,14 +61,14 @@ pub(super) fn spread(region: &Region, counts: &[u32]) -> Vec<u32> {
         .collect()
 }
 
-/// Splits blocks in two. Its vectors are kept from block to block, to be allocated once.
+/// Splits blocks in two, reusing its vectors from block to block.
 struct Splitter {
     zone_of: Vec<u32>,
     rng: ChaCha8Rng,
-    /// The node in each slot of the block, position after position. Slots `2i` and `2i + 1` are of
-    /// one position, and are the pair on that side.
+    /// The node in each slot of the block, by position. Slots `2i` and `2i + 1` are partners on the
+    /// position side.
     slots: Vec<u32>,
-    /// The partner of each slot on the side of the nodes, or [`NONE`].
+    /// Each slot's partner on the node side, or [`NONE`].
     partners: Vec<u32>,
     /// Whether each slot goes to the upper half, once that is known.
     upper: Vec<Option<bool>>,
@@ -116,7 +115,8 @@ impl Splitter {
         }
     }
 
-    /// Pairs the slots of each node, then those left over, at most one a node, in each zone.
+    /// Pairs the slots of each node, and then the leftovers, at most one per node, within each
+    /// zone.
     fn pair(&mut self) {
         self.partners.clear();
         self.partners.resize(self.slots.len(), NONE);
@@ -143,7 +143,7 @@ impl Splitter {
         }
     }
 
-    /// Gives partners, on either side, to opposite halves.
+    /// Assigns partners on either side to opposite halves.
     fn choose_halves(&mut self) {
         self.upper.clear();
         self.upper.resize(self.slots.len(), None);
@@ -153,7 +153,7 @@ impl Splitter {
             }
             let upper = self.rng.next_u32() & 1 == 1;
             self.follow(slot, upper);
-            // A path goes on at the other end of its first slot; a cycle has come round to it.
+            // A path continues on the other side of its first slot. A cycle is already complete.
             let partner = self.partners[slot];
             if partner != NONE && self.upper[partner as usize].is_none() {
                 self.follow(partner as usize, !upper);
@@ -161,8 +161,8 @@ impl Splitter {
         }
     }
 
-    /// Goes along a path, first over the position's pair and then over the node's, until its end or
-    /// a slot already placed.
+    /// Walks a path, alternating between position and node partners, until it ends or reaches an
+    /// assigned slot.
     fn follow(&mut self, mut slot: usize, upper: bool) {
         loop {
             self.upper[slot] = Some(upper);
@@ -176,7 +176,7 @@ impl Splitter {
     }
 }
 
-/// Pairs a slot with the one that waits, or lets it wait.
+/// Pairs a slot with the waiting one, or makes it the waiting one.
 fn meet(waiting: &mut u32, slot: u32, partners: &mut [u32]) {
     if *waiting == NONE {
         *waiting = slot;

@@ -18,13 +18,13 @@ pub(super) struct NodePlan {
     pub(super) holder: PlanNode,
     pub(super) capacity_before: Option<u32>,
     pub(super) zone_before: String,
-    /// As it would be.
+    /// The node after the changes.
     pub(super) then: Candidate,
     pub(super) stays: bool,
 }
 
 impl Candidates {
-    /// Those of a view after these changes.
+    /// The nodes of a view after these changes.
     pub(super) fn after(view: &View, changes: &[RingChange]) -> Result<Self, RebalancePlanError> {
         let mut standings: Vec<_> = view.members.iter().map(NodePlan::of).collect();
         let mut said = BTreeSet::new();
@@ -69,19 +69,19 @@ impl Candidates {
         regions::check_homes(view, &staying.map(|one| one.then.region.as_str()).collect())
     }
 
-    /// How many are to own something.
+    /// The number of nodes that will hold data.
     pub(super) fn staying(&self) -> usize {
         self.0.iter().filter(|one| one.stays).count()
     }
 
-    /// As the planner wants them: who leaves is nobody.
+    /// The planner's input, in which a leaving node is `None`.
     pub(super) fn to_plan(&self) -> Vec<Option<Candidate>> {
         let then = |one: &NodePlan| one.stays.then(|| one.then.clone());
         self.0.iter().map(then).collect()
     }
 }
 
-/// What a change says of a member.
+/// The kind of a change to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Said {
     Leaves,
@@ -90,7 +90,7 @@ enum Said {
 }
 
 impl NodePlan {
-    /// A member as it is. One that joins owns its share as soon as it holds the view.
+    /// An unchanged member. A joining one counts as active, which it becomes once it has the view.
     fn of(member: &Member) -> Self {
         Self {
             holder: PlanNode::Member(member.id),
@@ -133,7 +133,7 @@ impl NodePlan {
         }
     }
 
-    /// The id, if it is a member.
+    /// The node's id, if it is already a member.
     pub(super) fn id(&self) -> Option<NodeId> {
         match self.holder {
             PlanNode::Member(id) => Some(id),

@@ -13,14 +13,14 @@ pub(super) struct Tally {
     pub(super) moving: u64,
     pub(super) dropped: u64,
     pub(super) reordered: u64,
-    /// Bytes of one copy, as each member that says how much it holds has them.
+    /// The average size of a partition replica on each node that reports its data size.
     each: Vec<Option<f64>>,
-    /// The same where none of the owners says it.
+    /// The average over those nodes, for partitions none of whose replicas reports.
     usual: Option<f64>,
     flows: BTreeMap<(Option<u32>, u32), Flow>,
     held_before: Vec<u64>,
     held: Vec<u64>,
-    /// Lists that name a zone twice, by region.
+    /// The number of current lists with two replicas in one zone, by region.
     shared_before: BTreeMap<String, u64>,
 }
 
@@ -30,14 +30,14 @@ struct Flow {
     bytes: f64,
 }
 
-/// The owners in the places of a list.
+/// The nodes of a list, without its padding.
 fn owners(places: &[u32]) -> Vec<u32> {
     let owners = places.iter().copied();
     owners.take_while(|owner| *owner != NOBODY).collect()
 }
 
 impl Tally {
-    /// Compares the lists as they are with those that are wanted, of so many partitions.
+    /// Compares the current lists with the `wanted` ones, which have `partitions` partitions.
     pub(super) fn of(
         candidates: &Candidates,
         stored: &BTreeMap<NodeId, u64>,
@@ -114,7 +114,7 @@ impl Tally {
         }
     }
 
-    /// Notes what becomes of one list.
+    /// Counts the changes to one list.
     fn compare(&mut self, have: &[u32], want: &[u32]) {
         want.iter()
             .for_each(|owner| self.held[*owner as usize] += 1);
@@ -131,7 +131,7 @@ impl Tally {
         }
         let bytes = self.bytes_of(have);
         for (at, to) in comes {
-            // Best whoever stands in that very place.
+            // Prefer the outgoing node at the same position as the source.
             let there = goes.iter().position(|(place, _)| *place == at);
             let from = there.or((!goes.is_empty()).then_some(0));
             let from = from.map(|found| goes.remove(found).1);
@@ -143,7 +143,7 @@ impl Tally {
         self.dropped += goes.len() as u64;
     }
 
-    /// Bytes of one copy of a partition that these own.
+    /// The estimated size of one replica of a partition on these nodes.
     fn bytes_of(&self, owners: &[u32]) -> Option<f64> {
         let told = owners.iter().filter_map(|owner| self.each[*owner as usize]);
         let (count, sum) = told.fold((0, 0.0), |(count, sum), bytes| (count + 1, sum + bytes));
@@ -158,7 +158,7 @@ impl Tally {
         self.usual.map(|_| sum as u64)
     }
 
-    /// What moves; the most first.
+    /// The transfers, largest first.
     pub(super) fn transfers(&self, candidates: &Candidates) -> Vec<Transfer> {
         let holder = |at: u32| candidates.0[at as usize].holder;
         let transfer = |((from, to), flow): (&(Option<u32>, u32), &Flow)| Transfer {
@@ -240,7 +240,7 @@ impl Tally {
     }
 }
 
-/// Whether two owners are in one zone.
+/// Whether two replicas of a list are in one zone.
 fn shares_zone<'a>(list: &[u32], zone: impl Fn(&u32) -> &'a str) -> bool {
     let mut rest = list;
     while let Some((first, others)) = rest.split_first() {

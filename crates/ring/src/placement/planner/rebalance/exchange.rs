@@ -24,17 +24,17 @@ use super::node_set::NodeSet;
 
 mod flow;
 
-/// The seed of every plan. Any value does: whoever plans the same, plans the same moves.
+/// The seed of every plan. Any fixed value works: the same input must give the same moves.
 const SEED: [u8; 32] = *b"annulet partition table, next, 1";
-/// Lists of a node that are weighed against each other before one of them is given away.
+/// The most candidates compared for one reassignment.
 const WEIGHED_MAX: usize = 64;
-/// Steps of the search for one path. On tables so large that more would be needed, the nodes stay
-/// one replica from their quota.
+/// The most steps of one path search. In a table that needs more, nodes stay one replica off their
+/// quota.
 const STEPS_MAX: usize = 4_000_000;
 
-/// Replaces owners in `lists`, which are those from `before`, until each node of the region holds
-/// its quota, and no place is [`NONE`]. The quotas sum to the places. `counts`, `held`: how often
-/// each node stands at each position, `counts[node * length + position]`, and in all of them.
+/// Replaces nodes in `lists`, initially equal to `before`, until each node holds its quota and no
+/// slot is [`NONE`]. The quotas sum to the number of slots. `counts[node * length + position]` is
+/// how often a node appears at a position, and `held` is its total.
 pub(super) fn exchange(
     region: &Region,
     quotas: &[u32],
@@ -66,18 +66,18 @@ struct Exchange<'a> {
     before: &'a [u32],
     lists: &'a mut [u32],
     zone_of: Vec<u32>,
-    /// How often each node stands at each position: `counts[node * length + position]`.
+    /// How often each node appears at each position: `counts[node * length + position]`.
     counts: &'a mut [u32],
-    /// How often each node stands in lists.
+    /// The number of lists that contain each node.
     held: Vec<u32>,
-    /// Nodes that hold less than their quota, and some that did.
+    /// The underfull nodes. It may have stale entries.
     takers: Vec<u32>,
-    /// The partitions of each node, once they were needed; and some that were.
+    /// The partitions of each node, computed on demand. It may have stale entries.
     places: Vec<Vec<u32>>,
     rng: ChaCha8Rng,
 }
 
-/// An owner gives its place in a list to another node.
+/// A node passes its slot in a list to another node.
 #[derive(Clone, Copy)]
 struct Edge {
     partition: u32,
@@ -94,7 +94,7 @@ impl Exchange<'_> {
         self.list(partition).iter().position(|owner| *owner == node)
     }
 
-    /// Whether a node may stand in a list in place of the owner at this position.
+    /// Whether a node may replace the one at this position of a list.
     fn fits(&self, partition: usize, position: usize, node: u32) -> bool {
         let zone = self.zone_of[node as usize];
         let mut in_zone = 0;
@@ -110,7 +110,7 @@ impl Exchange<'_> {
         in_zone < self.region.zone_limit
     }
 
-    /// How many more places a node wants at a position; times the length, to be whole.
+    /// A node's deficit at a position, multiplied by the list length to make it an integer.
     fn want(&self, node: u32, position: usize) -> i64 {
         let length = self.region.length;
         let there = self.counts[node as usize * length + position];
@@ -136,20 +136,20 @@ impl Exchange<'_> {
         }
     }
 
-    /// A number below `limit`, by chance.
+    /// A random number below `limit`.
     fn draw(&mut self, limit: usize) -> usize {
         ((u64::from(self.rng.next_u32()) * limit as u64) >> 32) as usize
     }
 
-    /// Empties places of zones that stand in a list too often, as when a further zone has lowered
-    /// the limit; those behind go.
+    /// Empties the last slots of zones that exceed their limit in a list, as happens when a new
+    /// zone lowers the limit.
     fn evict(&mut self) {
         let (length, limit) = (self.region.length, self.region.zone_limit);
         if limit >= length {
             return;
         }
-        // A byte for each node stays in the processor's nearest cache, and tells of nearly all
-        // lists that no zone stands there twice.
+        // One byte per node stays in the L1 cache, and rules out a repeated zone in nearly all
+        // lists.
         let bit_of: Vec<_> = self.zone_of.iter().map(|zone| (zone % 64) as u8).collect();
         for list in self.lists.chunks_exact_mut(length) {
             let bits = list.iter().filter_map(|node| bit_of.get(*node as usize));
@@ -159,7 +159,7 @@ impl Exchange<'_> {
             if twice == 0 {
                 continue;
             }
-            // Whoever is not there stands alone.
+            // An empty slot belongs to no zone.
             let mut zones = [NONE; MAX_LIST_LENGTH];
             for (zone, node) in zones.iter_mut().zip(&*list) {
                 *zone = self.zone_of.get(*node as usize).copied().unwrap_or(NONE);
@@ -183,7 +183,7 @@ impl Exchange<'_> {
         shuffle(&mut self.takers, &mut self.rng);
     }
 
-    /// Fills the empty places.
+    /// Fills the empty slots.
     fn fill(&mut self) {
         let length = self.region.length;
         let held: usize = self.held.iter().map(|held| *held as usize).sum();
@@ -207,7 +207,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// The node that wants a place most, of those that hold too little and fit.
+    /// The underfull node that fits a slot and has the largest deficit at its position.
     fn taker(&mut self, partition: usize, position: usize) -> Option<u32> {
         let mut best = None;
         let (mut at, mut weighed) = (0, 0);
@@ -223,7 +223,7 @@ impl Exchange<'_> {
         best.map(|(_, node)| node)
     }
 
-    /// A node that holds too little; there are fewer than `at` plus one if there is none.
+    /// The underfull node at index `at`, if there are that many. Drops stale entries.
     fn taker_at(&mut self, at: usize) -> Option<u32> {
         while let Some(&node) = self.takers.get(at) {
             if self.lacks(node) {
@@ -234,7 +234,7 @@ impl Exchange<'_> {
         None
     }
 
-    /// Of those that fit into a place, the node that is least above its quota.
+    /// The node that fits a slot and is least above its quota.
     fn least_over(&self, partition: usize, position: usize) -> Option<u32> {
         let nodes = 0..self.quotas.len() as u32;
         let fitting = nodes.filter(|&node| self.fits(partition, position, node));
@@ -245,7 +245,7 @@ impl Exchange<'_> {
         fitting.min_by_key(over)
     }
 
-    /// Takes from nodes that hold more than their quota.
+    /// Moves slots away from overfull nodes.
     fn level(&mut self) {
         let over = |exchange: &Self, node: u32| {
             exchange.held[node as usize] > exchange.quotas[node as usize]
@@ -270,7 +270,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// From here on, [`Self::places`] has all nodes.
+    /// Computes the partitions of all nodes, unless that was done already.
     fn know_places(&mut self) {
         if self.places.is_empty() {
             let nodes: Vec<u32> = (0..self.quotas.len() as u32).collect();
@@ -278,7 +278,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// The partitions in whose lists each of these nodes stands.
+    /// The partitions of each of these nodes.
     fn places_of(&self, nodes: &[u32]) -> Vec<Vec<u32>> {
         let marks = NodeSet::new(nodes, self.quotas.len());
         let mut places: Vec<_> = nodes
@@ -291,10 +291,10 @@ impl Exchange<'_> {
         places
     }
 
-    /// Gives one of a node's places to a node that holds too little. Says whether any fits.
+    /// Gives one of a node's slots to an underfull node. Returns whether any fits.
     fn give(&mut self, giver: u32, places: &mut Vec<u32>) -> bool {
         let first = self.draw(self.takers.len());
-        // From a random one to the end, then from the beginning.
+        // Start at a random index and wrap around.
         for at in (first..self.takers.len()).chain(0..first) {
             let Some(taker) = self.taker_at(at) else {
                 continue;
@@ -308,7 +308,7 @@ impl Exchange<'_> {
         false
     }
 
-    /// The place that does both nodes' prefixes most good: its index, and the position.
+    /// The slot that most improves both nodes' prefixes, as its partition's index and its position.
     fn place_for(&self, giver: u32, places: &[u32], taker: u32) -> Option<(usize, usize)> {
         let fitting = places.iter().enumerate().filter_map(|(index, &partition)| {
             let position = self.position_of(partition as usize, giver)?;
@@ -324,16 +324,15 @@ impl Exchange<'_> {
 /// Where a path begins.
 #[derive(Clone, Copy)]
 enum Start {
-    /// At a node that gives one of its places away.
+    /// At a node that gives up a slot.
     Node(u32),
-    /// At an empty place.
+    /// At an empty slot, given by partition and position.
     Place(usize, usize),
 }
 
 impl Exchange<'_> {
-    /// The cheapest path to a node that holds too little: who gives its place to the next one, and
-    /// the node at the end. No list is changed twice by a path, so that each change fits whatever
-    /// the others are.
+    /// The cheapest path to an underfull node: its edges, and that node. A path changes each list
+    /// at most once, so its changes are valid independently.
     fn path(&mut self, start: Start) -> Option<(Vec<Edge>, u32)> {
         let nodes = 0..self.quotas.len() as u32;
         self.know_places();
@@ -354,7 +353,7 @@ impl Exchange<'_> {
                 level.extend(search.unseen.extract_if(.., fits));
             }
         }
-        // A level is all that costs as much.
+        // A level holds the nodes that are reachable at the same cost.
         while !level.is_empty() && search.steps < STEPS_MAX {
             let mut next = 0;
             while let Some(&from) = level.get(next) {
@@ -374,9 +373,9 @@ impl Exchange<'_> {
         None
     }
 
-    /// Finds who could take places from a node: for `free` where that brings no further replica
-    /// somewhere, since the node has the place since this plan only, or the other one had one in
-    /// that list before it. Returns the first one who holds too little.
+    /// Finds the nodes that could take a slot of `from`, and returns the first underfull one. With
+    /// `free`, it follows only the edges that move no further replica: `from` got the slot in this
+    /// plan, or the taker was in that list before.
     fn explore(
         &self,
         search: &mut Search,
@@ -413,7 +412,7 @@ impl Exchange<'_> {
         None
     }
 
-    /// Does what a path says.
+    /// Applies a path.
     fn follow(&mut self, edges: &[Edge], end: u32) {
         let takers = edges.iter().skip(1).map(|edge| edge.from).chain([end]);
         for (edge, taker) in edges.iter().zip(takers) {
@@ -425,7 +424,7 @@ impl Exchange<'_> {
     }
 }
 
-/// How far the search for a path is.
+/// The state of a path search.
 struct Search {
     start: Start,
     /// The edge that led to each node.
@@ -442,13 +441,13 @@ impl Search {
         })
     }
 
-    /// Whether the way to a node changes this list already.
+    /// Whether the path to a node already changes this list.
     fn is_changed(&self, node: u32, partition: u32) -> bool {
         let at_start = matches!(self.start, Start::Place(at, _) if at == partition as usize);
         at_start || self.back(node).any(|edge| edge.partition == partition)
     }
 
-    /// The edges to a node, from the first on.
+    /// The edges to a node, in order.
     fn way(&self, end: u32) -> Vec<Edge> {
         let mut edges: Vec<_> = self.back(end).collect();
         edges.reverse();

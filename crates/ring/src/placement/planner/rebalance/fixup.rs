@@ -6,14 +6,14 @@
 //! chain (Glover, *Ejection chains, reference structures and alternating path methods for traveling
 //! salesman problems*, 1996).
 
-/// Longest chain after the first change.
+/// The longest chain after the first swap.
 const DEPTH_MAX: usize = 3;
-/// Changes that are tried for one table. On tables so large that more would be needed, a few nodes
-/// stay two off.
+/// The most swaps tried for one table. In a table that needs more, a few nodes stay two off their
+/// share.
 const TRIES_MAX: usize = 1_000_000;
 
-/// Changes the order in `lists` where a node is more than one off its due in a prefix; `quotas` and
-/// `counts` are those of [`order`](super::order::order).
+/// Reorders the lists in which a node is more than one off its share of a prefix. `quotas` and
+/// `counts` are as in [`order`](super::order::order).
 pub(super) fn mend(length: usize, quotas: &[u32], lists: &mut [u32], counts: &mut [u32]) {
     let mut order = Order {
         length,
@@ -41,20 +41,21 @@ pub(super) fn mend(length: usize, quotas: &[u32], lists: &mut [u32], counts: &mu
     }
 }
 
-/// The order of owners in their lists.
+/// The order of the nodes within their lists.
 struct Order<'a> {
     length: usize,
     quotas: &'a [u32],
     lists: &'a mut [u32],
-    /// How often each node stands at each position.
+    /// How often each node appears at each position.
     counts: &'a mut [u32],
-    /// The lists in which each node stands.
+    /// The partitions of each node.
     partitions: Vec<Vec<usize>>,
     tries: usize,
 }
 
 impl Order<'_> {
-    /// By how much more than one a node is off its due, in all prefixes together; times the length.
+    /// A node's deviation from its share beyond one, summed over all prefixes and multiplied by the
+    /// length.
     fn off(&self, node: u32) -> i64 {
         let (length, quota) = (self.length as i64, i64::from(self.quotas[node as usize]));
         let counts = &self.counts[node as usize * self.length..][..self.length];
@@ -67,8 +68,8 @@ impl Order<'_> {
         off
     }
 
-    /// Changes lists so that a node is off by `most` at most, and nobody else by more than before.
-    /// Says whether it could; else nothing is changed.
+    /// Swaps nodes until this node's deviation is at most `most`, without increasing another's.
+    /// Returns whether it succeeded; if not, the lists are unchanged.
     fn lower(&mut self, node: u32, most: i64, depth: usize) -> bool {
         for at in 0..self.partitions[node as usize].len() {
             let start = self.partitions[node as usize][at] * self.length;
@@ -96,7 +97,7 @@ impl Order<'_> {
         false
     }
 
-    /// Lets two owners of a list change places.
+    /// Swaps two nodes of a list.
     fn swap(&mut self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             let counts = &mut self.counts[self.lists[from] as usize * self.length..];

@@ -10,7 +10,7 @@ pub(super) struct NodeSet {
 }
 
 impl NodeSet {
-    /// Marks these of so many nodes.
+    /// The set of `nodes`, out of `all` nodes.
     pub(super) fn new(nodes: &[u32], all: usize) -> Self {
         let mut marks = Self {
             bits: vec![0; all.div_ceil(64)],
@@ -23,8 +23,8 @@ impl NodeSet {
         marks
     }
 
-    /// Where marked nodes stand in lists of this length: the number of each, the partition and the
-    /// position. All places are gone through as one row, which takes half the time of list by list.
+    /// Every occurrence of the set's nodes in the lists, as index in the set, partition and
+    /// position. Scanning the lists as one slice is twice as fast as list by list.
     pub(super) fn places<'a>(
         &'a self,
         lists: &'a [u32],
@@ -36,7 +36,7 @@ impl NodeSet {
         })
     }
 
-    /// The number of a node, if it is marked; [`NONE`] is not.
+    /// A node's index in the set. [`NONE`] is never in it.
     #[inline]
     fn find(&self, node: u32) -> Option<usize> {
         let bits = self.bits.get(node as usize / 64)?;

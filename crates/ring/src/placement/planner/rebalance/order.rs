@@ -15,9 +15,9 @@ use std::collections::{HashMap, VecDeque};
 use super::super::Region;
 use super::node_set::NodeSet;
 
-/// Changes the order in `lists` until each node stands in each prefix of `k` owners within one of
-/// `quota * k / length` times. `before`: the lists as they are; those that differ already are
-/// preferred. `counts`: how often each node stands at each position.
+/// Reorders `lists` until each node appears in `quota * k / length` prefixes of length `k`, plus or
+/// minus one. It prefers lists that already differ from `before`. `counts` is how often each node
+/// appears at each position.
 pub(super) fn order(
     region: &Region,
     quotas: &[u32],
@@ -52,30 +52,30 @@ struct Prefix<'a> {
     before: &'a [u32],
     lists: &'a mut [u32],
     counts: &'a mut [u32],
-    /// How often each node stands in the prefix.
+    /// How often each node appears in the prefix.
     held: Vec<u32>,
-    /// The partitions by the owner at the position, once they were needed.
+    /// The partitions by their node at the position, computed on demand.
     places: Option<Places>,
 }
 
-/// On which side of its due a node is.
+/// Whether a node is above or below its share.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Above,
     Below,
 }
 
-/// A list, and who comes to the position in it.
+/// A partition, and the node that moves to the position in its list.
 type Change = (u32, u32);
 
 impl Prefix<'_> {
-    /// How much more than its due a node stands in the prefix, times the length.
+    /// A node's excess over its share of the prefix, multiplied by the length.
     fn excess(&self, node: u32) -> i64 {
         let due = u64::from(self.quotas[node as usize]) * (self.position as u64 + 1);
         i64::from(self.held[node as usize]) * self.length as i64 - due as i64
     }
 
-    /// Whether a node is more than one off.
+    /// Whether a node is more than one off its share.
     fn is_off(&self, node: u32, side: Side) -> bool {
         match side {
             Side::Above => self.excess(node) > self.length as i64,
@@ -83,7 +83,8 @@ impl Prefix<'_> {
         }
     }
 
-    /// Whether a node is on that side at all, and so not the worse for what brings it to the other.
+    /// Whether a node is on that side at all, so that a step the other way keeps it within one of
+    /// its share.
     fn is_on(&self, node: u32, side: Side) -> bool {
         match side {
             Side::Above => self.excess(node) > 0,
@@ -125,8 +126,8 @@ impl Prefix<'_> {
         self.list(partition) != &self.before[start..start + self.length]
     }
 
-    /// The lists in which each of these nodes stands at the position or behind it; those that
-    /// change anyway first.
+    /// The lists in which each of these nodes is at or after the position, with changed lists
+    /// first.
     fn lists_of(&self, nodes: &[u32]) -> Vec<Vec<u32>> {
         let marks = NodeSet::new(nodes, self.quotas.len());
         let held = |node: &u32| {
@@ -148,7 +149,7 @@ impl Prefix<'_> {
         lists
     }
 
-    /// A change of one list that brings a node and another one nearer to their due.
+    /// A swap in one list that brings this node and another closer to their shares.
     fn exchange(&self, node: u32, side: Side, lists: &[u32]) -> Option<Change> {
         lists.iter().find_map(|&partition| {
             let (at, behind) = self.list(partition)[self.position..].split_first()?;
@@ -165,7 +166,7 @@ impl Prefix<'_> {
         })
     }
 
-    /// The shortest path that brings a node nearer to its due.
+    /// The shortest path that brings a node closer to its share.
     fn path_of(&mut self, node: u32, side: Side) -> Option<Vec<Change>> {
         let places = self.places.take().unwrap_or_else(|| {
             let owners = self.lists.chunks_exact(self.length);
@@ -187,7 +188,7 @@ impl Prefix<'_> {
         }
     }
 
-    /// The shortest path from one of these nodes to one that will do.
+    /// The shortest path from one of these nodes to one that satisfies `will_do`.
     fn path(
         &self,
         places: &Places,
@@ -203,7 +204,7 @@ impl Prefix<'_> {
         while let Some(node) = queue.pop_front() {
             for partition in places.of(node) {
                 let list = &self.list(partition)[self.position..];
-                // It may have been that of another one when the places were counted.
+                // The index may have stale entries.
                 if list[0] != node {
                     continue;
                 }
@@ -222,7 +223,7 @@ impl Prefix<'_> {
         None
     }
 
-    /// Makes the changes of a path. Each list is changed once: it has one owner at the position.
+    /// Applies a path. It changes each list once, because a list has one node at the position.
     fn follow(&mut self, path: &[Change]) {
         for &(partition, comes) in path {
             let start = partition as usize * self.length;
@@ -245,18 +246,17 @@ impl Prefix<'_> {
     }
 }
 
-/// The partitions by the owner at one position. A list that has another owner there since is still
-/// among those of the one before.
+/// An index of the partitions by their node at one position. Stale entries are not removed.
 struct Places {
-    /// Where the partitions of each node begin, and behind them where those of the last one end.
+    /// Each node's offset in `partitions`, followed by the total.
     starts: Vec<u32>,
     partitions: Vec<u32>,
-    /// Those that came to a node since.
+    /// The partitions that each node has gained since the index was built.
     added: HashMap<u32, Vec<u32>>,
 }
 
 impl Places {
-    /// The owners of all partitions, one after the other, of so many nodes.
+    /// Builds the index from each partition's node at the position. `nodes` is the number of nodes.
     fn new(nodes: usize, owners: impl Iterator<Item = u32> + Clone) -> Self {
         let mut starts = vec![0; nodes + 1];
         owners
@@ -279,7 +279,7 @@ impl Places {
         }
     }
 
-    /// The partitions of a node, and some that were.
+    /// The partitions of a node, including stale ones.
     fn of(&self, node: u32) -> impl Iterator<Item = u32> + '_ {
         let [start, end] = [node, node + 1].map(|at| self.starts[at as usize] as usize);
         let added = self.added.get(&node);
@@ -288,7 +288,7 @@ impl Places {
     }
 }
 
-/// The changes on the way to a node.
+/// The swaps on the path to a node.
 fn way(came: &[Option<Change>], end: u32) -> Vec<Change> {
     let mut path = Vec::new();
     let mut at = end;

@@ -9,7 +9,7 @@
 use super::{Edge, Exchange, STEPS_MAX};
 use std::collections::{HashSet, VecDeque};
 
-/// A place that a node would give away.
+/// A slot that a node would give up.
 #[derive(Clone, Copy)]
 struct Free {
     edge: Edge,
@@ -18,7 +18,7 @@ struct Free {
 }
 
 impl Exchange<'_> {
-    /// Who gives its place to the next one, from `giver` on, and the node at the end.
+    /// Any path from `giver` to an underfull node: its edges, and that node.
     pub(super) fn any_path(&mut self, giver: u32) -> Option<(Vec<Edge>, u32)> {
         self.know_places();
         let mut search = Search {
@@ -34,7 +34,7 @@ impl Exchange<'_> {
         let mut givers = VecDeque::from([giver]);
         while let Some(from) = givers.pop_front().filter(|_| search.steps < STEPS_MAX) {
             for &partition in &self.places[from as usize] {
-                // It may have stood there once.
+                // The index may have stale entries.
                 if self.position_of(partition as usize, from).is_none() {
                     continue;
                 }
@@ -51,8 +51,8 @@ impl Exchange<'_> {
         None
     }
 
-    /// The zones for which a place is free when a node gives up its own, without those that had one
-    /// in that list before.
+    /// The zones that could fill the slot that an edge frees, except those already tried in that
+    /// list.
     fn opened(&self, search: &mut Search, edge: Edge) -> Vec<Free> {
         let list = self.list(edge.partition as usize);
         let own = self.zone_of[edge.from as usize];
@@ -70,7 +70,7 @@ impl Exchange<'_> {
         zones.into_iter().map(|zone| Free { edge, zone }).collect()
     }
 
-    /// The nodes that could take a place, and were not found before.
+    /// The unvisited nodes that could take a slot.
     fn take(&self, search: &mut Search, free: Free) -> Vec<u32> {
         let list = self.list(free.edge.partition as usize);
         let unseen = &mut search.unseen[free.zone as usize];
@@ -83,15 +83,15 @@ impl Exchange<'_> {
     }
 }
 
-/// What the search has found.
+/// The state of the search.
 struct Search {
-    /// The place that each node could take.
+    /// The slot that each node could take.
     came: Vec<Option<Edge>>,
-    /// The nodes that are not found yet, by zone.
+    /// The unvisited nodes, by zone.
     unseen: Vec<Vec<u32>>,
-    /// Lists and zones for which a place is free there.
+    /// The pairs of partition and zone that were tried.
     zones_seen: HashSet<(u32, u32)>,
-    /// Lists with a free place.
+    /// The partitions that were tried.
     lists_seen: HashSet<u32>,
     steps: usize,
 }
