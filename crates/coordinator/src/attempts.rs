@@ -156,7 +156,7 @@ impl Owners {
     ) -> Option<u64> {
         self.note_refusal(node, refusal);
         if let Some(owner) = self.get_mut(node) {
-            owner.absent = is_passing(refusal.kind);
+            owner.absent = is_transient(refusal.kind);
             (owner.is_recovering, owner.is_unreachable) = (refusal.recovering, false);
         }
         if refusal.kind == RefusalKind::Overloaded {
@@ -186,7 +186,7 @@ impl Owners {
     ) {
         self.error = Some(failure_error(node, failure));
         if let Some(owner) = self.get_mut(node) {
-            owner.absent = is_absence(failure);
+            owner.absent = is_unavailable(failure);
             owner.is_recovering = false;
             owner.is_unreachable = !matches!(failure, SendFailure::Rejected(..));
         }
@@ -581,7 +581,7 @@ fn judge_refusal(refusal: &Refusal) -> Verdict {
 
 /// Whether a refusal is temporary.
 #[deny(clippy::wildcard_enum_match_arm)]
-fn is_passing(kind: RefusalKind) -> bool {
+fn is_transient(kind: RefusalKind) -> bool {
     match kind {
         RefusalKind::Behind
         | RefusalKind::Damaged
@@ -608,7 +608,7 @@ fn is_passing(kind: RefusalKind) -> bool {
 }
 
 /// Whether a failure means that the node is unreachable or overloaded.
-fn is_absence(failure: &SendFailure) -> bool {
+fn is_unavailable(failure: &SendFailure) -> bool {
     match failure {
         SendFailure::NotSent(_) | SendFailure::Unanswered(_) => true,
         // The node's certificate may have expired, which makes it unreachable for this client.

@@ -51,7 +51,7 @@ pub struct Batch<C: Coordinator> {
     /// A lower bound on the next wake-up of any part.
     wake_ms: Option<u64>,
     /// The batch has reported its completion.
-    is_told: bool,
+    completed: bool,
 }
 
 #[derive(Debug)]
@@ -107,18 +107,18 @@ impl<C: Coordinator> Batch<C> {
         tell: Tell<C::Done>,
     ) -> Self {
         debug_assert!((1..=PARTS_MAX).contains(&machines.len()));
-        let mut many = Self::vacant(machines.len(), tell);
+        let mut batch = Self::vacant(machines.len(), tell);
         for (number, machine) in machines.enumerate() {
             match machine {
                 Ok(machine) => {
-                    let part = &mut many.parts[number];
+                    let part = &mut batch.parts[number];
                     (part.machine, part.is_finished) = (Some(machine), false);
-                    many.unfinished += 1;
+                    batch.unfinished += 1;
                 }
-                Err(error) => many.refused.push((number, error)),
+                Err(error) => batch.refused.push((number, error)),
             }
         }
-        many
+        batch
     }
 
     /// A batch of empty parts. Each later gets a [coordinator](Self::put) or a
@@ -139,7 +139,7 @@ impl<C: Coordinator> Batch<C> {
             busy: 0,
             unfinished: 0,
             wake_ms: None,
-            is_told: false,
+            completed: false,
         }
     }
 
@@ -188,7 +188,7 @@ impl<C: Coordinator> Batch<C> {
 
     /// Completes the batch once every part has its result.
     fn complete(&mut self, effects: &mut Effects<()>) {
-        if self.has_all() && !std::mem::replace(&mut self.is_told, true) {
+        if self.has_all() && !std::mem::replace(&mut self.completed, true) {
             self.results.0 = None;
             effects.push(Effect::Complete(Ok(())));
         }

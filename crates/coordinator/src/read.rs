@@ -43,7 +43,7 @@ use annulet_ring::quorum::{Quorum, Side};
 pub(super) use ask::DIGEST_BYTES;
 use bytes::Bytes;
 pub use lww::LwwReplies;
-use replies::{Asked, Replies};
+use replies::{Replies, ReplyContext};
 use std::sync::Arc;
 
 /// After this long without a reply, a replica may be down, and another is asked regardless of the
@@ -105,7 +105,7 @@ pub struct Reading<S> {
     /// The hedging delay; `None`: no hedging.
     hedge_after_ms: Option<u64>,
     /// A latency probe, which the read does not wait for.
-    trial: Option<(NodeId, Attempt)>,
+    probe: Option<(NodeId, Attempt)>,
     /// See [`Reading::without_false_misses`].
     may_miss: bool,
     completed: bool,
@@ -152,7 +152,7 @@ impl<S: Replies> Reading<S> {
             included: None,
             widened: false,
             hedge_after_ms: None,
-            trial: None,
+            probe: None,
             may_miss: true,
             completed: false,
         })
@@ -183,14 +183,14 @@ impl<S: Replies> Reading<S> {
                 self.owners.set(node, OwnerState::Done);
             }
             (Phase::Ask | Phase::Fetch, answer) => {
-                let asked = Asked {
+                let context = ReplyContext {
                     core,
                     now,
                     start: &self.start,
                     whole: self.asked_whole.contains(&node) && self.start.read_bytes_max.is_none(),
                     fetched: self.phase == Phase::Fetch,
                 };
-                if let Err(why) = self.seen.take(asked, node, answer) {
+                if let Err(why) = self.seen.take(context, node, answer) {
                     return self.lose(node, why);
                 }
                 self.owners.set(node, OwnerState::Done);
@@ -420,7 +420,7 @@ impl<S: Replies> Reading<S> {
         }
         self.send_more(now, effects);
         self.learn_delay(core);
-        self.try_another(core, now, effects);
+        self.send_probe(core, now, effects);
     }
 
     /// Sends as many messages as the phase still needs, each to a node not asked before.
@@ -455,13 +455,13 @@ impl<S: Replies> Reading<S> {
     }
 
     /// Probes a replica that reads do not otherwise ask. The read does not wait for the reply.
-    fn try_another(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
+    fn send_probe(&mut self, core: &mut Core, now: Now, effects: &mut Effects<S::Done>) {
         let is_asked = |node| !self.owners.is(node, |state| state == OwnerState::Idle);
         let Some(node) = core.take_try(self.owned.iter().copied(), is_asked, now) else {
             return;
         };
         let attempt = self.owners.name();
-        self.trial = Some((node, attempt));
+        self.probe = Some((node, attempt));
         let read = Read::new(self.start.bucket().number, self.start.key.clone());
         let operation = Operation::Read(Read {
             head_only: true,
@@ -556,8 +556,8 @@ impl<S: Replies> Coordinator for Reading<S> {
         response: Response,
     ) -> Effects<S::Done> {
         let mut effects = Effects::new();
-        if self.trial == Some((node, attempt)) {
-            self.trial = None;
+        if self.probe == Some((node, attempt)) {
+            self.probe = None;
             return effects;
         }
         if !self.owners.expects(node, attempt) {
@@ -647,7 +647,7 @@ impl<S: Replies> Coordinator for Reading<S> {
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         let expects = self.phase != Phase::Over && self.owners.expects(node, attempt);
-        expects || self.trial == Some((node, attempt))
+        expects || self.probe == Some((node, attempt))
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 /// more.
 pub const KEYS_MAX: usize = 2 * SESSION_KEYS_MAX;
 /// The batch size for settling keys, which means reading them at a majority to allow eviction.
-const SETTLED_AT_ONCE: usize = 16;
+const SETTLE_BATCH: usize = 16;
 /// The pause after settling fails, because a majority may be down for a long time.
 const SETTLE_AGAIN_MS: u64 = 1_000;
 /// The most overwritten operations remembered per key. They go into every context that the session
@@ -307,7 +307,7 @@ impl Session {
     /// settling.
     pub fn next_to_settle(&mut self) -> Vec<Unsettled> {
         let next = match self.is_crowded() {
-            true => self.oldest(SETTLED_AT_ONCE),
+            true => self.oldest(SETTLE_BATCH),
             false => Vec::new(),
         };
         self.is_settling = !next.is_empty();
@@ -331,7 +331,7 @@ impl Session {
     /// Evicts excess settled keys, oldest first. Returns whether too many remain.
     fn is_crowded(&mut self) -> bool {
         while self.entries.len() > SESSION_KEYS_MAX {
-            if !self.forget_settled() {
+            if !self.evict_settled() {
                 return true;
             }
         }
@@ -409,7 +409,7 @@ impl Session {
             }
             // Evict a sixteenth at a time, because encoding after each eviction would be slow.
             let many = self.entries.len() / 16 + 1;
-            let forgotten = (0..many).take_while(|_| self.forget_settled()).count();
+            let forgotten = (0..many).take_while(|_| self.evict_settled()).count();
             if forgotten == 0 {
                 return Err(self.oldest(many));
             }
@@ -417,7 +417,7 @@ impl Session {
     }
 
     /// Evicts the oldest settled key. Returns whether there was one.
-    fn forget_settled(&mut self) -> bool {
+    fn evict_settled(&mut self) -> bool {
         let oldest = self.order.first_key_value();
         let Some((&(_, used), &hash)) = oldest.filter(|((is_kept, _), _)| !is_kept) else {
             return false;

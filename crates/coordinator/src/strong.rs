@@ -63,7 +63,7 @@ use annulet_ring::placement::replicas::Nodes;
 use annulet_ring::quorum::{Quorum, Side};
 use increment::{COUNTER_BYTES_MAX, Combined, Increment};
 use proposer::Slot;
-use queue::Place;
+use queue::QueueState;
 use round::{Basis, Proposal, SHIPPED_BYTES_MAX, Tried};
 use votes::Votes;
 
@@ -127,7 +127,7 @@ pub struct StrongOperation {
     /// Set for an increment, whose `change` is computed again in each round.
     combined: Option<Combined>,
     waiting: hot_key::Waiting,
-    place: Place,
+    queue_state: QueueState,
     may_queue: bool,
     /// See [`StrongOperation::queue_until`].
     queue_until_ms: Option<u64>,
@@ -222,7 +222,7 @@ impl StrongOperation {
             change,
             combined: None,
             waiting: hot_key::Waiting::default(),
-            place: Place::Outside,
+            queue_state: QueueState::Outside,
             may_queue: false,
             queue_until_ms: None,
             over_quota: Nodes::new(),
@@ -479,7 +479,7 @@ impl StrongOperation {
         }
         // The next round may not need the replica that failed to send the value.
         if hurries || self.phase == Phase::Fetch {
-            return self.give_way(core, now, effects);
+            return self.back_off(core, now, effects);
         }
         // An outstanding reply may still turn `unknown` into `not_applied`.
         if !self.owners.any_in_flight() || self.is_key_refused(core) {

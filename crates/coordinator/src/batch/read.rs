@@ -32,7 +32,7 @@ use std::sync::Arc;
 /// The most keys in one batch.
 pub const KEYS_MAX: usize = 256;
 /// The [`Attempt::part`] of shared messages. A key's own messages use the key's index.
-const OWN: u16 = (PARTS_MAX - 1) as u16;
+const SHARED_PART: u16 = (PARTS_MAX - 1) as u16;
 /// Above this mean value size, keys are read separately.
 const MEAN_BYTES_MAX: usize = 4 << 10;
 
@@ -97,60 +97,60 @@ impl BatchRead {
     }
 
     /// Reports a key's result.
-    fn give(&mut self, place: usize, result: Result<ReadDone>, effects: &mut Effects<()>) {
-        self.keys[place].state = State::Over;
-        self.parts.give(place, result, effects);
+    fn give(&mut self, index: usize, result: Result<ReadDone>, effects: &mut Effects<()>) {
+        self.keys[index].state = State::Over;
+        self.parts.give(index, result, effects);
     }
 
     /// Creates the coordinator of one key.
-    fn read(&self, place: usize) -> Result<ReadOperation> {
-        let Key { key, hash, .. } = &self.keys[place];
-        ReadOperation::new(self.start.of_key(place, key.clone(), *hash), false)
+    fn read(&self, index: usize) -> Result<ReadOperation> {
+        let Key { key, hash, .. } = &self.keys[index];
+        ReadOperation::new(self.start.of_key(index, key.clone(), *hash), false)
     }
 
     /// Starts a separate get of a key that is in no shared message.
-    fn begin(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
-        match self.read(place) {
+    fn begin(&mut self, core: &mut Core, now: Now, index: usize, effects: &mut Effects<()>) {
+        match self.read(index) {
             Ok(read) => {
-                self.keys[place].state = State::Alone;
-                self.parts.put(place, read);
+                self.keys[index].state = State::Alone;
+                self.parts.put(index, read);
                 self.parts
-                    .call(place, effects, |part| part.start(core, now));
+                    .call(index, effects, |part| part.start(core, now));
             }
-            Err(error) => self.give(place, Err(error), effects),
+            Err(error) => self.give(index, Err(error), effects),
         }
     }
 
     /// Hands an open key to its own coordinator, and replays its replies so far.
-    fn leave(&mut self, core: &mut Core, now: Now, place: usize, effects: &mut Effects<()>) {
-        let State::Open(answers) = &mut self.keys[place].state else {
+    fn detach(&mut self, core: &mut Core, now: Now, index: usize, effects: &mut Effects<()>) {
+        let State::Open(answers) = &mut self.keys[index].state else {
             return;
         };
         let answers = std::mem::take(answers);
-        let read = match self.read(place) {
+        let read = match self.read(index) {
             Ok(read) => read,
-            Err(error) => return self.give(place, Err(error), effects),
+            Err(error) => return self.give(index, Err(error), effects),
         };
-        let key = &mut self.keys[place];
+        let key = &mut self.keys[index];
         key.state = State::Alone;
         let asked = key.questions.iter().map(|number| {
             let question = &self.questions[*number as usize];
             (question.node, question.since_ms)
         });
-        let read = read.having_asked(core, &self.routes[key.route].order, asked);
-        self.parts.put(place, read);
-        self.parts.call(place, effects, |_| Effects::new());
+        let read = read.resume_from_batch(core, &self.routes[key.route].order, asked);
+        self.parts.put(index, read);
+        self.parts.call(index, effects, |_| Effects::new());
         for (nth, answer) in answers {
-            let from = self.origin(place, nth);
-            self.parts.call(place, effects, |part| {
+            let from = self.origin(index, nth);
+            self.parts.call(index, effects, |part| {
                 part.handle_response(core, now, from, None, Ok(answer))
             });
         }
     }
 
     /// A key's `nth` shared message, as the key's own coordinator identifies it.
-    fn origin(&self, place: usize, nth: usize) -> (NodeId, Attempt) {
-        let number = self.keys[place].questions[nth];
+    fn origin(&self, index: usize, nth: usize) -> (NodeId, Attempt) {
+        let number = self.keys[index].questions[nth];
         let node = self.questions[number as usize].node;
         (node, ReadOperation::asked_attempt(nth))
     }
@@ -160,16 +160,17 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (place, nth): (usize, usize),
+        (index, nth): (usize, usize),
         (epoch, response): (Option<u64>, Response),
         effects: &mut Effects<()>,
     ) {
         // Read again rather than fetch: a read is hedged and can fail over to another replica.
-        let asks_anew = response
+        let needs_value = response
             .as_ref()
             .is_ok_and(|answer| nth == 0 && lacks_value(answer, core.judged_ms(now)));
-        let key = &mut self.keys[place];
-        if let (State::Open(earlier), Ok(answer), false) = (&mut key.state, &response, asks_anew) {
+        let key = &mut self.keys[index];
+        if let (State::Open(earlier), Ok(answer), false) = (&mut key.state, &response, needs_value)
+        {
             let lacks_some = earlier.len() + 1 < key.questions.len();
             let is_shown = matches!(
                 answer,
@@ -186,14 +187,14 @@ impl BatchRead {
                     Some(first) => Some(earlier.swap_remove(first).1),
                     None => response.ok(),
                 };
-                return self.show(core, now, place, first, effects);
+                return self.show(core, now, index, first, effects);
             }
         }
-        self.leave(core, now, place, effects);
-        if let State::Alone = self.keys[place].state {
-            let from = self.origin(place, nth);
-            self.parts.call(place, effects, |part| match asks_anew {
-                true => part.ask_anew(core, now, from),
+        self.detach(core, now, index, effects);
+        if let State::Alone = self.keys[index].state {
+            let from = self.origin(index, nth);
+            self.parts.call(index, effects, |part| match needs_value {
+                true => part.ask_again_for_value(core, now, from),
                 false => part.handle_response(core, now, from, epoch, response),
             });
         }
@@ -204,7 +205,7 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        place: usize,
+        index: usize,
         answer: Option<Answer>,
         effects: &mut Effects<()>,
     ) {
@@ -213,14 +214,14 @@ impl BatchRead {
             _ => (None, None),
         };
         if let Some(head) = &head {
-            let hash = self.keys[place].hash;
+            let hash = self.keys[index].hash;
             core.clock.observe(hash, head.version.stamp, now);
         }
         let live = head.is_some_and(|head| head.is_live(core.judged_ms(now)));
         let value = value.filter(|_| live);
-        self.give(place, Ok(ReadDone { head, value, live }), effects);
+        self.give(index, Ok(ReadDone { head, value, live }), effects);
         if self.is_checked {
-            self.keys[place].state = State::Checked(head.map(Box::new));
+            self.keys[index].state = State::Checked(head.map(Box::new));
         }
     }
 
@@ -230,10 +231,10 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (place, response): (usize, Response),
+        (index, response): (usize, Response),
         effects: &mut Effects<()>,
     ) {
-        let State::Checked(shown) = &self.keys[place].state else {
+        let State::Checked(shown) = &self.keys[index].state else {
             return;
         };
         let differs = match response {
@@ -241,17 +242,23 @@ impl BatchRead {
             Ok(Answer::Absent(_)) => shown.is_some(),
             Ok(_) | Err(_) => false,
         };
-        if differs && let Ok(read) = self.read(place) {
-            self.keys[place].state = State::Over;
-            self.parts.put(place, read);
+        if differs && let Ok(read) = self.read(index) {
+            self.keys[index].state = State::Over;
+            self.parts.put(index, read);
             self.parts
-                .call(place, effects, |part| part.check(core, now));
+                .call(index, effects, |part| part.check(core, now));
         }
     }
 
     /// Detaches the keys of a late message: as many as the hedging budget allows, or all once it is
     /// overdue.
-    fn hasten(&mut self, core: &mut Core, now: Now, number: usize, effects: &mut Effects<()>) {
+    fn detach_late_keys(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        number: usize,
+        effects: &mut Effects<()>,
+    ) {
         let question = &mut self.questions[number];
         let is_overdue = now.mono_ms >= question.overdue_ms().min(self.start.deadline_ms);
         question.hedge_after_ms = None;
@@ -260,11 +267,11 @@ impl BatchRead {
             if !is_overdue && !core.hedging.may_spend(now.mono_ms) {
                 break;
             }
-            let (place, _) = self.questions[number].keys[at];
-            let key = &self.keys[place];
+            let (index, _) = self.questions[number].keys[at];
+            let key = &self.keys[index];
             if is_overdue || self.routes[key.route].order.len() > key.questions.len() {
-                self.leave(core, now, place, effects);
-                self.parts.wake(core, now, place, effects);
+                self.detach(core, now, index, effects);
+                self.parts.wake(core, now, index, effects);
             }
         }
     }
@@ -285,7 +292,7 @@ impl BatchRead {
         for (number, question) in self.questions.iter_mut().enumerate() {
             if question.is_awaited() && concerns(question.purpose) {
                 question.is_open = false;
-                given_up.push((question.node, own(number)));
+                given_up.push((question.node, shared_attempt(number)));
             }
         }
         given_up
@@ -295,22 +302,23 @@ impl BatchRead {
     fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<usize> {
         let number = attempt.number as usize;
         let question = self.questions.get(number)?;
-        (attempt == own(number) && question.node == node && question.is_open).then_some(number)
+        (attempt == shared_attempt(number) && question.node == node && question.is_open)
+            .then_some(number)
     }
 }
 
 /// The attempt id of a shared message.
-fn own(number: usize) -> Attempt {
+fn shared_attempt(number: usize) -> Attempt {
     Attempt {
         round: 0,
-        part: OWN,
+        part: SHARED_PART,
         // There are fewer messages than keys times replicas.
         number: number as u32,
     }
 }
 
 /// Splits a response into one answer per key, and a response for the keys that have none.
-fn each(response: Response, count: usize) -> (Vec<Answer>, Response) {
+fn split_response(response: Response, count: usize) -> (Vec<Answer>, Response) {
     match response {
         Ok(Answer::FoundMany(found)) => {
             (found.read(count).unwrap_or_default(), Ok(Answer::Unknown))
@@ -365,9 +373,9 @@ impl Coordinator for BatchRead {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = Effects::new();
         if core.batch_backoff.take(self.start.bucket().number) {
-            for place in 0..self.keys.len() {
-                if self.is_possible(place, &mut effects) {
-                    self.begin(core, now, place, &mut effects);
+            for index in 0..self.keys.len() {
+                if self.validate_key(index, &mut effects) {
+                    self.begin(core, now, index, &mut effects);
                 }
             }
             return effects;
@@ -397,7 +405,7 @@ impl Coordinator for BatchRead {
         if purpose == Purpose::Trial {
             return effects;
         }
-        let (answers, others) = each(response, keys.len());
+        let (answers, others) = split_response(response, keys.len());
         if purpose == Purpose::Values && are_long(&answers, core.judged_ms(now)) {
             core.batch_backoff.note(self.start.bucket().number);
         }
@@ -423,9 +431,9 @@ impl Coordinator for BatchRead {
         if !question.makes_results() {
             return;
         }
-        for (place, nth) in &question.keys {
+        for (index, nth) in &question.keys {
             let attempt = Attempt {
-                part: *place as u16,
+                part: *index as u16,
                 ..ReadOperation::asked_attempt(*nth)
             };
             self.parts.handle_arrival(now, (from.0, attempt), bytes);
@@ -444,7 +452,7 @@ impl Coordinator for BatchRead {
             self.allow_for_queue(core, now, number);
             let wake_ms = self.questions[number].next_wake_ms();
             if wake_ms.is_some_and(|wake_ms| is_over || wake_ms <= now.mono_ms) {
-                self.hasten(core, now, number, &mut effects);
+                self.detach_late_keys(core, now, number, &mut effects);
             }
         }
         effects.extend(self.parts.handle_timer(core, now));
@@ -484,18 +492,21 @@ impl Coordinator for BatchRead {
 
 impl Parts for BatchRead {
     /// A shared message is cancelled with the last of its keys.
-    fn cancel_part(&mut self, place: usize) -> Effects<()> {
-        if !self.parts.is_open(place) {
+    fn cancel_part(&mut self, index: usize) -> Effects<()> {
+        if !self.parts.is_open(index) {
             return Effects::new();
         }
-        self.keys[place].state = State::Over;
-        let mut effects = self.parts.cancel_part(place);
-        for number in &self.keys[place].questions {
+        self.keys[index].state = State::Over;
+        let mut effects = self.parts.cancel_part(index);
+        for number in &self.keys[index].questions {
             let question = &mut self.questions[*number as usize];
             let is_over = |(key, _): &(usize, usize)| matches!(self.keys[*key].state, State::Over);
             if question.is_open && question.keys.iter().all(is_over) {
                 question.is_open = false;
-                effects.push(Effect::Cancel(question.node, own(*number as usize)));
+                effects.push(Effect::Cancel(
+                    question.node,
+                    shared_attempt(*number as usize),
+                ));
             }
         }
         self.settle(effects)

@@ -28,7 +28,7 @@ const BYTES_MAX: usize = 64 << 10;
 /// Longer values gain nothing from a bundle, and would be copied for each replica.
 pub const VALUE_BYTES_MAX: usize = 4 << 10;
 /// The [`Attempt::part`] of bundles. A write's own messages use the write's index.
-const OWN: u16 = (PARTS_MAX - 1) as u16;
+const BUNDLE_PART: u16 = (PARTS_MAX - 1) as u16;
 
 /// A batch of puts and deletes that share their messages.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct Bundle {
 
 /// Messages that can form one bundle.
 #[derive(Default)]
-struct Company<'a> {
+struct WriteGroup<'a> {
     /// Each with its index in the effects.
     members: Vec<(usize, &'a Outgoing, &'a Write)>,
     bytes: usize,
@@ -67,7 +67,7 @@ impl BatchWrite {
     }
 
     /// Combines these messages into one. `None` if there is only one.
-    fn bundle(&mut self, Company { members, .. }: &Company<'_>) -> Option<Outgoing> {
+    fn bundle(&mut self, WriteGroup { members, .. }: &WriteGroup<'_>) -> Option<Outgoing> {
         let [(_, first, &Write { forward, .. }), _, ..] = members[..] else {
             return None;
         };
@@ -75,7 +75,7 @@ impl BatchWrite {
         let records = Records::new(writes.map(|write| (&write.key[..], &write.record)))?;
         let (sends, bucket) = (members.iter().map(|(_, send, _)| *send), first.bucket);
         let send = Outgoing {
-            attempt: own(self.bundles.len()),
+            attempt: bundle_attempt(self.bundles.len()),
             epoch: sends.clone().map(|send| send.epoch).max()?,
             budget_ms: sends.clone().map(|send| send.budget_ms).max()?,
             operation: Operation::WriteMany(WriteMany {
@@ -96,15 +96,15 @@ impl BatchWrite {
     fn open(&self, (node, attempt): (NodeId, Attempt)) -> Option<(usize, &Bundle)> {
         let number = attempt.number as usize;
         let bundle = self.bundles.get(number)?.as_ref()?;
-        (attempt == own(number) && bundle.node == node).then_some((number, bundle))
+        (attempt == bundle_attempt(number) && bundle.node == node).then_some((number, bundle))
     }
 }
 
 /// The attempt id of a bundle.
-fn own(number: usize) -> Attempt {
+fn bundle_attempt(number: usize) -> Attempt {
     Attempt {
         round: 0,
-        part: OWN,
+        part: BUNDLE_PART,
         // There are fewer bundles than writes times replicas.
         number: number as u32,
     }
@@ -124,9 +124,9 @@ fn short_write(effect: &Effect<()>) -> Option<(&Outgoing, &Write)> {
 
 /// Groups the writes that may share a request. Those that may make the node fetch a newer epoch are
 /// grouped separately, so that they do not delay the rest.
-fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
-    let (mut all, mut newest) = (Vec::<Company<'a>>::new(), HashMap::default());
-    for (place, effect) in effects.iter().enumerate() {
+fn group_writes<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<WriteGroup<'a>> {
+    let (mut all, mut newest) = (Vec::<WriteGroup<'a>>::new(), HashMap::default());
+    for (index, effect) in effects.iter().enumerate() {
         let Some((send, write)) = short_write(effect) else {
             continue;
         };
@@ -134,21 +134,25 @@ fn companies<'a>(core: &Core, effects: &'a [Effect<()>]) -> Vec<Company<'a>> {
         let kind = (send.node, send.view, send.bucket, is_ahead, write.forward);
         let number = newest.entry(kind).or_insert(all.len());
         let bytes = write.key.len() + write.record.value.len();
-        let has_room = |company: &Company<'_>| {
-            company.members.len() < WRITES_MAX && company.bytes + bytes <= BYTES_MAX
+        let has_room = |group: &WriteGroup<'_>| {
+            group.members.len() < WRITES_MAX && group.bytes + bytes <= BYTES_MAX
         };
         if !all.get(*number).is_some_and(has_room) {
             *number = all.len();
-            all.push(Company::default());
+            all.push(WriteGroup::default());
         }
-        all[*number].members.push((place, send, write));
+        all[*number].members.push((index, send, write));
         all[*number].bytes += bytes;
     }
     all
 }
 
 /// Splits a bundle's response into one per write. The iterator never ends.
-fn each(core: &Core, response: Response, count: usize) -> impl Iterator<Item = Response> + use<> {
+fn split_response(
+    core: &Core,
+    response: Response,
+    count: usize,
+) -> impl Iterator<Item = Response> + use<> {
     let (mut answers, others) = match response {
         Ok(Answer::WrittenMany(written)) => {
             (written.read(count).unwrap_or_default(), Ok(Answer::Unknown))
@@ -170,13 +174,13 @@ impl Coordinator for BatchWrite {
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<()> {
         let mut effects = self.parts.start(core, now);
         let (mut bundled, mut is_bundled) = (Effects::new(), vec![false; effects.len()]);
-        for company in companies(core, &effects) {
-            let Some(send) = self.bundle(&company) else {
+        for group in group_writes(core, &effects) {
+            let Some(send) = self.bundle(&group) else {
                 continue;
             };
             bundled.push(Effect::Send(send));
-            for (place, ..) in company.members {
-                is_bundled[place] = true;
+            for (index, ..) in group.members {
+                is_bundled[index] = true;
             }
         }
         let mut is_bundled = is_bundled.into_iter();
@@ -197,8 +201,10 @@ impl Coordinator for BatchWrite {
         let Some(bundle) = number.and_then(|number| self.bundles[number].take()) else {
             return self.parts.handle_response(core, now, from, epoch, response);
         };
-        let (mut effects, responses) =
-            (Effects::new(), each(core, response, bundle.attempts.len()));
+        let (mut effects, responses) = (
+            Effects::new(),
+            split_response(core, response, bundle.attempts.len()),
+        );
         for (attempt, response) in bundle.attempts.into_iter().zip(responses) {
             let from = (from.0, attempt);
             effects.extend(self.parts.handle_response(core, now, from, epoch, response));

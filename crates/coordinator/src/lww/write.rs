@@ -43,10 +43,10 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// How long a successful write waits for a replica before storing a hint, plus transfer time.
-const KEEP_AFTER_MS: u64 = 500;
-/// As `KEEP_AFTER_MS`, with replicas in other regions, where connecting takes three long round
+const HINT_AFTER_MS: u64 = 500;
+/// As `HINT_AFTER_MS`, with replicas in other regions, where connecting takes three long round
 /// trips.
-const FAR_KEEP_AFTER_MS: u64 = 1_000;
+const FAR_HINT_AFTER_MS: u64 = 1_000;
 /// How long a write at level `available` waits for the replicas before it uses fallbacks.
 const FALL_BACK_AFTER_MS: u64 = 50;
 
@@ -68,7 +68,7 @@ pub struct WriteOperation {
     start: OpContext,
     change: Change,
     owners: Owners,
-    holders: Fallbacks,
+    fallbacks: Fallbacks,
     quorum: Quorum,
     /// The replicas that acknowledged. Only an injected fault adds duplicates.
     taken: SmallVec<[NodeId; 5]>,
@@ -81,7 +81,7 @@ pub struct WriteOperation {
     /// The dot, if a replica assigned it.
     minted: Option<Dot>,
     /// The message in flight that tells that replica that all replicas have the record.
-    telling: Option<(NodeId, Attempt)>,
+    confirmation: Option<(NodeId, Attempt)>,
     /// The client is closing, so there will be no later retry.
     hurried: bool,
     restamps: Restamps,
@@ -140,7 +140,7 @@ impl WriteOperation {
     /// Replaces `start` for a record that `minter` has already stored. If `minter` is a fallback,
     /// the write is already complete and replicates in the background. Otherwise it is told once
     /// every replica has the dot `minted`.
-    pub(crate) fn send_on(
+    pub(crate) fn start_replication(
         &mut self,
         core: &mut Core,
         now: Now,
@@ -177,7 +177,7 @@ impl WriteOperation {
         let quorum = start.quorum(Side::Write, &owners).map_err(refuse)?;
         Ok(Self {
             owners: Owners::new(owners.all()).from_round(round),
-            holders: Fallbacks::default(),
+            fallbacks: Fallbacks::default(),
             quorum,
             start,
             change,
@@ -187,7 +187,7 @@ impl WriteOperation {
             completed: false,
             kept: false,
             minted: None,
-            telling: None,
+            confirmation: None,
             hurried: false,
             restamps: Restamps::default(),
             forwarding: None,
@@ -225,7 +225,7 @@ impl WriteOperation {
 
     /// Stores hints for the replicas that are unavailable.
     fn leave_hints(&mut self, core: &mut Core, now: Now, effects: &mut Effects<WriteDone>) {
-        let failed = self.completed && !self.is_taken();
+        let failed = self.completed && !self.is_stored();
         let early = self.is_available() || core.counts_hints();
         let kept = !matches!(self.change, Change::Touch(_));
         if !kept || failed || !self.completed && !early {
@@ -236,17 +236,17 @@ impl WriteOperation {
             .missing(!self.completed || self.hurried)
             .collect();
         for owner in missing {
-            if self.holders.covers(owner) {
+            if self.fallbacks.covers(owner) {
                 continue;
             }
             let record = match self.change.value_bytes() {
-                _ if self.is_alone() => Offered::Alone,
+                _ if self.lacks_first_copy() => Offered::Alone,
                 0 => Offered::Delete,
                 _ => Offered::Value,
             };
             let wanted = (owner, record);
             let (at, owners) = ((now, &self.start), &self.owners);
-            let holder = self.holders.choose(core, at, owners, wanted);
+            let holder = self.fallbacks.choose(core, at, owners, wanted);
             if let Some(holder) = holder {
                 core.counts.hints += 1;
                 self.send_hint((holder, owner), now, effects);
@@ -262,7 +262,7 @@ impl WriteOperation {
     ) {
         // Until some node has the record, any fallback may end up with the only copy, and this
         // client may exit. Each hint therefore names all replicas.
-        let alone = self.is_alone();
+        let alone = self.lacks_first_copy();
         let others = self.owners.iter().map(|other| other.node);
         let others = others.filter(|other| alone && *other != owner && *other != holder);
         let owners = std::iter::once(owner).chain(others).collect();
@@ -272,7 +272,7 @@ impl WriteOperation {
             false => Source::Repair,
         };
         let attempt = self.owners.name();
-        self.holders.asked(holder, attempt, owner);
+        self.fallbacks.asked(holder, attempt, owner);
         self.restamps.may_be_readable = true;
         if let Some(hint) = self.change.hint(&self.start, owners, source) {
             self.push(holder, attempt, hint, now, effects);
@@ -280,25 +280,31 @@ impl WriteOperation {
     }
 
     /// Handles the response to a hint.
-    fn take_from_holder(&mut self, core: &mut Core, now: Now, holder: NodeId, response: Response) {
+    fn handle_hint_response(
+        &mut self,
+        core: &mut Core,
+        now: Now,
+        holder: NodeId,
+        response: Response,
+    ) {
         match response {
-            Ok(Answer::Written(_)) => self.holders.holds(holder),
+            Ok(Answer::Written(_)) => self.fallbacks.holds(holder),
             Ok(Answer::Refused(refusal)) => {
                 if refusal.kind == RefusalKind::Full {
                     core.peers.note_full(holder, now.mono_ms);
-                    self.holders.is_full(holder);
+                    self.fallbacks.note_full(holder);
                 } else {
-                    self.holders.failed(holder);
+                    self.fallbacks.failed(holder);
                 }
                 self.owners.note_refusal(holder, &refusal);
             }
             Ok(_) => {
                 self.uncertain = true;
-                self.holders.failed(holder);
+                self.fallbacks.failed(holder);
             }
             Err(failure) => {
                 self.uncertain |= may_have_arrived(&failure);
-                self.holders.failed(holder);
+                self.fallbacks.failed(holder);
                 self.owners.note_error(failure_error(holder, &failure));
             }
         }
@@ -309,21 +315,21 @@ impl WriteOperation {
     }
 
     /// Whether any node has stored the record, so that it will eventually reach all replicas.
-    fn is_taken(&self) -> bool {
-        !self.taken.is_empty() || self.holders.any_holds() || self.kept
+    fn is_stored(&self) -> bool {
+        !self.taken.is_empty() || self.fallbacks.any_holds() || self.kept
     }
 
     /// Whether this is a write at `available` that no node is known to have stored.
-    fn is_alone(&self) -> bool {
-        self.is_available() && !self.is_taken()
+    fn lacks_first_copy(&self) -> bool {
+        self.is_available() && !self.is_stored()
     }
 
     /// How long to wait before treating a silent replica as down.
     fn patience_ms(&self) -> u64 {
         let most = match self.is_available() {
-            _ if self.has_far_owners && self.is_taken() && !self.hurried => FAR_KEEP_AFTER_MS,
-            true if !(self.has_far_owners && self.is_taken()) => FALL_BACK_AFTER_MS,
-            true | false => KEEP_AFTER_MS,
+            _ if self.has_far_owners && self.is_stored() && !self.hurried => FAR_HINT_AFTER_MS,
+            true if !(self.has_far_owners && self.is_stored()) => FALL_BACK_AFTER_MS,
+            true | false => HINT_AFTER_MS,
         };
         // A closing client does not allow for transfer time.
         let travel_ms = match self.hurried {
@@ -360,7 +366,7 @@ impl WriteOperation {
             return;
         };
         let attempt = self.owners.name();
-        self.telling = Some((dot.actor.node, attempt));
+        self.confirmation = Some((dot.actor.node, attempt));
         let spread = Spread {
             bucket: self.start.bucket().number,
             key: self.start.key.clone(),
@@ -381,10 +387,10 @@ impl WriteOperation {
         let met = match core.counts_duplicates() {
             true => taken.len() >= self.quorum.missing(|_| false),
             false => self.quorum.is_met(|node| {
-                taken.contains(&node) || core.counts_hints() && self.holders.holds_for(node)
+                taken.contains(&node) || core.counts_hints() && self.fallbacks.holds_for(node)
             }),
         };
-        if met || self.is_available() && self.holders.any_holds() {
+        if met || self.is_available() && self.fallbacks.any_holds() {
             if !self.is_forwarded() || self.overtake_earlier_version(core, now, effects) {
                 return;
             }
@@ -407,7 +413,7 @@ impl WriteOperation {
         }
         let lost = |node| self.owners.is(node, |state| state == OwnerState::Lost);
         // An outstanding reply may still turn `unknown` into `not_applied`.
-        let waits = self.owners.any_in_flight() || self.holders.any_asked();
+        let waits = self.owners.any_in_flight() || self.fallbacks.any_asked();
         if !self.quorum.is_possible(lost) && !waits {
             let error = self.owners.failure(TOO_FEW);
             self.fail(error, effects);
@@ -415,7 +421,7 @@ impl WriteOperation {
     }
 
     fn expire(&mut self, effects: &mut Effects<WriteDone>) {
-        self.uncertain |= self.owners.any_in_flight() || self.holders.any_asked();
+        self.uncertain |= self.owners.any_in_flight() || self.fallbacks.any_asked();
         let error = self.owners.timeout(TOO_FEW);
         self.fail(error, effects);
     }
@@ -423,10 +429,10 @@ impl WriteOperation {
     /// Stops the operation and its background work. Sending more could falsify the reported
     /// outcome.
     fn fail(&mut self, error: Error, effects: &mut Effects<WriteDone>) {
-        let applied = self.uncertain || self.is_taken();
+        let applied = self.uncertain || self.is_stored();
         self.owners.restart([]);
-        self.holders = Fallbacks::default();
-        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
+        self.fallbacks = Fallbacks::default();
+        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
         if self.completed {
             return;
         }
@@ -476,8 +482,8 @@ impl Coordinator for WriteOperation {
         self.completed
             && !self.owners.any_in_flight()
             && !self.owners.any_waiting()
-            && !self.holders.any_asked()
-            && self.telling.is_none()
+            && !self.fallbacks.any_asked()
+            && self.confirmation.is_none()
     }
 
     fn start(&mut self, core: &mut Core, now: Now) -> Effects<WriteDone> {
@@ -503,8 +509,8 @@ impl Coordinator for WriteOperation {
         response: Response,
     ) -> Effects<WriteDone> {
         let mut effects = Effects::new();
-        if self.holders.expects(node, attempt) {
-            self.take_from_holder(core, now, node, response);
+        if self.fallbacks.expects(node, attempt) {
+            self.handle_hint_response(core, now, node, response);
             self.leave_hints(core, now, &mut effects);
             self.conclude(core, now, &mut effects);
             return effects;
@@ -515,8 +521,8 @@ impl Coordinator for WriteOperation {
             self.leave_hints(core, now, &mut effects);
             return effects;
         }
-        if self.telling == Some((node, attempt)) {
-            self.telling = None;
+        if self.confirmation == Some((node, attempt)) {
+            self.confirmation = None;
             return effects;
         }
         if !self.owners.expects(node, attempt) && !core.counts_duplicates() {
@@ -548,7 +554,7 @@ impl Coordinator for WriteOperation {
                 self.owners.unanswered(core, at, node, &failure);
             }
         }
-        self.bring(now, &mut effects);
+        self.send_to_lacking(now, &mut effects);
         self.leave_hints(core, now, &mut effects);
         self.conclude(core, now, &mut effects);
         self.leave_hints(core, now, &mut effects);
@@ -565,11 +571,11 @@ impl Coordinator for WriteOperation {
         if !self.owners.want_view(epoch) && self.start.goes_on_under(view, core.home()) {
             return effects;
         }
-        self.uncertain |= self.is_taken() || self.owners.any_in_flight();
-        self.uncertain |= self.holders.any_asked();
-        self.holders = Fallbacks::default();
+        self.uncertain |= self.is_stored() || self.owners.any_in_flight();
+        self.uncertain |= self.fallbacks.any_asked();
+        self.fallbacks = Fallbacks::default();
         // The replica that assigned the dot checks the new replica set itself.
-        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
+        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
         self.change.restart();
         // All acknowledgements of a quorum must come from one epoch.
         if !core.mixes_epochs() {
@@ -615,15 +621,15 @@ impl Coordinator for WriteOperation {
 
     fn is_idle(&self) -> bool {
         !self.owners.any_in_flight()
-            && !self.holders.any_asked()
-            && self.telling.is_none()
+            && !self.fallbacks.any_asked()
+            && self.confirmation.is_none()
             && self.restamps.lookup.is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.owners.expects(node, attempt)
-            || self.holders.expects(node, attempt)
-            || self.telling == Some((node, attempt))
+            || self.fallbacks.expects(node, attempt)
+            || self.confirmation == Some((node, attempt))
             || self.restamps.awaits((node, attempt))
     }
 
@@ -637,8 +643,8 @@ impl Coordinator for WriteOperation {
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
         self.completed = true;
         self.owners.restart([]);
-        self.holders = Fallbacks::default();
-        (self.minted, self.telling, self.restamps.lookup) = (None, None, None);
+        self.fallbacks = Fallbacks::default();
+        (self.minted, self.confirmation, self.restamps.lookup) = (None, None, None);
         Vec::new()
     }
 }

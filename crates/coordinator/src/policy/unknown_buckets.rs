@@ -15,16 +15,16 @@ const NAMES_MAX: usize = 1_024;
 /// Bucket names that a recent lookup did not find.
 #[derive(Clone, Debug, Default)]
 pub struct UnknownBuckets {
-    names: HashMap<String, Look>,
+    names: HashMap<String, Lookup>,
 }
 
 /// The latest lookup of one bucket name.
 #[derive(Clone, Debug)]
-struct Look {
+struct Lookup {
     /// When the next lookup may start.
     again_ms: u64,
     /// The number of lookups that confirmed its absence.
-    vain: u32,
+    misses: u32,
     /// `Ok` if enough nodes confirmed its absence, and otherwise the lookup's error.
     told: Result<()>,
 }
@@ -32,8 +32,8 @@ struct Look {
 impl UnknownBuckets {
     /// The cached result of a recent lookup; `None`: a new lookup is due.
     pub fn told(&self, name: &str, now_ms: u64) -> Option<Result<()>> {
-        let look = self.names.get(name)?;
-        (now_ms < look.again_ms).then(|| look.told.clone())
+        let lookup = self.names.get(name)?;
+        (now_ms < lookup.again_ms).then(|| lookup.told.clone())
     }
 
     /// Removes a name from the cache.
@@ -49,21 +49,21 @@ impl UnknownBuckets {
             false => 0,
         };
         self.names
-            .retain(|_, look| now_ms < look.again_ms + kept_ms);
-        let before = self.names.get(&name).map_or(0, |look| look.vain);
-        let (vain, pause_ms) = match &told {
+            .retain(|_, lookup| now_ms < lookup.again_ms + kept_ms);
+        let before = self.names.get(&name).map_or(0, |lookup| lookup.misses);
+        let (misses, pause_ms) = match &told {
             Ok(()) => (before + 1, (AGAIN_MS << before.min(5)).min(AGAIN_MS_MAX)),
             // An unanswered lookup does not increase the pause.
             Err(_) => (before, AGAIN_MS),
         };
         if self.names.len() < NAMES_MAX {
             let again_ms = now_ms + pause_ms;
-            let look = Look {
+            let lookup = Lookup {
                 again_ms,
-                vain,
+                misses,
                 told,
             };
-            self.names.insert(name, look);
+            self.names.insert(name, lookup);
         }
     }
 }

@@ -43,12 +43,12 @@ impl<S: Replies> Reading<S> {
             .count();
         let open = fallbacks.filter(|node| self.counts(*node)).count();
         let anybody = answered > 0 || !self.seen.is_absent();
-        let by_others = self.lacks_owners() && anybody && !self.awaits_owner_to_be();
+        let by_others = self.all_replicas_missing() && anybody && !self.awaits_incoming_replica();
         (owner_answered || by_others) && answered >= missing.min(open)
     }
 
     /// Whether an incoming replica may still reply with data that it has already received.
-    fn awaits_owner_to_be(&self) -> bool {
+    fn awaits_incoming_replica(&self) -> bool {
         let may_answer = |state| {
             use OwnerState::{Idle, InFlight};
             matches!(state, Idle | InFlight { slow: false, .. })
@@ -74,7 +74,7 @@ impl<S: Replies> Reading<S> {
             Phase::Ask if self.widened && !self.completed => true,
             Phase::Ask if !self.is_available() || self.completed => self.quorum.wants(node, counts),
             Phase::Ask if self.owned.contains(&node) => {
-                self.quorum.wants(node, counts) || self.lacks_owners()
+                self.quorum.wants(node, counts) || self.all_replicas_missing()
             }
             Phase::Ask => self.fallbacks().filter(|node| counts(*node)).count() < self.missing(),
             Phase::Fetch => {
@@ -226,7 +226,7 @@ impl<S: Replies> Reading<S> {
     }
 
     /// Whether none of the current replicas responds.
-    fn lacks_owners(&self) -> bool {
+    fn all_replicas_missing(&self) -> bool {
         !self.quorum.is_possible(|node| self.is_missing(node))
     }
 

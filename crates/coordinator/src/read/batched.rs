@@ -13,7 +13,7 @@ use annulet_ring::placement::replicas::Nodes;
 impl<S: Replies> Reading<S> {
     /// Replaces `start` when the batch has already ranked the replicas and asked some, at the given
     /// monotonic times. Any of them may reply with only the record header.
-    pub(crate) fn having_asked(
+    pub(crate) fn resume_from_batch(
         mut self,
         core: &Core,
         order: &Nodes,
@@ -37,7 +37,7 @@ impl<S: Replies> Reading<S> {
     }
 
     /// A replica left the value out of its reply, so it counts as not asked.
-    pub(crate) fn ask_anew(
+    pub(crate) fn ask_again_for_value(
         &mut self,
         core: &mut Core,
         now: Now,

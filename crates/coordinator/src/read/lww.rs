@@ -1,7 +1,7 @@
 //! Compares the replies to a read in a last-write-wins bucket. The newest record header wins.
 
 use super::ReadDone;
-use super::replies::{Asked, Replies};
+use super::replies::{Replies, ReplyContext};
 use crate::client::{Core, Now, OpContext};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::clock::Stamp;
@@ -84,10 +84,15 @@ impl Replies for LwwReplies {
     const MODE: Mode = Mode::Lww;
     type Done = ReadDone;
 
-    fn take(&mut self, asked: Asked<'_>, node: NodeId, answer: Answer) -> Result<(), String> {
-        let Asked {
+    fn take(
+        &mut self,
+        context: ReplyContext<'_>,
+        node: NodeId,
+        answer: Answer,
+    ) -> Result<(), String> {
+        let ReplyContext {
             core, now, start, ..
-        } = asked;
+        } = context;
         let (bucket, key) = (start.bucket().number, &start.key);
         let head = match answer {
             Answer::Found(record) => {
@@ -103,12 +108,12 @@ impl Replies for LwwReplies {
                 if let Err(damage) = head.verify_expiry(bucket, key) {
                     return Err(format!("node {node} sent a corrupt header: {damage}"));
                 }
-                if asked.fetched && lives(core, now, &head) {
+                if context.fetched && lives(core, now, &head) {
                     return Err(format!(
                         "node {node} no longer has the value that it reported"
                     ));
                 }
-                if asked.fetched || asked.whole {
+                if context.fetched || context.whole {
                     self.note_gone(head);
                 }
                 Some(head)
@@ -127,7 +132,7 @@ impl Replies for LwwReplies {
             }
         };
         let is_old = |head: &Head| head.version.stamp <= self.floor && self.floor.0 > 0;
-        let head = match head.filter(|head| asked.fetched && is_old(head)) {
+        let head = match head.filter(|head| context.fetched && is_old(head)) {
             Some(old) if start.owners().contains(node) => {
                 self.confirmed = Some(Box::new(old.version));
                 head

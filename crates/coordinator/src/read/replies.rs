@@ -10,7 +10,7 @@ use std::fmt::Debug;
 
 /// The context of the request that a reply answers.
 #[derive(Clone, Copy)]
-pub struct Asked<'a> {
+pub struct ReplyContext<'a> {
     /// The client's state.
     pub core: &'a Core,
     /// The current time.
@@ -35,7 +35,12 @@ pub trait Replies: Debug + Default {
     ///
     /// # Errors
     /// The reason why the reply is unusable.
-    fn take(&mut self, asked: Asked<'_>, node: NodeId, answer: Answer) -> Result<(), String>;
+    fn take(
+        &mut self,
+        context: ReplyContext<'_>,
+        node: NodeId,
+        answer: Answer,
+    ) -> Result<(), String>;
 
     /// Sets the session's floor: the oldest state that the read may return.
     fn must_show(&mut self, floor: &Known);

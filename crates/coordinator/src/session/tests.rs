@@ -272,7 +272,7 @@ fn one_caller_settles_what_is_too_much_until_there_is_room() {
         if next.is_empty() {
             break;
         }
-        assert!(next.len() <= SETTLED_AT_ONCE);
+        assert!(next.len() <= SETTLE_BATCH);
         next.iter().for_each(|unsettled| session.settle(unsettled));
         settled.extend(next);
     }

@@ -149,19 +149,19 @@ impl Link for Putting {
             record,
             owners: 0,
         };
-        let mut send_on = match WriteOperation::merge(self.start.clone(), sealed, ROUND) {
-            Ok(send_on) => send_on,
+        let mut replication = match WriteOperation::merge(self.start.clone(), sealed, ROUND) {
+            Ok(replication) => replication,
             Err(error) => return unknown(error),
         };
         let owned = self.start.owners().contains(minter);
-        let effects = send_on.send_on(core, now, (minter, minted));
+        let effects = replication.start_replication(core, now, (minter, minted));
         match owned {
             true => {
                 self.done = Some(done);
-                Joined::Second(send_on, effects)
+                Joined::Second(replication, effects)
             }
             // The fallback delivers it as a hint, which satisfies `available`.
-            false => Joined::Both(Ok(done), send_on, effects),
+            false => Joined::Both(Ok(done), replication, effects),
         }
     }
 
@@ -298,7 +298,7 @@ impl MintOperation {
     fn send(&mut self, core: &Core, node: NodeId, now: Now, effects: &mut Effects<MintDone>) {
         // At `available`, any attempt may be duplicated on another node.
         let again = self.is_available() || self.doubtful.iter().any(|other| *other != node);
-        let again = again || self.elsewhere(node);
+        let again = again || self.is_in_flight_elsewhere(node);
         let is_owner = self.owned.contains(&node);
         let owners = match is_owner {
             true => Vec::new(),
@@ -340,7 +340,7 @@ impl MintOperation {
     }
 
     /// Whether a request to another node is in flight.
-    fn elsewhere(&self, node: NodeId) -> bool {
+    fn is_in_flight_elsewhere(&self, node: NodeId) -> bool {
         let outstanding = self.minters.outstanding();
         outstanding.into_iter().any(|(other, _)| other != node)
     }

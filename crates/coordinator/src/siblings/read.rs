@@ -5,7 +5,7 @@
 
 use crate::client::{Core, Now, OpContext};
 use crate::read::Reading;
-use crate::read::replies::{Asked, Replies};
+use crate::read::replies::{Replies, ReplyContext};
 use annulet_protocol::bucket::Mode;
 use annulet_protocol::ids::NodeId;
 use annulet_protocol::level::Level;
@@ -61,13 +61,13 @@ impl SiblingsDone {
 /// The record that each replica returned.
 #[derive(Debug, Default)]
 pub struct Records {
-    shown: Vec<One>,
+    shown: Vec<NodeRecord>,
     /// The record that the session has seen, without values.
     must_show: Siblings,
 }
 
 #[derive(Debug)]
-struct One {
+struct NodeRecord {
     node: NodeId,
     record: Siblings,
     /// Its values were left out.
@@ -76,7 +76,7 @@ struct One {
 
 impl Records {
     /// The merge of all records, with every value received.
-    fn together(&self) -> Siblings {
+    fn merged(&self) -> Siblings {
         let whole = self.shown.iter().filter(|one| !one.bare);
         let bare = self.shown.iter().filter(|one| one.bare);
         // Whole records go first, because a merge keeps the first of two equal siblings.
@@ -96,8 +96,13 @@ impl Replies for Records {
     const MODE: Mode = Mode::Siblings;
     type Done = SiblingsDone;
 
-    fn take(&mut self, asked: Asked<'_>, node: NodeId, answer: Answer) -> Result<(), String> {
-        let (bucket, key) = (asked.start.bucket().number, &asked.start.key);
+    fn take(
+        &mut self,
+        context: ReplyContext<'_>,
+        node: NodeId,
+        answer: Answer,
+    ) -> Result<(), String> {
+        let (bucket, key) = (context.start.bucket().number, &context.start.key);
         let (record, bare) = match answer {
             Answer::Absent(_) => (Siblings::default(), false),
             Answer::Siblings(Found { record, bare }) => {
@@ -105,7 +110,7 @@ impl Replies for Records {
                 let record = Siblings::unseal(bucket, key, &record);
                 let record = record.map_err(|error| damaged(error.to_string()))?;
                 let unsound = |one: &Sibling| !one.write.is_sound(bucket, key);
-                if !bare && record.iter().any(unsound) && asked.core.checks_records() {
+                if !bare && record.iter().any(unsound) && context.core.checks_records() {
                     return Err(damaged("a value does not match its checksum".into()));
                 }
                 (record, bare)
@@ -117,11 +122,11 @@ impl Replies for Records {
                 ));
             }
         };
-        if bare && asked.fetched {
+        if bare && context.fetched {
             return Err(format!("node {node} omitted the requested values"));
         }
         self.forget(node);
-        self.shown.push(One { node, record, bare });
+        self.shown.push(NodeRecord { node, record, bare });
         Ok(())
     }
 
@@ -133,9 +138,9 @@ impl Replies for Records {
 
     /// Each sibling that the session has seen must be in a reply, or be known to be overwritten.
     fn meets_floor(&self) -> bool {
-        let together = self.together();
+        let merged = self.merged();
         let seen = self.must_show.iter().map(|one| one.write.op);
-        let mut standing = seen.filter(|op| together.sibling(op).is_some());
+        let mut standing = seen.filter(|op| merged.sibling(op).is_some());
         standing.all(|op| {
             self.shown
                 .iter()
@@ -161,17 +166,17 @@ impl Replies for Records {
     }
 
     fn holders(&self) -> Nodes {
-        let together = self.together();
+        let merged = self.merged();
         let holding = self.shown.iter();
-        let holding = holding.filter(|one| one.record.agrees(&together));
+        let holding = holding.filter(|one| one.record.agrees(&merged));
         holding.map(|one| one.node).collect()
     }
 
     fn sources(&self) -> Nodes {
-        let together = self.together();
-        let lacking = together.iter().filter(|sibling| !self.has_value(sibling));
+        let merged = self.merged();
+        let lacking = merged.iter().filter(|sibling| !self.has_value(sibling));
         let lacking: Vec<_> = lacking.map(|sibling| sibling.write.op).collect();
-        let sends = |one: &&One| lacking.iter().any(|op| one.record.sibling(op).is_some());
+        let sends = |one: &&NodeRecord| lacking.iter().any(|op| one.record.sibling(op).is_some());
         self.shown
             .iter()
             .filter(sends)
@@ -181,15 +186,16 @@ impl Replies for Records {
 
     fn origins(&self) -> Nodes {
         let (holder, nothing) = (self.holders().first().copied(), Siblings::default());
-        let is_needed =
-            |one: &&One| one.record != nothing && holder.is_none_or(|holder| one.node == holder);
+        let is_needed = |one: &&NodeRecord| {
+            one.record != nothing && holder.is_none_or(|holder| one.node == holder)
+        };
         let needed = self.shown.iter().filter(is_needed);
         needed.map(|one| one.node).collect()
     }
 
     fn is_whole(&self, _core: &Core) -> bool {
-        let together = self.together();
-        together.iter().all(|sibling| self.has_value(sibling))
+        let merged = self.merged();
+        merged.iter().all(|sibling| self.has_value(sibling))
     }
 
     fn is_gone(&self) -> bool {
@@ -198,8 +204,8 @@ impl Replies for Records {
 
     fn is_live(&self, core: &Core, now: Now) -> bool {
         let judged_ms = core.judged_ms(now);
-        let together = self.together();
-        together.iter().any(|one| !one.write.is_expired(judged_ms))
+        let merged = self.merged();
+        merged.iter().any(|one| !one.write.is_expired(judged_ms))
     }
 
     fn repair(&self, start: &OpContext) -> Operation {
@@ -208,14 +214,14 @@ impl Replies for Records {
             bucket,
             key: start.key.clone(),
             source: Source::Repair,
-            record: self.together().seal(bucket, &start.key),
+            record: self.merged().seal(bucket, &start.key),
             owners: Vec::new(),
             forward: false,
         })
     }
 
     fn done(&self, core: &mut Core, now: Now, start: &OpContext, with_value: bool) -> SiblingsDone {
-        SiblingsDone::of(self.together(), start, core.judged_ms(now), with_value)
+        SiblingsDone::of(self.merged(), start, core.judged_ms(now), with_value)
     }
 }
 

@@ -29,7 +29,7 @@ impl StrongOperation {
     }
 
     /// Backs off so that the preempting round can finish.
-    pub(super) fn give_way(
+    pub(super) fn back_off(
         &mut self,
         core: &mut Core,
         now: Now,

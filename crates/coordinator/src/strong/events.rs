@@ -2,7 +2,7 @@
 
 use super::increment::COUNTER_BYTES_MAX;
 use super::prepare::PROMPT_MS;
-use super::queue::Place;
+use super::queue::QueueState;
 use super::{DECIDING_MS, OUTBID_MS, Phase, STOPPED_MS, StrongDone, StrongOperation};
 use crate::attempts::OwnerState;
 use crate::client::{Core, Now};
@@ -51,7 +51,7 @@ impl Coordinator for StrongOperation {
         response: Response,
     ) -> Effects<StrongDone> {
         let mut effects = Effects::new();
-        if self.place.outstanding() == Some((node, attempt)) {
+        if self.queue_state.outstanding() == Some((node, attempt)) {
             self.handle_queue_response(core, now, &response, &mut effects);
             return effects;
         }
@@ -126,7 +126,7 @@ impl Coordinator for StrongOperation {
         if now.mono_ms >= self.start.deadline_ms {
             let error = self.timeout(now.mono_ms);
             self.fail(error, &mut effects);
-            self.place = Place::Outside;
+            self.queue_state = QueueState::Outside;
             return effects;
         }
         self.handle_queue_timer(core, now, &mut effects);
@@ -175,24 +175,27 @@ impl Coordinator for StrongOperation {
             .into_iter()
             .flatten()
             .filter(|_| self.phase != Phase::Over);
-        let soonest = soonest.chain(self.place.next_wake_ms()).min();
+        let soonest = soonest.chain(self.queue_state.next_wake_ms()).min();
         Some(soonest.unwrap_or(u64::MAX).min(self.start.deadline_ms))
     }
 
     fn is_finished(&self) -> bool {
         let open = self.owners.any_in_flight() || self.owners.any_waiting();
-        let ends_turn = matches!(self.place, Place::Parked { .. } | Place::Releasing { .. });
+        let ends_turn = matches!(
+            self.queue_state,
+            QueueState::Parked { .. } | QueueState::Releasing { .. }
+        );
         !ends_turn && (self.phase == Phase::Over || self.completed && !open)
     }
 
     fn is_idle(&self) -> bool {
         let asks = self.phase != Phase::Over && self.owners.any_in_flight();
-        !asks && self.place.outstanding().is_none()
+        !asks && self.queue_state.outstanding().is_none()
     }
 
     fn awaits(&self, node: NodeId, attempt: Attempt) -> bool {
         self.phase != Phase::Over && self.owners.expects(node, attempt)
-            || self.place.outstanding() == Some((node, attempt))
+            || self.queue_state.outstanding() == Some((node, attempt))
     }
 
     fn hurry(&mut self, core: &mut Core, now: Now) -> Effects<StrongDone> {
@@ -202,7 +205,7 @@ impl Coordinator for StrongOperation {
     }
 
     fn cancel(&mut self) -> Vec<(NodeId, Attempt)> {
-        let queued = std::mem::take(&mut self.place).outstanding();
+        let queued = std::mem::take(&mut self.queue_state).outstanding();
         let looks = self.looks().chain(queued).collect();
         self.completed = true;
         self.phase = Phase::Over;

@@ -80,7 +80,7 @@ pub(super) struct Turn {
 
 /// One operation's place in the queue. All times are monotonic milliseconds.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Place {
+pub(super) enum QueueState {
     #[default]
     Outside,
     Waiting {
@@ -98,7 +98,7 @@ pub(super) enum Place {
     },
 }
 
-impl Place {
+impl QueueState {
     /// The message that has no answer yet.
     pub(super) fn outstanding(self) -> Option<(NodeId, Attempt)> {
         match self {
@@ -180,7 +180,7 @@ impl StrongOperation {
         }
         if let Some((_, turn)) = key.parked.take() {
             self.highest = turn.ballot;
-            self.place = Place::Holding(turn);
+            self.queue_state = QueueState::Holding(turn);
         }
     }
 
@@ -190,7 +190,8 @@ impl StrongOperation {
         let (hot, now_ms) = (&core.hot_keys, now.mono_ms);
         let key = hot.keys.get(&self.start.hash);
         let is_hot = key.is_some_and(|key| now_ms < key.hot_until_ms);
-        let has_turn = matches!(self.place, Place::Holding(turn) if now_ms < turn.expires_ms);
+        let has_turn =
+            matches!(self.queue_state, QueueState::Holding(turn) if now_ms < turn.expires_ms);
         let is_wanted = (is_hot || self.contended_ms.is_some()) && self.tried.is_none();
         if !is_wanted || has_turn || !self.may_queue || now_ms >= self.end_of_wait_ms() {
             return None;
@@ -235,7 +236,7 @@ impl StrongOperation {
                 (POLL_MS + STOPPED_MS).min(self.start.budget_ms(now.mono_ms).div_ceil(2).into())
             }
         };
-        self.place = Place::Waiting {
+        self.queue_state = QueueState::Waiting {
             has_answered,
             from: self.send_queue(node, now, queue, effects),
             until_ms: self.end_of_wait_ms().min(now.mono_ms + patience_ms),
@@ -249,9 +250,9 @@ impl StrongOperation {
         response: &Response,
         effects: &mut Effects<StrongDone>,
     ) {
-        let Place::Waiting {
+        let QueueState::Waiting {
             from: (node, _), ..
-        } = std::mem::take(&mut self.place)
+        } = std::mem::take(&mut self.queue_state)
         else {
             return;
         };
@@ -277,8 +278,8 @@ impl StrongOperation {
         now: Now,
         effects: &mut Effects<StrongDone>,
     ) {
-        match self.place {
-            Place::Waiting {
+        match self.queue_state {
+            QueueState::Waiting {
                 from: (node, _),
                 until_ms,
                 has_answered,
@@ -292,7 +293,7 @@ impl StrongOperation {
                 }
                 self.begin(core, now, effects);
             }
-            Place::Parked { until_ms } if until_ms <= now.mono_ms => {
+            QueueState::Parked { until_ms } if until_ms <= now.mono_ms => {
                 self.unpark(core, now, effects)
             }
             _ => {}
@@ -300,9 +301,9 @@ impl StrongOperation {
     }
 
     pub(super) fn stop_waiting(&mut self, effects: &mut Effects<StrongDone>) {
-        if let Place::Waiting { from, .. } = self.place {
+        if let QueueState::Waiting { from, .. } = self.queue_state {
             effects.push(Effect::Cancel(from.0, from.1));
-            self.place = Place::Outside;
+            self.queue_state = QueueState::Outside;
         }
     }
 
@@ -322,7 +323,7 @@ impl StrongOperation {
         if retries {
             core.hot_keys.mark_hot(hash, now_ms, self.far_ms);
         }
-        let (Some(result), Place::Holding(mut turn)) = (result, self.place) else {
+        let (Some(result), QueueState::Holding(mut turn)) = (result, self.queue_state) else {
             return;
         };
         if let Some(proposal) = self.proposal.as_ref().filter(|_| !self.accepted.is_empty()) {
@@ -341,7 +342,7 @@ impl StrongOperation {
         match until_ms.filter(|ms| key.parked.is_none() && *ms < self.start.deadline_ms) {
             Some(until_ms) => {
                 key.parked = Some((self.start.op.sequence, turn));
-                self.place = Place::Parked { until_ms };
+                self.queue_state = QueueState::Parked { until_ms };
             }
             None => self.release(turn, now, effects),
         }
@@ -349,10 +350,10 @@ impl StrongOperation {
 
     /// Releases the turn that this operation has parked, unless another has taken it.
     pub(super) fn unpark(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
-        if !matches!(self.place, Place::Parked { .. }) {
+        if !matches!(self.queue_state, QueueState::Parked { .. }) {
             return;
         }
-        self.place = Place::Outside;
+        self.queue_state = QueueState::Outside;
         let (key, own) = (
             core.hot_keys.keys.get_mut(&self.start.hash),
             self.start.op.sequence,
@@ -376,7 +377,7 @@ impl StrongOperation {
                 .div_ceil(u64::from(queued.rivals) + 1),
             false => 0,
         };
-        self.place = Place::Holding(Turn {
+        self.queue_state = QueueState::Holding(Turn {
             node,
             ticket: self.start.op,
             granted_ms: now_ms,
@@ -387,14 +388,14 @@ impl StrongOperation {
     }
 
     fn release(&mut self, turn: Turn, now: Now, effects: &mut Effects<StrongDone>) {
-        self.place = Place::Outside;
+        self.queue_state = QueueState::Outside;
         if now.mono_ms < self.start.deadline_ms {
             let queue = Queue {
                 release: Some(turn.ballot),
                 ..self.queue_message(turn.ticket)
             };
             let from = self.send_queue(turn.node, now, queue, effects);
-            self.place = Place::Releasing { from };
+            self.queue_state = QueueState::Releasing { from };
         }
     }
 

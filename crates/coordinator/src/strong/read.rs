@@ -82,7 +82,7 @@ impl StrongOperation {
     ) {
         if self.quorum.is_met(|node| self.votes.has(node)) {
             if !self.is_read() {
-                return self.judge_fate(core, now, effects);
+                return self.decide_outcome(core, now, effects);
             }
             if self.is_stale_read() || self.votes.are_clean(core, &self.quorum) {
                 return self.show(core, now, effects);
@@ -122,7 +122,7 @@ impl StrongOperation {
 
     /// Decides the outcome of a write that may have been accepted. A clean quorum can show that it
     /// is in the log, or that it had no effect and can start afresh. Other replies prove nothing.
-    fn judge_fate(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
+    fn decide_outcome(&mut self, core: &mut Core, now: Now, effects: &mut Effects<StrongDone>) {
         let was_exposed = self.exposed;
         if self.votes.are_clean(core, &self.quorum) {
             let at = (self.start.bucket().number, &self.start.key[..]);

@@ -1,6 +1,6 @@
 //! Assigns keys to servers: each key goes to the replicas that a single get would ask first.
 
-use super::{BatchRead, KEYS_MAX, State, own};
+use super::{BatchRead, KEYS_MAX, State, shared_attempt};
 use crate::attempts::patience_ms;
 use crate::client::{Core, Now, check_key};
 use crate::error::Result;
@@ -99,9 +99,9 @@ type Unsent = HashMap<(NodeId, Purpose, bool), usize>;
 
 impl BatchRead {
     /// Validates a key. An error becomes the key's result.
-    pub(super) fn is_possible(&mut self, place: usize, effects: &mut Effects<()>) -> bool {
-        let checked = check_key(&self.keys[place].key);
-        checked.map_err(|why| self.give(place, Err(why), effects)) == Ok(())
+    pub(super) fn validate_key(&mut self, index: usize, effects: &mut Effects<()>) -> bool {
+        let checked = check_key(&self.keys[index].key);
+        checked.map_err(|why| self.give(index, Err(why), effects)) == Ok(())
     }
 
     /// Sends the first messages.
@@ -109,23 +109,23 @@ impl BatchRead {
         let (mut routes, mut unsent) = (HashMap::default(), Unsent::default());
         // The last key that was routed, and the epoch of its replicas.
         let mut last: Option<(usize, u64)> = None;
-        for place in 0..self.keys.len() {
-            if !self.is_possible(place, effects) {
+        for index in 0..self.keys.len() {
+            if !self.validate_key(index, effects) {
                 continue;
             }
             let owners =
-                ReplicaSet::of(&self.start.view, self.start.bucket(), self.keys[place].hash);
+                ReplicaSet::of(&self.start.view, self.start.bucket(), self.keys[index].hash);
             if let Some((other, epoch)) = last
                 && epoch == owners.epoch
                 && self.routes[self.keys[other].route].is_of(&owners)
             {
-                self.ask_with(other, place);
+                self.ask_with(other, index);
                 continue;
             }
             // The replicas' order matters only in a joint configuration.
             let mut nodes: Nodes = owners.all().collect();
             nodes.sort_unstable();
-            let mut find = || self.add_route(core, now, (place, &owners), &mut unsent);
+            let mut find = || self.add_route(core, now, (index, &owners), &mut unsent);
             let route = match owners.next {
                 None => routes.entry(nodes).or_insert_with(find).clone(),
                 Some(_) => find(),
@@ -133,33 +133,33 @@ impl BatchRead {
             let route = match route {
                 Ok(route) => route,
                 Err(error) => {
-                    self.give(place, Err(error), effects);
+                    self.give(index, Err(error), effects);
                     continue;
                 }
             };
-            self.keys[place].route = route;
+            self.keys[index].route = route;
             for nth in 0..self.routes[route].asked.len() {
                 let purpose = match nth {
                     0 => Purpose::Values,
                     _ => Purpose::Digests,
                 };
                 let to = (self.routes[route].asked[nth], purpose);
-                let number = self.add(core, now, to, (place, nth), &mut unsent);
-                self.keys[place].questions.push(number as u32);
+                let number = self.add(core, now, to, (index, nth), &mut unsent);
+                self.keys[index].questions.push(number as u32);
             }
-            last = owners.next.is_none().then_some((place, owners.epoch));
+            last = owners.next.is_none().then_some((index, owners.epoch));
         }
         self.send(0, now, effects);
     }
 
     /// Adds a key to the messages of another key with the same replicas. In a small cluster, all
     /// keys have the same.
-    fn ask_with(&mut self, other: usize, place: usize) {
-        self.keys[place].route = self.keys[other].route;
+    fn ask_with(&mut self, other: usize, index: usize) {
+        self.keys[index].route = self.keys[other].route;
         for nth in 0..self.keys[other].questions.len() {
             let number = self.keys[other].questions[nth];
-            self.keys[place].questions.push(number);
-            self.questions[number as usize].keys.push((place, nth));
+            self.keys[index].questions.push(number);
+            self.questions[number as usize].keys.push((index, nth));
         }
     }
 
@@ -172,15 +172,15 @@ impl BatchRead {
         effects: &mut Effects<()>,
     ) {
         let (first, mut unsent) = (self.questions.len(), Unsent::default());
-        for (place, _) in keys {
-            let key = &self.keys[*place];
+        for (index, _) in keys {
+            let key = &self.keys[*index];
             if !matches!(key.state, State::Checked(_)) {
                 continue;
             }
             let Route { order, asked } = &self.routes[key.route];
             let others = order.iter().copied().filter(|node| !asked.contains(node));
             for node in others.collect::<Nodes>() {
-                self.add(core, now, (node, Purpose::Check), (*place, 0), &mut unsent);
+                self.add(core, now, (node, Purpose::Check), (*index, 0), &mut unsent);
             }
         }
         if now.mono_ms < self.start.deadline_ms {
@@ -193,14 +193,14 @@ impl BatchRead {
     /// leaves time to ask other replicas, and does not apply if one of them is much faster.
     pub(super) fn allow_for_queue(&mut self, core: &Core, now: Now, number: usize) {
         let question = &mut self.questions[number];
-        let (true, Some((place, _))) = (question.makes_results(), question.keys.first()) else {
+        let (true, Some((index, _))) = (question.makes_results(), question.keys.first()) else {
             return;
         };
         let is_quicker = |other: &NodeId| {
             let nodes = (question.node, *other);
             core.peers.is_much_slower(Side::Read, nodes, now.mono_ms)
         };
-        let owners = &self.routes[self.keys[*place].route].order;
+        let owners = &self.routes[self.keys[*index].route].order;
         if owners.iter().any(is_quicker) {
             return;
         }
@@ -216,7 +216,7 @@ impl BatchRead {
         &mut self,
         core: &mut Core,
         now: Now,
-        (place, owners): (usize, &ReplicaSet),
+        (index, owners): (usize, &ReplicaSet),
         unsent: &mut Unsent,
     ) -> Result<usize> {
         let quorum = self.start.quorum(Side::Read, owners)?;
@@ -229,7 +229,7 @@ impl BatchRead {
             }
         }
         if let Some(node) = core.take_try(owners.all(), |node| asked.contains(&node), now) {
-            self.add(core, now, (node, Purpose::Trial), (place, 0), unsent);
+            self.add(core, now, (node, Purpose::Trial), (index, 0), unsent);
         }
         self.routes.push(Route { order, asked });
         Ok(self.routes.len() - 1)
@@ -241,10 +241,10 @@ impl BatchRead {
         core: &Core,
         now: Now,
         (node, purpose): (NodeId, Purpose),
-        (place, nth): (usize, usize),
+        (index, nth): (usize, usize),
         unsent: &mut Unsent,
     ) -> usize {
-        let epoch = self.start.lists_epoch_at(self.keys[place].hash);
+        let epoch = self.start.lists_epoch_at(self.keys[index].hash);
         let is_ahead = core.peers.is_behind(node, epoch);
         let number = *unsent.entry((node, purpose, is_ahead)).or_insert_with(|| {
             let distance = core.distance(node);
@@ -264,7 +264,7 @@ impl BatchRead {
         });
         let question = &mut self.questions[number];
         question.epoch = question.epoch.max(epoch);
-        question.keys.push((place, nth));
+        question.keys.push((index, nth));
         number
     }
 
@@ -273,7 +273,7 @@ impl BatchRead {
         for (number, question) in (first..).zip(&self.questions[first..]) {
             let keys = question.keys.iter();
             // Cannot fail: each message has a key, and all keys were validated.
-            let Some(keys) = Keys::new(keys.map(|(place, _)| &self.keys[*place].key[..])) else {
+            let Some(keys) = Keys::new(keys.map(|(index, _)| &self.keys[*index].key[..])) else {
                 continue;
             };
             let value_bytes_max = match question.purpose {
@@ -291,7 +291,9 @@ impl BatchRead {
             });
             effects.push(Effect::Send(Outgoing {
                 epoch: question.epoch,
-                ..self.start.send(question.node, own(number), now, operation)
+                ..self
+                    .start
+                    .send(question.node, shared_attempt(number), now, operation)
             }));
         }
     }

@@ -229,7 +229,7 @@ impl WriteOperation {
     }
 
     /// Sends the touched record to the replicas that lack it, fetching it first if necessary.
-    pub(super) fn bring(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
+    pub(super) fn send_to_lacking(&mut self, now: Now, effects: &mut Effects<WriteDone>) {
         let Change::Touch(touch) = &mut self.change else {
             return;
         };

@@ -188,7 +188,7 @@ impl Fallbacks {
     }
 
     /// Records that the node has no space for the hint.
-    pub(super) fn is_full(&mut self, holder: NodeId) {
+    pub(super) fn note_full(&mut self, holder: NodeId) {
         self.set(holder, CandidateState::Full);
     }
 

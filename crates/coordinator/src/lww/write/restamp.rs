@@ -203,7 +203,7 @@ impl WriteOperation {
         effects: &mut Effects<WriteDone>,
     ) {
         self.uncertain |=
-            self.is_taken() || self.owners.any_in_flight() || self.holders.any_asked();
+            self.is_stored() || self.owners.any_in_flight() || self.fallbacks.any_asked();
         let (hash, sequence) = (self.start.hash, self.start.op.sequence);
         core.clock.observe(hash, above, now);
         // A client's writes of one key must keep the order of its calls.
@@ -216,7 +216,7 @@ impl WriteOperation {
         self.restamps.lookup = None;
         let stamp = core.clock.mint(hash, sequence, now);
         self.change.restamp(&self.start, stamp);
-        (self.holders, self.superseded) = (Fallbacks::default(), None);
+        (self.fallbacks, self.superseded) = (Fallbacks::default(), None);
         self.taken.clear();
         self.owners.restart(self.start.owners().all());
         self.send_all(core, now, effects);

@@ -50,7 +50,7 @@ fn an_owner_that_does_not_answer_for_long_gets_it_too() {
     let mut rig = wide(Level::Quorum);
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    rig.pass(KEEP_AFTER_MS - 1);
+    rig.pass(HINT_AFTER_MS - 1);
     assert_eq!(hints(&rig), []);
     rig.pass(1);
     assert_eq!(hints(&rig), [(4, vec![3], false)]);
@@ -76,9 +76,9 @@ fn a_long_value_is_not_sent_again_while_it_is_on_its_way() {
     let mut rig = Rig::new(core, machine.expect("a sound write"));
     rig.answer(1, WRITTEN);
     rig.answer(2, WRITTEN);
-    rig.pass(2 * KEEP_AFTER_MS);
+    rig.pass(2 * HINT_AFTER_MS);
     assert_eq!(hints(&rig), []);
-    rig.pass(KEEP_AFTER_MS);
+    rig.pass(HINT_AFTER_MS);
     assert_eq!(hints(&rig), [(4, vec![3], false)], "it has stopped");
 }
 
