@@ -65,15 +65,15 @@ use std::sync::Arc;
 use std::time::Duration;
 pub use update::{Committed, Update};
 
-/// Keys of a full session that an operation tries to settle, one after another, before it fails.
+/// Failed attempts to settle a key of a full session after which an operation fails.
 const ROOM_TRIES: u32 = 8;
-/// Shortest time for each of them, if the operation has as much. Else it is a quarter of what is
-/// left.
+/// Each attempt gets a quarter of the operation's remaining time, but at least this much if
+/// available.
 const ROOM_TRY_MS_MIN: u32 = 250;
 
-/// A bucket of a cluster. Cheap to clone; making one asks no server.
+/// A handle to a bucket. It is cheap to clone, and creating one contacts no node.
 ///
-/// Keys are 1 to 4,096 bytes, values up to 16 MiB unless the cluster says otherwise.
+/// Keys are 1 to 4,096 bytes. Values are up to 16 MiB, unless the cluster sets another limit.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -92,7 +92,7 @@ const ROOM_TRY_MS_MIN: u32 = 250;
 pub struct Bucket {
     pub(crate) client: Client,
     name: Arc<str>,
-    /// What the session has seen that it is used in.
+    /// The session that this handle belongs to.
     session: Option<Arc<State>>,
     /// This handle makes the reads and writes of one update.
     is_update: bool,
@@ -180,8 +180,8 @@ impl Bucket {
         self.retrying(Side::Read, options.timeout, attempt).await
     }
 
-    /// What not every bucket needs is boxed, here and below: a future is as large as the largest
-    /// that it may wait for, and is moved a few times before it rests.
+    /// Mode-specific futures are boxed, here and below: a future is as large as the largest one
+    /// that it awaits, and is moved several times before it is pinned.
     async fn run_get(&self, start: OpContext, options: &ReadOptions) -> Result<Option<Entry>> {
         match start.bucket().mode {
             Mode::Siblings => {
@@ -217,8 +217,8 @@ impl Bucket {
         u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Begins an operation. A bucket that the view does not know may be new: then a newer view is
-    /// looked for, in the time of the operation.
+    /// Begins an operation. A bucket that the view lacks may be new, so it is looked up in a newer
+    /// view within the operation's timeout.
     async fn begin(
         &self,
         timeout_ms: u64,
@@ -318,8 +318,8 @@ impl Bucket {
         start.await
     }
 
-    /// Sees to it that the session can remember what an operation shows or leaves, before it does:
-    /// while no majority answers nothing can be forgotten, and there is an end to that.
+    /// Makes room in the session for the operation's key before the operation runs. This bounds the
+    /// session while no majority responds and no key can be evicted.
     async fn make_room(&self, session: &Arc<State>, start: &OpContext) -> Result<()> {
         let mut failures = 0;
         while let Some(unsettled) = session.full(start.hash) {
@@ -341,8 +341,8 @@ impl Bucket {
         Ok(())
     }
 
-    /// Settles a key of the session in a part of the time of an operation: if the owners of this
-    /// one are away, there is time for another.
+    /// Settles a key of the session within a part of the operation's remaining time, so that
+    /// another can be tried if this key's replicas are down.
     async fn settle_in_time(
         &self,
         session: &Arc<State>,
@@ -362,8 +362,8 @@ impl Bucket {
         }
     }
 
-    /// Reads a key that the session remembers, so that it may be forgotten. It makes no room for it
-    /// first, since that may be what it is read for. It is not counted: nobody has called it.
+    /// Reads a key so that the session can evict it. It skips `make_room`, which may be its caller.
+    /// The read is internal, so the statistics do not count it.
     pub(crate) async fn settle(&self, key: Bytes, options: &ReadOptions) -> Result<()> {
         self.client.shared().check_open()?;
         let call = self.call(key, options.level, options.timeout);
@@ -410,7 +410,7 @@ impl Bucket {
         Ok(self.shown(&start, done))
     }
 
-    /// What a read has found, which its session notes.
+    /// Records a read in the session, and converts its result.
     fn shown(&self, start: &OpContext, done: ReadDone) -> Read {
         if let Some(head) = &done.head {
             self.note(start, By::Read, || Known::Version(head.version));
@@ -455,8 +455,8 @@ impl Bucket {
         write.inspect_err(|_| add(&counters.errors, 1))
     }
 
-    /// A stamp for a write, after all that its session has seen of the key, and the time by which
-    /// its expiry is set.
+    /// Returns a timestamp later than any that the session has seen for the key, and the current
+    /// time from which the TTL counts.
     fn mint(&self, start: &OpContext) -> (Stamp, u64) {
         let session = self.session.as_ref();
         let seen = session.and_then(|session| session.seen(start.hash));
@@ -527,7 +527,7 @@ impl Bucket {
         written
     }
 
-    /// Begins a put or a delete. What fails here was not applied.
+    /// Begins a put or a delete. Its errors have the outcome `NotApplied`.
     async fn begin_write(&self, key: Bytes, options: &WriteOptions) -> Result<OpContext> {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         self.client.shared().check_open().map_err(refused)?;
@@ -535,7 +535,7 @@ impl Bucket {
         self.begin_call(Side::Write, call).await.map_err(refused)
     }
 
-    /// Begins a call of several steps, `what`, that requires a strong bucket.
+    /// Begins a multi-step call that requires a strong bucket. `what` names it in errors.
     async fn begin_strong(
         &self,
         key: &Bytes,
@@ -560,7 +560,7 @@ impl Bucket {
         Ok((stamp, expires_at_ms))
     }
 
-    /// What a write has done, which its session notes.
+    /// Records a write in the session and the near caches, and converts its result.
     fn written(&self, start: &OpContext, done: WriteDone) -> Written {
         let newest = done.superseded.unwrap_or(done.version).max(done.version);
         self.note(start, By::Write, || Known::Version(newest));
@@ -582,21 +582,20 @@ fn write_operation(
     WriteOperation::new(start, Origin { stamp, op }, value, expires_at_ms)
 }
 
-/// What a read found, whatever the bucket's mode.
+/// The result of a read, without siblings.
 pub(crate) struct Read {
-    /// The value, if there is one and it was asked for.
+    /// The value, if there is one and it was requested.
     pub(crate) value: Option<Bytes>,
-    /// What is known of it besides; `None`: there is none.
+    /// The value's metadata; `None` if the key is absent or expired.
     pub(crate) live: Option<Live>,
 }
 
-/// A value that has not expired, without the value.
+/// The metadata of an unexpired value.
 pub(crate) struct Live {
     pub(crate) version: String,
     pub(crate) expires_at_ms: Option<u64>,
 }
 
-/// What a read of a last-write-wins record has found.
 fn found(ReadDone { head, value, live }: ReadDone) -> Read {
     let live = head.filter(|_| live).map(|head| Live {
         version: head.version.to_string(),
@@ -605,7 +604,6 @@ fn found(ReadDone { head, value, live }: ReadDone) -> Read {
     Read { value, live }
 }
 
-/// What a write of a last-write-wins record has done.
 fn written(done: &WriteDone) -> Written {
     Written {
         version: done.version.to_string(),
@@ -614,7 +612,7 @@ fn written(done: &WriteDone) -> Written {
     }
 }
 
-/// A read of a last-write-wins record. `floor`: what its session has seen of it.
+/// A read of a last-write-wins record. `floor` is the oldest state that it may return.
 fn read_operation(
     start: &OpContext,
     head_only: bool,
@@ -627,12 +625,11 @@ fn read_operation(
     })
 }
 
-/// What a reader is told; `None`: there is no value.
 fn entry(Read { value, live }: Read) -> Option<Entry> {
     Some(plain_entry(value?, live?))
 }
 
-/// The entry of a value that is all there is.
+/// An entry with a single value and no context.
 fn plain_entry(value: Bytes, live: Live) -> Entry {
     Entry {
         siblings: vec![value.clone()],
@@ -645,7 +642,7 @@ fn plain_entry(value: Bytes, live: Live) -> Entry {
     }
 }
 
-/// Other modes have levels for it.
+/// Rejects `stale` outside strong buckets, where level `one` serves that purpose.
 fn refuse_stale(options: &ReadOptions) -> Result<()> {
     if !options.stale {
         return Ok(());
@@ -654,7 +651,7 @@ fn refuse_stale(options: &ReadOptions) -> Result<()> {
     Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
-/// When a value expires that is written at `now_ms`; `None`: never.
+/// The expiry time of a value written at `now_ms`; `None`: never.
 fn expires_at_ms_of(ttl: Ttl, of_bucket: Option<u64>, now_ms: u64) -> Result<Option<u64>> {
     let after = match ttl {
         Ttl::Bucket => return Ok(of_bucket.map(|ttl_ms| now_ms.saturating_add(ttl_ms))),

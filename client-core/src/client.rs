@@ -1,4 +1,4 @@
-//! The client itself.
+//! The client: connecting, closing and querying the status of nodes.
 
 use crate::bucket::Bucket;
 use crate::bucket::increment::IncrementQueues;
@@ -27,16 +27,16 @@ use http::StatusCode;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-/// Longest time that a server has to say how it is.
+/// Timeout of a status request to one node.
 const PROBE_MAX: Duration = Duration::from_secs(2);
-/// Longest time that closing waits for messages under way, and how often it looks.
+/// How long `close` waits for requests in flight, and how often it polls.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 const DRAIN_LOOK: Duration = Duration::from_millis(1);
-/// Servers that are asked at a time how they are.
+/// The most nodes that are queried concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// A client of one cluster. Cheap to clone; all clones share one set of connections. Connect once
-/// in a program and keep it.
+/// A client of one cluster. It is cheap to clone, and all clones share one set of connections.
+/// Connect once per program and reuse the client.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -56,7 +56,7 @@ pub struct Client {
     has_breaker: bool,
 }
 
-/// The state that the clones of a client share: that of the driver, and that of the buckets.
+/// The state that the clones of a client share.
 #[derive(Debug)]
 struct Inner {
     shared: Arc<Shared>,
@@ -65,7 +65,7 @@ struct Inner {
     near_caches: NearCaches,
 }
 
-/// A server and how it is.
+/// The status of one node, as [`Client::members`] reports it.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -81,32 +81,32 @@ struct Inner {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// The id of its store.
+    /// The node's id.
     pub id: NodeId,
     /// Its `host:port`.
     pub address: String,
-    /// `up`; `full`: it takes no new values since its disk is full; `starting`: it does not serve
-    /// yet; `stopping`: it serves no more; or `down`.
+    /// One of `up`, `full` (its disk is full, so it rejects new values), `starting`, `stopping` and
+    /// `down`.
     pub state: &'static str,
-    /// Its share of the data, relative to the others'.
+    /// Its share of the data, relative to the other nodes.
     pub capacity: u32,
     /// Its zone.
     pub zone: String,
     /// Its region.
     pub region: String,
-    /// The part of its region's data that it holds, 0 to 1.
+    /// The fraction of its region's data that it holds, from 0 to 1.
     pub share: f64,
-    /// Why it is not up, or that it soon will be full.
+    /// Why it is not `up`, or a warning that its disk is filling.
     pub error: Option<String>,
-    /// How much it holds, and how far it is with what it copies; `None`: it does not say, since it
-    /// is not up or is of an older version.
+    /// Its data size and rebalance progress; `None` if it is down or runs a release that reports
+    /// neither.
     pub report: Option<StatusReport>,
     /// The problems that the node reports about itself; `None` if it is down or runs a release
     /// that reports none.
     pub health: Option<NodeHealth>,
 }
 
-/// What a server keeps for others that could not be reached.
+/// The hints that one node holds for unreachable replicas.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -124,18 +124,21 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MemberHints {
-    /// The id of the server's store.
+    /// The node's id.
     pub id: NodeId,
     /// Its `host:port`.
     pub address: String,
-    /// What it keeps, or why it does not say.
+    /// Its hints, or why the request for them failed.
     pub report: std::result::Result<HintsReport, String>,
 }
 
 impl Client {
-    /// Connects to the cluster of a profile: fetches the view from the first of its servers that
-    /// answers. Call it inside a tokio runtime; the client works on that one, and is closed when it
-    /// ends. [`ConnectOptions`] connects without a profile, lazily, or with retries.
+    /// Connects to the cluster of a profile, by fetching the view from the first seed that
+    /// responds.
+    ///
+    /// Call it inside a tokio runtime. The client runs on that runtime, and is closed when the
+    /// runtime shuts down. Use [`ConnectOptions`] to connect without a profile, lazily, or with
+    /// retries.
     ///
     /// ```
     /// #[tokio::main]
@@ -150,15 +153,15 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if the profile's files cannot be used, `Unauthorized` if the servers do not
-    /// accept its certificate, `Unavailable` if none answers within 5 s. A view that comes slowly,
-    /// as that of a large cluster may, has a minute.
+    /// `InvalidInput` if the profile's files cannot be used, `Unauthorized` if the nodes reject its
+    /// certificate, `Unavailable` if no node responds within 5 s. Downloading the view, which is
+    /// slow in a large cluster, may take up to a minute.
     pub async fn connect(profile: Profile) -> Result<Self> {
         let config = Config::of(&profile);
         Self::connect_with(profile, config).await
     }
 
-    /// [`Client::connect`] with settings, in place of what the profile says of them.
+    /// [`Client::connect`] with a [`Config`] that replaces the profile's settings.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -249,8 +252,8 @@ impl Client {
         &self.shared().default_bucket
     }
 
-    /// A bucket of the cluster, whose name has 1 to 64 characters. Asks no server: a bucket that
-    /// does not exist is found out by the first operation on it.
+    /// Returns a handle to a bucket, whose name has 1 to 64 characters. It contacts no node: if the
+    /// bucket does not exist, operations on the handle fail.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -270,8 +273,7 @@ impl Client {
         Bucket::new(self.clone(), name.into())
     }
 
-    /// A new session: whoever reads and writes in its buckets is never shown anything older than
-    /// what they have written or seen.
+    /// Starts a session, whose buckets provide read-your-writes and monotonic reads.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -293,7 +295,7 @@ impl Client {
         Session::new(self.clone())
     }
 
-    /// A session that goes on from [`Session::to_bytes`] of another one.
+    /// Resumes a session from a token that [`Session::to_bytes`] exported.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -315,13 +317,13 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is none, or of another cluster.
+    /// `InvalidInput` if the token is malformed or belongs to another cluster.
     pub fn session_from(&self, bytes: &[u8]) -> Result<Session> {
         Session::from_bytes(self.clone(), bytes)
     }
 
-    /// The view of the cluster that this client works with. That of a lazy client has no members
-    /// and no buckets until a call has connected it.
+    /// The client's cached view of the cluster. A lazy client's view has no members and no buckets
+    /// until a call has connected it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -337,7 +339,7 @@ impl Client {
         self.shared().view()
     }
 
-    /// What this client has done so far.
+    /// A snapshot of this client's counters.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -354,11 +356,14 @@ impl Client {
         self.shared().counters.read(counts)
     }
 
-    /// Asks every server how it is, for people to look at: 512 servers at a time, over a connection
-    /// each, with two seconds for an answer. One that does not answer is `down`; the call itself
-    /// does not fail. In a cluster of hundreds let the process open as many files. What they say is
-    /// of an epoch that this client knows afterwards, so that a move that is over is not taken for
-    /// one of which nobody says anything.
+    /// Queries the status of every node, for display to an operator.
+    ///
+    /// The call never fails: a node that does not respond within two seconds is `down`. Up to 512
+    /// nodes are queried at a time, each over its own connection, so a large cluster needs a
+    /// matching open-file limit.
+    ///
+    /// It also refreshes the view to the newest epoch that any node reports, so that a finished
+    /// move does not look like one without progress reports.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -380,7 +385,7 @@ impl Client {
             let member = member.clone();
             async move {
                 let probe = self.probe(&member.address).await;
-                // Who is silent is not asked for more.
+                // Do not wait for a second timeout.
                 let report = match probe.0 {
                     "down" => None,
                     _ => self.report(&member.address).await,
@@ -388,7 +393,7 @@ impl Client {
                 let others = report.as_ref().map(|reply| reply.report.node);
                 let others = others.filter(|node| *node != member.id);
                 let ((state, error), report) = match others {
-                    // It has the address of the one whose place it takes.
+                    // A replacement node has taken over the address.
                     Some(node) => {
                         let why = format!("node {node} responds at this address");
                         (("down", Some(why)), None)
@@ -413,7 +418,7 @@ impl Client {
         let members: Vec<_> = stream::iter(each).buffered(PROBES_AT_ONCE).collect().await;
         let reports = members.iter().filter_map(|member| member.report.as_ref());
         let newest = reports.map(|report| report.epoch).max().unwrap_or(0);
-        // They say its number, for people.
+        // Reports carry the epoch's number, without its generation.
         let newest = ordinal(view.tip.generation, newest);
         if let Err(why) = self.shared().refresh(newest).await {
             tracing::debug!(%why, "failed to fetch the view of the newest reported epoch");
@@ -421,11 +426,12 @@ impl Client {
         members
     }
 
-    /// Ends the client: later calls fail with `Closed`, calls under way go on to their end. What an
-    /// `update` or a multi-call of many keys has not begun by then fails as well. What was
-    /// acknowledged at a quorum may still be on its way to the other owners, and so may repairs:
-    /// this waits until they have it, or somebody keeps it for them, at most a second, then closes
-    /// the connections. One that is still busy is closed some seconds after that is over.
+    /// Closes the client. Later calls fail with `Closed`, and calls in flight run to completion.
+    /// The steps of an `update` or a large multi-call that have not started also fail.
+    ///
+    /// Writes that a quorum has acknowledged, and read repairs, may still be in flight to other
+    /// replicas. This waits up to a second until they are delivered or stored as hints, and then
+    /// closes the connections. A busy connection closes a few seconds after it becomes idle.
     ///
     /// Within the same second it finishes releases of locks. A held lock is no longer renewed.
     ///
@@ -492,8 +498,8 @@ impl Client {
         &self.inner.near_caches
     }
 
-    /// Asks every server what it keeps for others, for people to look at: 512 servers at a time,
-    /// each of which has two seconds. The call itself does not fail.
+    /// Queries the hints that every node holds, for display to an operator. The call never fails.
+    /// Up to 512 nodes are queried at a time, each with a timeout of two seconds.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -528,7 +534,7 @@ impl Client {
         stream::iter(each).buffered(PROBES_AT_ONCE).collect().await
     }
 
-    /// What a server says of itself, if it does.
+    /// Fetches a node's status report; `None` on any failure.
     async fn report(&self, address: &str) -> Option<StatusReply> {
         let body = self.ask(address, "/v1/status").await.ok()?;
         StatusReply::decode(&body).ok()
@@ -552,13 +558,13 @@ impl Client {
         });
         match answer {
             Ok(state) => state,
-            // It answers, but not as an owner.
+            // The node responds, but does not serve.
             Err(SendFailure::Rejected(error, _)) => ("stopping", Some(error.message().to_owned())),
             Err(SendFailure::NotSent(why) | SendFailure::Unanswered(why)) => ("down", Some(why)),
         }
     }
 
-    /// Asks one server, over a connection of its own.
+    /// Sends a GET to one node over a dedicated connection, and returns the body of a success.
     async fn ask(&self, address: &str, path: &str) -> std::result::Result<Bytes, SendFailure> {
         let (status, body) = self.ask_any(address, path, PROBE_MAX).await?;
         connection::accepted(status, body)
@@ -572,14 +578,13 @@ impl Client {
         let dialer = &self.shared().dialer;
         let opened = dialer.open(address, Frames::Short, PROBE_MAX).await;
         opened.map_err(|failure| match failure {
-            // What is refused before it is asked anything is not the answer of a server that is
-            // stopping.
+            // Otherwise `probe` would report a rejected connection as `stopping`.
             SendFailure::Rejected(error, _) => SendFailure::NotSent(error.message().to_owned()),
             failure => failure,
         })
     }
 
-    /// As `ask`, whatever the status, within a limit.
+    /// As `ask`, but with a given timeout, and returns a response of any status.
     pub(crate) async fn ask_any(
         &self,
         address: &str,
@@ -594,7 +599,7 @@ impl Client {
     }
 }
 
-/// What `/readyz` says of a server, and of its disk.
+/// Response bodies of `/readyz`.
 const NOT_YET: &[u8] = b"starting\n";
 const NO_MORE: &[u8] = b"stopping\n";
 const NO_DISK: &[u8] = b"disk does not answer\n";
@@ -606,7 +611,7 @@ const STUCK: &str = "its disk is not responding";
 const FULL: &str = "its disk is full: it accepts deletes but no new values";
 const FILLING: &str = "its disk is filling up: no data is rebalanced to it until space is freed";
 
-/// The part of its region's data that each member holds.
+/// The fraction of its region's data that each member holds.
 fn shares(view: &View) -> Vec<f64> {
     let mut held = vec![0u64; view.members.len()];
     let mut shares = vec![0.0; view.members.len()];

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 /// The default of [`Config::timeout`]. Calls use it because `Config::default` makes a system call.
 pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
-/// Shortest time that an idle connection stays open.
+/// The minimum of [`Config::idle_after`].
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
-/// Settings of a client. The defaults suit nearly everyone.
+/// Settings of a client. The defaults suit most applications.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -30,9 +30,9 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How long an operation may take that names no timeout; 1 ms to 10 minutes.
+    /// The default timeout of operations, 1 ms to 10 minutes.
     pub timeout: Duration,
-    /// The level of operations that name none; `None`: the bucket's.
+    /// The default consistency level of operations; `None`: the bucket's.
     pub level: Option<Level>,
     /// The most open connections, at least 1. The default is half of the process's limit on open
     /// files, from 512 to 16,384. A client uses one to each node, and up to two more for large
@@ -41,8 +41,8 @@ pub struct Config {
     pub connections_max: usize,
     /// How long a connection stays open without use, at least 1 s.
     pub idle_after: Duration,
-    /// One read at level `one` in this many looks in the background whether the other owners
-    /// agree, and repairs those that do not; 0: none does.
+    /// The read repair chance: one in this many reads at level `one` also checks the other replicas
+    /// in the background, and repairs stale ones. 0 turns it off.
     pub check_one_in: u32,
 }
 
@@ -59,7 +59,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The defaults, with what the profile says.
+    /// The default settings, with the profile's timeout and level.
     ///
     /// ```
     /// use annulet::{Config, Profile};
@@ -89,7 +89,7 @@ impl Config {
     pub(crate) fn check(&self) -> Result<()> {
         let (timeout_ms, idle_ms) = (self.timeout.as_millis(), self.idle_after.as_millis());
         let why = if !(1..=u128::from(BUDGET_MS_MAX)).contains(&timeout_ms) {
-            // Every operation that names none would refuse it.
+            // Otherwise every operation with the default timeout would fail.
             format!("invalid timeout of {timeout_ms} ms: it must be 1 to {BUDGET_MS_MAX} ms")
         } else if self.connections_max == 0 {
             "invalid connection limit of 0: it must be at least 1".into()

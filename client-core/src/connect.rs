@@ -28,7 +28,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Everything that a client can be told when it connects. Every field is optional.
+/// The settings with which a client connects. Every field is optional.
 ///
 /// Each setting comes from the first of these sources that has it:
 /// 1. these fields
@@ -248,7 +248,7 @@ pub(crate) struct Prepared {
     home: Home,
     bucket: String,
     view_cache: Option<PathBuf>,
-    /// The view that an earlier run left.
+    /// The view cached by an earlier run.
     cached: Option<View>,
     lazy: bool,
     connect_timeout: Option<Duration>,

@@ -1,37 +1,36 @@
-//! Files that are whole at any time: the profile, and the view that is kept beside it.
+//! Atomic replacement of files: the profile and the view cache.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-/// Writes a file whole or not at all: one that was there stays until the new one is written, which
-/// has the same permissions. Of a link the file is replaced that it leads to. `lasts`: the file is
-/// to outlive a power cut, too.
+/// Replaces a file atomically, keeping its permissions. If `path` is a symbolic link, its target is
+/// replaced. With `sync`, the contents are fsynced before the rename.
 pub(crate) fn replace(path: &Path, contents: &[u8], lasts: bool) -> io::Result<()> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(&path).ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
-        // Nothing may take the place of `/dev/null`.
+        // Never rename over a special file such as `/dev/null`.
         return fs::write(path, contents);
     }
     let (new, file) = begin(&path)?;
     let written = write(file, contents, old, lasts);
     let replaced = written.and_then(|()| fs::rename(&new, &path));
     replaced.inspect_err(|_| {
-        // Each try would leave another one, on a disk that may be full.
+        // Otherwise each attempt would leave a file behind, on a disk that may be full.
         fs::remove_file(&new).ok();
     })
 }
 
-/// Begins a file beside another one, under the first name that is free. That is for the folder to
-/// say: processes of two containers may have the same id, and share it.
+/// Creates a temporary file beside `path`, under the first free name. A process id would not be
+/// unique, because containers can share a directory.
 fn begin(path: &Path) -> io::Result<(PathBuf, File)> {
     let mut number = 0u64;
     loop {
         let mut new = path.to_owned().into_os_string();
         new.push(format!(".{number}.new"));
         match File::create_new(&new) {
-            // Somebody writes it, or has died over it.
+            // Another process is writing it, or crashed while doing so.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
             begun => return begun.map(|file| (new.into(), file)),
         }

@@ -1,4 +1,4 @@
-//! What a call may say besides its key and value, and what it gives back.
+//! Options and results of reads and writes.
 
 use annulet_coordinator::{Error, ErrorKind, Result};
 use annulet_protocol::level::Level;
@@ -11,7 +11,7 @@ use std::iter;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Options of a read. The default leaves everything to the bucket and the client.
+/// Options of a read. By default, the settings of the bucket and the client apply.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -34,15 +34,15 @@ use std::time::Duration;
 pub struct ReadOptions {
     /// How many replicas must answer; `None`: the client's or the bucket's level.
     pub level: Option<Level>,
-    /// How long the call may take, 1 ms to 10 minutes, with all keys of a multi-call; `None`: the
-    /// client's timeout, for each key from when its turn comes.
+    /// How long the call may take, 1 ms to 10 minutes. In a multi-call it covers all keys together.
+    /// `None`: the client's timeout, counted for each key from its start.
     pub timeout: Option<Duration>,
-    /// In a strong bucket: what any one owner has. It is quick, and may be old, or a write in
-    /// progress that never takes effect.
+    /// In a strong bucket, read from a single replica. This is fast, but may return an old value,
+    /// or a write in progress that never takes effect.
     pub stale: bool,
 }
 
-/// Options of a write. The default leaves everything to the bucket and the client.
+/// Options of a write. By default, the settings of the bucket and the client apply.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -63,21 +63,22 @@ pub struct ReadOptions {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteOptions {
-    /// How many replicas must take it; `None`: the client's or the bucket's level.
+    /// How many replicas must acknowledge it; `None`: the client's or the bucket's level.
     pub level: Option<Level>,
-    /// How long the call may take, 1 ms to 10 minutes, with all keys of a multi-call; `None`: the
-    /// client's timeout, for each key from when its turn comes.
+    /// How long the call may take, 1 ms to 10 minutes. In a multi-call it covers all keys together.
+    /// `None`: the client's timeout, counted for each key from its start.
     pub timeout: Option<Duration>,
-    /// How long the value lives.
+    /// The value's time to live.
     pub ttl: Ttl,
-    /// What a read or a write of this key gave, in a bucket of mode `siblings`: the write replaces
-    /// what was seen then, which is nothing if the context is empty. Without it a put stands beside
-    /// what is there, and a delete reads first.
+    /// In a `siblings` bucket, the context from an earlier read or write of this key. The write
+    /// replaces the values that the context covers; an empty context covers none. Without a
+    /// context, a put adds a sibling, and a delete reads the key first.
     pub context: Option<Context>,
 }
 
-/// What a reader has seen of a key: opaque, to be handed back with a write of the same key, by any
-/// client, any time later. As text it is URL-safe base64.
+/// An opaque version vector that records which values of a key were read. Pass it to a write of the
+/// same key to replace them. Any client can use it, at any later time. Its text form is URL-safe
+/// base64.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -109,7 +110,7 @@ impl Context {
         Self(bytes)
     }
 
-    /// Whether nothing was seen.
+    /// Whether the context covers no values.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -127,7 +128,7 @@ impl Context {
         self.0.is_empty()
     }
 
-    /// Its bytes, for whoever keeps it.
+    /// Serializes the context.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -146,8 +147,7 @@ impl Context {
         self.0.clone()
     }
 
-    /// What [`Context::to_bytes`] gave. Whether it is a context of the key is checked when it is
-    /// used.
+    /// Restores a context from [`Context::to_bytes`]. It is only validated when a write uses it.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -193,7 +193,7 @@ impl FromStr for Context {
     }
 }
 
-/// How long a value lives.
+/// The time to live of a value.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -218,18 +218,18 @@ impl FromStr for Context {
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ttl {
-    /// As long as the bucket says.
+    /// The bucket's default TTL.
     #[default]
     Bucket,
-    /// Until it is overwritten or deleted.
+    /// The value never expires.
     Never,
-    /// This long from now, at least 1 ms.
+    /// Expires after this duration, which is at least 1 ms.
     After(Duration),
-    /// Up to this moment, in milliseconds since the Unix epoch, which may have passed.
+    /// Expires at this time, in milliseconds since the Unix epoch. It may be in the past.
     Until(u64),
 }
 
-/// A value that was found.
+/// The result of a get: a value and its metadata.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -250,29 +250,27 @@ pub enum Ttl {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The value. Of concurrent values that stand unmerged, the one written last: look at
-    /// `siblings` before it is taken for all there is.
+    /// The value. If there are unmerged siblings, this is only the one written last, so check
+    /// `is_merged` or `siblings`.
     pub value: Bytes,
-    /// Whether `value` is all there is: there is one value, or they were merged.
+    /// Whether `value` is complete: the key has one value, or its siblings were merged.
     pub is_merged: bool,
-    /// All concurrent values, in an order that is the same for every reader; one where there is no
-    /// conflict.
+    /// All concurrent values, in the same order for every reader. Without a conflict there is one.
     pub siblings: Vec<Bytes>,
-    /// What was seen, to be handed back with the next write; empty outside of mode `siblings`.
+    /// The context to pass to the next write; empty unless the bucket's mode is `siblings`.
     pub context: Context,
-    /// Its version, an opaque string: two reads of one version give one value.
+    /// An opaque version string. Two reads with the same version return the same value.
     pub version: String,
-    /// When it expires, in milliseconds since the Unix epoch; `None`: it does not. Of concurrent
-    /// values, when the last of them does.
+    /// When it expires, in milliseconds since the Unix epoch; `None`: never. With siblings, this is
+    /// the latest of their expiry times.
     pub expires_at_ms: Option<u64>,
-    /// When each of `siblings` expires; empty: when the entry does.
+    /// The expiry time of each sibling. If empty, all expire with the entry.
     pub(crate) sibling_ends: Vec<Option<u64>>,
 }
 
 impl Entry {
-    /// All concurrent values, each with when it expires itself, in milliseconds since the Unix
-    /// epoch; `None`: it does not. It is for copying them one by one: whoever merges them writes
-    /// one value, which has one end.
+    /// Returns each sibling with its own expiry time, in milliseconds since the Unix epoch; `None`:
+    /// never. Use it to copy siblings individually, since a merged value has only one expiry time.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -302,7 +300,7 @@ impl Entry {
     }
 }
 
-/// Concurrent values, each with its own end; where none is known, with that of their entry.
+/// Pairs each sibling with its expiry time, which defaults to that of the entry.
 pub(crate) fn with_expiry<'a>(
     siblings: &'a [Bytes],
     ends: &'a [Option<u64>],
@@ -317,7 +315,7 @@ pub(crate) fn expires_at_ms(head: &Head) -> Option<u64> {
     head.expiry.map(|e| e.at_ms).filter(|at_ms| *at_ms != 0)
 }
 
-/// A write that was done.
+/// The result of a successful write.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -332,15 +330,14 @@ pub(crate) fn expires_at_ms(head: &Head) -> Option<u64> {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written {
-    /// The version written, an opaque string; empty for a delete of concurrent values, which leaves
-    /// none.
+    /// The version written, an opaque string; empty for a delete in a `siblings` bucket.
     pub version: String,
-    /// Whether a newer version was there already, so that readers see that one. It happens when
-    /// two clients write one key at the same time, or their clocks differ.
+    /// Whether a newer version already existed, which readers see instead. This happens when two
+    /// clients write a key concurrently, or their clocks differ.
     pub superseded: bool,
-    /// In a bucket of mode `siblings`: what to hand back with the next write. `None` where other
-    /// values stand beside this one: read the key first.
+    /// In a `siblings` bucket, the context to pass to the next write. `None` if the key has other
+    /// siblings: read it first.
     pub context: Option<Context>,
-    /// In a bucket of mode `siblings`: how many concurrent values there are now.
+    /// In a `siblings` bucket, the number of siblings after the write.
     pub siblings: usize,
 }

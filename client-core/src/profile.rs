@@ -1,4 +1,4 @@
-//! The profile: how a program finds its cluster and who it is there.
+//! The profile: a client's configuration file, with seeds and certificates.
 
 use crate::files;
 use crate::pem::redacted;
@@ -10,18 +10,18 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Environment variable that names a profile.
+/// The environment variable that holds the path of a profile.
 ///
 /// ```
 /// assert_eq!(annulet::PROFILE_VARIABLE, "ANNULET_PROFILE");
 /// ```
 pub const PROFILE_VARIABLE: &str = "ANNULET_PROFILE";
 const LOCAL_PROFILE: &str = ".annulet/profile.toml";
-/// A profile is shorter. What else is taken for one may be longer than there is memory.
+/// Keeps a wrong path, such as that of a huge file, from exhausting memory.
 const PROFILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Where the cluster is, the certificates to use, and defaults. A TOML file; paths in it are
-/// relative to its folder.
+/// A client's configuration: seeds, certificates and defaults. It is stored as a TOML file, whose
+/// paths are relative to its directory.
 ///
 /// ```
 /// use annulet::{Level, Profile};
@@ -43,10 +43,10 @@ const PROFILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
-    /// Some servers of the cluster, each `host:port`. One that answers is enough; the others are
-    /// learned from it.
+    /// Some nodes of the cluster, each `host:port`. One reachable seed is enough to discover the
+    /// other nodes.
     pub seeds: Vec<String>,
-    /// The cluster's certificate authority, a PEM file.
+    /// The cluster's CA certificate, a PEM file.
     pub ca: PathBuf,
     /// This client's certificate, a PEM file.
     pub cert: PathBuf,
@@ -58,26 +58,27 @@ pub struct Profile {
     /// The client's region: replicas there are asked before those elsewhere.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The bucket of commands that name none; `default` if absent.
+    /// The default bucket; `default` if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
-    /// The level of operations that name none; the bucket's if absent.
+    /// The default consistency level of operations; the bucket's if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
-    /// How long an operation that says nothing may take, in milliseconds, 1 to 600,000; 2,000 if
-    /// absent.
+    /// The default timeout of operations in milliseconds, 1 to 600,000; 2,000 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// Where the view is kept between runs, so that the cluster is found even when every seed is
-    /// gone; `view.cache` beside the profile if absent.
+    /// The file that caches the view between runs, so that the client can connect even if every
+    /// seed is gone; `view.cache` beside the profile if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub view_cache: Option<PathBuf>,
 }
 
 impl Profile {
-    /// The profile that a program should use: `explicit`, else the file that `$ANNULET_PROFILE`
-    /// names, else `.annulet/profile.toml` here or in a parent folder, else `annulet/profile.toml`
-    /// in the user's configuration folder.
+    /// Finds and loads a profile. It uses the first of:
+    /// 1. the path `explicit`
+    /// 2. the path in `$ANNULET_PROFILE`
+    /// 3. `.annulet/profile.toml` in the current directory or a parent
+    /// 4. `annulet/profile.toml` in the user's configuration directory
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -92,8 +93,8 @@ impl Profile {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if there is none, if it cannot be read, or if somebody else has left it where
-    /// everybody can write, as in `/tmp`, and nobody has named it.
+    /// `InvalidInput` if no profile is found or it cannot be read. Also if the search finds one
+    /// that another user has placed in a world-writable directory such as `/tmp`.
     pub fn find(explicit: Option<&Path>) -> Result<Self> {
         if let Some(path) = explicit {
             return Self::load(path);
@@ -130,7 +131,7 @@ impl Profile {
         ))
     }
 
-    /// Reads a profile; its paths become absolute.
+    /// Loads a profile from a file, and makes its paths absolute.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -161,7 +162,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Reads the text of a profile, with paths as they stand there.
+    /// Parses the text of a profile, leaving its paths as written.
     ///
     /// ```
     /// use annulet::{ErrorKind, Profile};
@@ -174,7 +175,7 @@ impl Profile {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` if it is not one.
+    /// `InvalidInput` if the text is not a valid profile.
     pub fn parse(text: &str) -> Result<Self> {
         let profile: Self = toml::from_str(text).map_err(|e| {
             // The parser quotes the line, which may be part of a key.
@@ -186,7 +187,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Writes the profile. One that was there stays until the new one is on disk.
+    /// Writes the profile to a file, atomically and durably replacing any existing one.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -231,7 +232,7 @@ impl Profile {
     }
 }
 
-/// Whether a profile that was found by itself is somebody else's.
+/// Whether a profile found by searching may have been planted by another user.
 #[cfg(unix)]
 fn is_strangers(profile: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
@@ -246,21 +247,21 @@ fn is_strangers(profile: &Path) -> bool {
     }
 }
 
-/// Elsewhere no folder above a user's own is everybody's.
+/// On other systems, no directory above a user's own is world-writable.
 #[cfg(not(unix))]
 fn is_strangers(_: &Path) -> bool {
     false
 }
 
-/// Whether a user should not trust what this owner has put into a folder of this mode. Where
-/// everybody can write, anybody can put a profile in the way of all programs below: it says whom
-/// they hand their data to, and which file the view is written to.
+/// Whether `user` should distrust what `owner` has put in a directory with this mode. In a
+/// world-writable directory, any user can plant a profile that programs in its subdirectories find.
+/// That profile would choose where their data goes, and which file the view overwrites.
 #[cfg(unix)]
 fn is_trap(owner: u32, mode: u32, user: u32) -> bool {
     mode & 0o002 != 0 && owner != user && owner != 0
 }
 
-/// The text of a file that may be a profile by its length.
+/// Reads a file, unless it is too large to be a profile.
 fn read(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?.take(PROFILE_BYTES_MAX);
     let mut text = String::new();

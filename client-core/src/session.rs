@@ -1,4 +1,4 @@
-//! Sessions, as users hold them.
+//! Sessions: read-your-writes and monotonic reads.
 
 use crate::bucket::Bucket;
 use crate::client::Client;
@@ -16,15 +16,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Somebody who goes through a cluster step by step, and is never shown anything older than what
-/// they have written or seen: at any level, after the failure of servers, and in another process
-/// that goes on with [`Session::to_bytes`]. It remembers up to 4,096 keys; what it has to forget
-/// lies with a majority of its owners, and is read at `quorum` from then on. While no majority
-/// answers it remembers twice as many, and then takes no operation on another key.
+/// Provides read-your-writes and monotonic reads.
 ///
-/// A read that cannot be answered so by the owners its level asks goes to more of them within its
-/// deadline, which [`Statistics::widened`](crate::Statistics::widened) counts, and fails as
-/// `Unavailable` if none that answers has as much.
+/// A read never returns anything older than what the session has written or read. This holds at any
+/// consistency level, after node failures, and in another process that resumes the session from
+/// [`Session::to_bytes`].
+///
+/// A session tracks up to 4,096 keys. It evicts a key only once a majority of the replicas has its
+/// version, and reads evicted keys at `quorum`. While no majority responds it tracks up to twice as
+/// many keys, and then fails operations on further keys.
+///
+/// If the replicas that a read contacts are too stale, it tries others within its deadline, which
+/// [`Statistics::widened`](crate::Statistics::widened) counts. It fails with `Unavailable` if no
+/// reachable replica is recent enough.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -53,13 +57,13 @@ pub struct Session {
     state: Arc<State>,
 }
 
-/// How long a key may take to be settled in the background, whatever the timeouts of operations.
+/// Timeout for settling a key in the background, independent of the client's timeout.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
-/// How much longer than the first of some keys the others may take: the owners of one may be away,
-/// and it is tried again after all others.
+/// How long to wait for the other keys of a batch once the first has settled. A key whose replicas
+/// are down is retried after all others.
 const OTHERS_MAX: Duration = Duration::from_millis(100);
 
-/// What the buckets of one session share.
+/// The state that the buckets of one session share.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     memory: Mutex<Memory>,
@@ -98,7 +102,7 @@ impl Session {
         })
     }
 
-    /// A bucket in which this session reads and writes.
+    /// Returns a handle to a bucket whose reads and writes belong to this session.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -117,10 +121,11 @@ impl Session {
         self.client.bucket(name).in_session(Arc::clone(&self.state))
     }
 
-    /// What another process needs to go on, at most 64 KiB. What does not fit is first seen to be
-    /// with a majority of its owners, which may take some reads.
+    /// Exports the session as a token of at most 64 KiB, for [`Client::session_from`]. Keys that do
+    /// not fit are first confirmed at a majority of their replicas, which may take some reads.
     ///
-    /// It is not signed, and who changes it can hide values: sign it, or keep it out of browsers.
+    /// The token is not signed, and tampering with it can hide values. Sign it, or keep it out of
+    /// browsers.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -135,8 +140,8 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// As a read at `quorum`; `InvalidInput` if what does not fit came with a token and was not
-    /// read since.
+    /// As a read at `quorum`. `InvalidInput` if the keys that do not fit were imported from a token
+    /// and have not been read since.
     pub async fn to_bytes(&self) -> Result<Bytes> {
         if !self.client.shared().is_connected() {
             self.client.shared().ready().await?;
@@ -175,22 +180,23 @@ impl State {
         Err(Error::new(ErrorKind::InvalidInput, why))
     }
 
-    /// Nothing leaves it torn, so a poisoned lock is still good.
+    /// Every update leaves the memory consistent, so a poisoned lock is still usable.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What was seen of a key.
+    /// The newest state of a key that the session has seen.
     pub(crate) fn seen(&self, hash: KeyHash) -> Option<Known> {
         self.lock().floor(hash).cloned()
     }
 
-    /// Whether a read of this key may ask any one owner.
+    /// Whether a read of this key may go to a single replica.
     pub(crate) fn may_be_stale(&self, hash: KeyHash) -> bool {
         self.lock().may_ask_few(hash)
     }
 
-    /// What a read must show, and the level that it is made at.
+    /// Returns the read at the level that the session requires, and the oldest state that it may
+    /// return.
     pub(crate) fn prepare(&self, start: OpContext) -> (OpContext, Option<Known>) {
         let memory = self.lock();
         let owners = start.owners().count();
@@ -199,14 +205,13 @@ impl State {
         (start.at(level), floor)
     }
 
-    /// What is to be settled before an operation on this key, if there is no room for another one.
+    /// If the session is full, the key to settle before an operation on `hash` can run.
     pub(crate) fn full(&self, hash: KeyHash) -> Option<Unsettled> {
         self.lock().full(hash)
     }
 
-    /// Notes what a read has shown or a write has left at this level. If there are too many keys
-    /// that a majority may not have, some are settled in the background: the operation is done,
-    /// whatever becomes of them.
+    /// Records the result of a read or write. If too many keys are unsettled, it starts settling
+    /// some in the background, which does not affect the operation.
     pub(crate) fn observe(
         self: &Arc<Self>,
         client: &Client,
@@ -227,7 +232,7 @@ impl State {
         }
     }
 
-    /// Settles keys in the background while there are too many and somebody holds the session.
+    /// Settles keys in the background until few enough remain or the session is dropped.
     fn settle_later(self: &Arc<Self>, client: &Client) {
         let (session, user) = (Arc::downgrade(self), client.clone());
         client.shared().runtime.spawn(async move {
@@ -237,7 +242,7 @@ impl State {
         });
     }
 
-    /// Settles some keys at once. Says whether to go on: whether any could be.
+    /// Settles one batch of keys. Returns whether any was settled.
     async fn settle_next(self: &Arc<Self>, client: &Client) -> bool {
         let next = self.lock().next_to_settle();
         if next.is_empty() {
@@ -254,8 +259,8 @@ impl State {
         }
     }
 
-    /// Settles these keys at once, of which there is at least one. Fails if none could be; those
-    /// that take much longer than the first are given up for now.
+    /// Settles these keys concurrently; `keys` must not be empty. Fails if none could be settled.
+    /// Keys that take [`OTHERS_MAX`] longer than the first are left for later.
     async fn settle_any(
         self: &Arc<Self>,
         client: &Client,
@@ -269,7 +274,8 @@ impl State {
         Ok(())
     }
 
-    /// Reads a key so that a majority of its owners holds what is there, and it may be forgotten.
+    /// Settles a key: reads it so that a majority of its replicas has its state, which allows the
+    /// session to evict it.
     pub(crate) async fn settle(
         self: &Arc<Self>,
         client: &Client,
@@ -277,7 +283,7 @@ impl State {
         timeout: Option<Duration>,
     ) -> Result<()> {
         if self.seen(unsettled.hash).is_none() {
-            // Others have settled it, and it was forgotten.
+            // Another task has already settled and evicted it.
             return Ok(());
         }
         let view = client.view();
@@ -293,9 +299,9 @@ impl State {
         let bucket = client.bucket(name).in_session(Arc::clone(self));
         let read = Box::pin(bucket.settle(unsettled.key.clone(), &options)).await;
         match read {
-            // Also where nobody shows it any more, since it was deleted long ago.
+            // Even if no replica has the key any more, because its tombstone was purged.
             Ok(()) => self.lock().settle(&unsettled),
-            // The servers knew that before this client did.
+            // The bucket was deleted, which the client only learned during the read.
             Err(_) if settling(&client.view(), unsettled.bucket).is_none() => {
                 self.lock().remove(unsettled.hash);
             }

@@ -3,10 +3,10 @@
 use annulet_coordinator::client::Counts;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Declares the counters once, as atomics inside and as plain numbers outside.
+/// Declares each counter once, as an internal atomic and as a field of `Statistics`.
 macro_rules! counters {
     ($( $(#[$meta:meta])* $name:ident ),+ $(,)?) => {
-        /// What a client has done since it connected.
+        /// Counters of a client's activity since it was created.
         ///
         /// ```
         /// # #[tokio::main(flavor = "current_thread")]
@@ -25,18 +25,18 @@ macro_rules! counters {
         #[non_exhaustive]
         pub struct Statistics {
             $( $(#[$meta])* pub $name: u64, )+
-            /// Reads for which another replica was asked since the first took longer than most do.
+            /// Hedged reads: those also sent to another replica because the first was slow.
             pub hedges: u64,
-            /// Messages to find out how a replica is that is not asked otherwise.
+            /// Probes sent to measure replicas that reads do not otherwise contact.
             pub trials: u64,
-            /// Records left with a fallback for an owner that could not be reached.
+            /// Hints stored on fallback nodes for unreachable replicas.
             pub hints: u64,
-            /// Reads of a session for which more owners were asked than their level needs.
+            /// Session reads that contacted more replicas than their level requires.
             pub widened: u64,
         }
 
         impl Statistics {
-            /// The counts by their names, for whoever shows them all.
+            /// All counters as pairs of name and value, for logging or export.
             ///
             /// ```
             /// # #[tokio::main(flavor = "current_thread")]
@@ -63,7 +63,7 @@ macro_rules! counters {
         pub(crate) struct Counters { $( pub(crate) $name: AtomicU64 ),+ }
 
         impl Counters {
-            /// All of them; those that the core counts are given.
+            /// A snapshot of these counters together with the coordinator's.
             pub(crate) fn read(&self, core: Counts) -> Statistics {
                 let Counts {
                     hedges,
@@ -84,30 +84,30 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Gets and exists begun.
+    /// Gets and existence checks.
     reads,
-    /// Puts, deletes and touches begun.
+    /// Puts, deletes and touches.
     writes,
-    /// Parts of scans begun.
+    /// Scan requests, each for one part of a token range.
     scans,
-    /// Operations that ended in an error.
+    /// Operations that failed.
     errors,
-    /// Messages sent to servers, one for each operation and replica.
+    /// Messages sent to nodes, one per operation and replica.
     messages,
-    /// Messages that brought a newer record to a replica.
+    /// Read repair messages.
     repairs,
-    /// Requests that the messages went in.
+    /// Network requests, each of which carries one or more messages.
     requests,
-    /// Messages that had no answer.
+    /// Messages that got no response.
     unanswered,
-    /// Messages whose answers were not waited for, since others had come first or the caller had
-    /// gone.
+    /// Messages whose responses were no longer awaited, because enough other replicas had responded
+    /// or the call was cancelled.
     cancelled,
     /// Connections opened.
     connections,
     /// Connections opened by resuming an earlier TLS session.
     connections_resumed,
-    /// Connections closed because they were idle or too many.
+    /// Connections closed because they were idle or exceeded the limit.
     connections_closed,
     /// Views fetched.
     views,

@@ -1,4 +1,4 @@
-//! The one place that asks the machine for the time and for randomness.
+//! The client's only access to system clocks and randomness.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the client's clock and randomness module"
@@ -25,7 +25,7 @@ impl Clock {
         }
     }
 
-    /// The present moment, by both clocks.
+    /// The current monotonic and wall-clock time.
     pub(crate) fn now(&self) -> Now {
         let wall = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -37,7 +37,7 @@ impl Clock {
         }
     }
 
-    /// Milliseconds since the clock was started, as in [`Now`]; it takes half as long.
+    /// Milliseconds since the clock was started. Costs half as much as [`Clock::now`].
     pub(crate) fn mono_ms(&self) -> u64 {
         self.mono_us() / 1_000
     }
@@ -54,7 +54,7 @@ impl Clock {
         boot_us.max(self.mono_us()) / 1_000
     }
 
-    /// The runtime's instant of a moment in monotonic milliseconds.
+    /// Converts monotonic milliseconds to a tokio `Instant`.
     pub(crate) fn instant(&self, mono_ms: u64) -> Instant {
         self.started + Duration::from_millis(mono_ms)
     }
@@ -100,14 +100,14 @@ pub(crate) fn incarnation() -> Result<Incarnation> {
     Ok(Incarnation(bytes))
 }
 
-/// A name for a change that is asked for.
+/// A random id for a metadata change.
 pub(crate) fn change() -> Result<ChangeId> {
     let mut bytes = [0; 16];
     fill(&mut bytes)?;
     Ok(ChangeId(bytes))
 }
 
-/// A seed for what need not be unique: the order of seeds, jitter.
+/// A random seed for jitter and the order of seed nodes. It need not be unique.
 pub(crate) fn seed() -> Result<u64> {
     let mut bytes = [0; 8];
     fill(&mut bytes)?;

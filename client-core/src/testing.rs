@@ -1,4 +1,4 @@
-//! A client under test whose servers take connections and say nothing.
+//! Test clients whose nodes accept connections but never respond.
 #![expect(
     clippy::disallowed_methods,
     reason = "this opens the sockets of tests of the client"
@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// See the module.
+/// A client and the unresponsive listener that stands in for its nodes.
 pub(crate) struct Silent {
     pub(crate) client: Client,
-    /// It accepts nothing, so the system does, and nobody answers.
+    /// Never accepts, so connections wait unanswered in the kernel's backlog.
     _server: TcpListener,
 }
 
@@ -40,7 +40,7 @@ impl Silent {
         Self::with(view, Config::default()).await
     }
 
-    /// A client that may have so many connections.
+    /// A client with this connection limit.
     pub(crate) async fn capped(connections_max: usize) -> Self {
         let config = Config {
             connections_max,
@@ -57,25 +57,24 @@ impl Silent {
         }
     }
 
-    /// The one bucket.
     pub(crate) fn bucket(&self) -> Bucket {
         self.client.bucket("b")
     }
 
-    /// Where the one key lies.
+    /// The hash of the test key.
     pub(crate) fn hash(&self) -> KeyHash {
         self.client.view().hash(BUCKET, KEY)
     }
 }
 
-/// A client whose servers have all gone from where its view has them, and its seed.
+/// A client whose nodes all refuse connections, and its seed's listener.
 pub(crate) async fn gone() -> (Client, TcpListener) {
     let (client, servers, seed) = crowd().await;
     drop(servers);
     (client, seed)
 }
 
-/// A client of many servers that say nothing, all at one address, and its seed.
+/// A client of many unresponsive nodes at one address, their listener, and its seed's.
 pub(crate) async fn crowd() -> (Client, TcpListener, TcpListener) {
     let ((servers, address), (seed, seeds)) = (listen().await, listen().await);
     let mut view = View::clone(&annulet_coordinator::testing::view(1));
@@ -89,7 +88,7 @@ pub(crate) async fn crowd() -> (Client, TcpListener, TcpListener) {
     (client, servers, seed)
 }
 
-/// A client that has all servers of this view at one address.
+/// A client for which every node of the view is at `address`.
 fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> Client {
     for member in &mut view.members {
         address.clone_into(&mut member.address);
@@ -114,14 +113,14 @@ fn client(mut view: View, address: &str, seeds: Vec<String>, config: Config) -> 
     }))
 }
 
-/// A server that says nothing, and its address.
+/// A listener that never responds, and its address.
 pub(crate) async fn listen() -> (TcpListener, String) {
     let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = server.local_addr().expect("its address").to_string();
     (server, address)
 }
 
-/// The file of a profile with this seed, written to the folder.
+/// Writes a profile with this seed to `folder`, and returns its path.
 pub(crate) fn write_profile(folder: &Path, seed: &str) -> PathBuf {
     std::fs::write(folder.join("all.pem"), IDENTITY).expect("a file");
     let profile = folder.join("profile.toml");
@@ -130,8 +129,7 @@ pub(crate) fn write_profile(folder: &Path, seed: &str) -> PathBuf {
     profile
 }
 
-/// The key of the first example of RFC 8032, which is nobody's, and a certificate that nobody has
-/// signed.
+/// The published key of the first test vector of RFC 8032, and an unsigned certificate.
 pub(crate) const IDENTITY: &str = "\
 -----BEGIN PRIVATE KEY-----
 MC4CAQAwBQYDK2VwBCIEIJ1hsZ3v/VpguoRK9JLsLMREScVpezJpGXA7rAMcrn9g

@@ -421,7 +421,7 @@ impl Client {
         found.ok_or_else(|| invalid(format!("the cluster has no bucket `{name}`")))
     }
 
-    /// Has a change made by whichever server can, and sees to it that this client knows of it.
+    /// Commits a bucket change through any node, and refreshes the view to include it.
     pub(super) async fn change(&self, command: BucketCommand) -> Result<BucketPolicy> {
         let shared = self.shared();
         shared.ready().await?;
@@ -437,14 +437,14 @@ impl Client {
         let reply = make(shared, "/v1/buckets", body, codec::decode_bucket_reply).await?;
         let BucketReply { epoch, bucket, .. } = reply;
         if let Err(why) = shared.refresh(epoch).await {
-            // It is fetched when it is needed.
+            // A later call will fetch it.
             tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
         }
         Ok(bucket)
     }
 }
 
-/// Replicas of buckets whose makers do not say.
+/// The default replication factor.
 const USUAL_REPLICAS: u8 = 3;
 
 /// The setting for which a command needs a feature level, and that level.

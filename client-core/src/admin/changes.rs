@@ -12,35 +12,33 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest time that a change takes.
+/// The total timeout of a change.
 const CHANGE_MAX: Duration = Duration::from_secs(12);
-/// Longest time that one server has for it: more than it tries by itself.
+/// The timeout for one node, which is longer than the node's own retries take.
 const SERVER_MAX: Duration = Duration::from_secs(6);
-/// Reads a reply.
 type Decode<R> = fn(&[u8]) -> std::result::Result<R, DecodeError>;
 
 /// The timeouts of a metadata request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// In all.
+    /// For all attempts together.
     pub(crate) whole: Duration,
-    /// For one server.
+    /// For one node.
     pub(crate) server: Duration,
 }
 
-/// For a change.
 const CHANGE: Patience = Patience {
     whole: CHANGE_MAX,
     server: SERVER_MAX,
 };
-/// Longest time to connect to one.
+/// The timeout for connecting to one node.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// Asks one server after the other. They know a change by its name: asked of another server again,
-/// it is not made twice.
+/// Sends a change to one node after another until one commits it. The change id makes this
+/// idempotent.
 ///
 /// # Errors
-/// What the last server said, or the first that will not do it; with its outcome.
+/// The first definitive rejection, or else the last node's error with the outcome so far.
 pub(crate) async fn make<R>(
     shared: &Arc<Shared>,
     path: &'static str,
@@ -50,7 +48,7 @@ pub(crate) async fn make<R>(
     make_within(shared, path, body, decode, CHANGE).await
 }
 
-/// The same, with another patience.
+/// [`make`] with other timeouts.
 ///
 /// # Errors
 /// As [`make`].
@@ -76,7 +74,7 @@ pub(crate) async fn make_within<R>(
 /// The outcome so far of a change that no node has confirmed.
 struct Course {
     outcome: Outcome,
-    /// Why the last server that was asked has not.
+    /// The error of the last node tried.
     last: Option<Error>,
 }
 
@@ -88,11 +86,11 @@ impl Course {
         }
     }
 
-    /// Takes why a server has not confirmed it. `before`: what was known before the server was
-    /// asked, which still holds if it has not worked on the request.
+    /// Records a node's failure. `before` is the outcome before that attempt, which still holds if
+    /// the node did not process the request.
     ///
     /// # Errors
-    /// If no other server is to be asked.
+    /// If the failure is definitive, so that no other node should be tried.
     fn failed(&mut self, before: Outcome, address: &str, failure: SendFailure) -> Result<()> {
         match failure {
             SendFailure::NotSent(why) => {
@@ -120,7 +118,7 @@ impl Course {
     }
 }
 
-/// Asks those at these addresses within `limit`.
+/// Tries the addresses in turn, within `limit`.
 async fn make_at<C, R, Opening, Posting>(
     addresses: Vec<String>,
     limit: Duration,
@@ -137,7 +135,7 @@ where
             let before = course.outcome;
             let reply = match open(address.clone()).await {
                 Ok(connection) => {
-                    // Whoever stops waiting from now on does not know.
+                    // A timeout from here on leaves the outcome unknown.
                     course.outcome = Outcome::Unknown;
                     post(connection).await
                 }

@@ -1,4 +1,4 @@
-//! The cluster's feature level, and the nodes that hold it up.
+//! The cluster's feature level, and the nodes that keep it from rising.
 
 use crate::client::Client;
 use crate::net::connection::Frames;

@@ -165,7 +165,7 @@ impl Client {
         let reply = make(shared, "/v1/members", body, codec::decode_member_reply).await?;
         let MemberReply { epoch, member, .. } = reply;
         if let Err(why) = shared.refresh(epoch).await {
-            // It is fetched when it is needed.
+            // A later call will fetch it.
             tracing::debug!(%why, epoch = number_of(epoch), "failed to fetch the changed view");
         }
         Ok(member)

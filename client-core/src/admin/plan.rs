@@ -51,7 +51,7 @@ impl Client {
         let stored = stored(&self.members().await);
         let view = self.view();
         let changes = changes.to_vec();
-        // It takes some hundred milliseconds where there are tens of thousands of servers.
+        // Planning takes hundreds of milliseconds with tens of thousands of nodes.
         let planning =
             tokio::task::spawn_blocking(move || RebalancePlan::of(&view, &changes, &stored));
         match planning.await {
@@ -180,8 +180,7 @@ impl Client {
     }
 }
 
-/// Longest time that a server has to say whether it can be stopped: it asks others, who have two
-/// seconds.
+/// The timeout of the safe-to-stop check, in which the node waits up to two seconds for its peers.
 const STOP_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 fn accepted<T>(answer: std::result::Result<T, SendFailure>) -> Result<T> {
@@ -197,7 +196,7 @@ fn refused(error: &RebalancePlanError) -> Error {
     Error::new(ErrorKind::InvalidInput, error.to_string())
 }
 
-/// Bytes that members say they hold.
+/// The stored bytes that each node reports.
 fn stored(members: &[MemberStatus]) -> BTreeMap<NodeId, u64> {
     let told = members.iter().filter_map(|member| {
         let report = member.report.as_ref()?;

@@ -12,7 +12,7 @@ use annulet_protocol::metadata::recovery::{
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Members that do not answer are waited for, several times over, and there may be thousands.
+/// Recovery waits several times for unreachable nodes, of which there may be thousands.
 const PATIENCE: Patience = Patience {
     whole: Duration::from_secs(300),
     server: Duration::from_secs(RECOVERY_SECONDS_MAX),
@@ -80,7 +80,7 @@ impl Client {
         if let RecoverOutcome::Done(anew) = &reply.outcome
             && let Err(why) = shared.refresh(anew.epoch.ordinal()).await
         {
-            // It is fetched when it is needed.
+            // A later call will fetch it.
             tracing::debug!(%why, "failed to fetch the view after a forced reconfiguration");
         }
         Ok(reply)

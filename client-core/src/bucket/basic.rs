@@ -6,7 +6,7 @@ use annulet_coordinator::Result;
 use bytes::Bytes;
 
 impl Bucket {
-    /// The value under a key; `None` if there is none or it has expired.
+    /// Reads a key. Returns `None` if it is absent or has expired.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -61,7 +61,7 @@ impl Bucket {
             .await
     }
 
-    /// Whether a key has a value that has not expired. The value itself is not sent.
+    /// Returns whether a key has an unexpired value, without transferring the value.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -103,8 +103,8 @@ impl Bucket {
         self.counted_read(exists.await)
     }
 
-    /// Stores a value under a key, in place of what was there. In a bucket of mode `siblings` it
-    /// stands beside what was there, unless [`WriteOptions::context`] says that it was seen.
+    /// Stores a value under a key, replacing the previous one. In a `siblings` bucket it adds a
+    /// sibling, and replaces only the values that [`WriteOptions::context`] covers.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -118,10 +118,10 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput`, or `Unavailable`, `Timeout` or `Overloaded` if too few replicas took it;
-    /// [`Error::outcome`](crate::Error::outcome) says whether it may have been applied all the
-    /// same. `Overloaded` also if their disks are full, `Conflict` if the key has 100 concurrent
-    /// values already.
+    /// `InvalidInput`, or `Unavailable`, `Timeout` or `Overloaded` if too few replicas acknowledged
+    /// the write. [`Error::outcome`](crate::Error::outcome) tells whether it may still have been
+    /// applied. Also `Overloaded` if the replicas' disks are full, and `Conflict` if the key
+    /// already has 100 siblings.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Written> {
         self.put_with(key, value, &WriteOptions::default()).await
     }
@@ -159,7 +159,7 @@ impl Bucket {
         self.write(key, Some(value.into()), options).await
     }
 
-    /// Removes what is under a key. Removing what is not there is not an error.
+    /// Deletes a key. Deleting an absent key is not an error.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -179,7 +179,7 @@ impl Bucket {
         self.delete_with(key, &WriteOptions::default()).await
     }
 
-    /// [`Bucket::delete`] with options; a time to live means nothing here.
+    /// [`Bucket::delete`] with options. The TTL is ignored.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

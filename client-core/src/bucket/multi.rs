@@ -8,9 +8,11 @@ use bytes::Bytes;
 use futures_util::stream;
 
 impl Bucket {
-    /// Gets many keys, each with a result of its own, in order: that of [`Bucket::get`]. There is
-    /// no limit to their number; 1,024 are worked on at a time. A timeout that the options name is
-    /// for all of them together; else each has the client's, from when its turn comes.
+    /// Reads many keys, and returns the result of [`Bucket::get`] for each, in order.
+    ///
+    /// The number of keys is unlimited; up to 1,024 are in flight at a time. A timeout in the
+    /// options covers all keys together. Otherwise each key gets the client's timeout from its
+    /// start.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -70,9 +72,10 @@ impl Bucket {
         results.map(|entry| Ok(entry?.map(T::from))).collect()
     }
 
-    /// Puts many values, each with a result of its own, in order: that of [`Bucket::put`]. Some may
-    /// fail and others not. Two values for one key end as the later of the two. Timeouts are as in
-    /// [`Bucket::multi_get`].
+    /// Writes many values, and returns the result of [`Bucket::put`] for each, in order.
+    ///
+    /// It is not atomic: some writes may fail while others succeed. Writes of the same key take
+    /// effect in list order. Timeouts are as in [`Bucket::multi_get`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -124,8 +127,8 @@ impl Bucket {
         self.collect(options, entries).await.collect()
     }
 
-    /// Deletes many keys, each with a result of its own, in order: that of [`Bucket::delete`].
-    /// Timeouts are as in [`Bucket::multi_get`].
+    /// Deletes many keys, and returns the result of [`Bucket::delete`] for each, in order. Timeouts
+    /// are as in [`Bucket::multi_get`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -14,19 +14,19 @@ use annulet_coordinator::{ErrorKind, Outcome, Result};
 use annulet_protocol::limits::BUDGET_MS_MAX;
 use std::time::Duration;
 
-/// A call's room in a window; empty if the call is not paced.
+/// A call's permit in a pacing window; empty if the call is not paced.
 #[derive(Debug, Default)]
 pub(crate) struct Paced(Option<Permit>);
 
 impl Paced {
-    /// Ends the call, which has read values of so many bytes.
+    /// Finishes the call, which has read `read_bytes` of values.
     pub(super) fn finish<T>(self, result: &Result<T>, read_bytes: usize) {
         if is_answer(result) {
             self.answered(read_bytes);
         }
     }
 
-    /// Ends a call of which the cluster has answered at least a part.
+    /// Finishes a call that the cluster has answered at least in part.
     pub(super) fn answered(self, read_bytes: usize) {
         if let Some(permit) = self.0 {
             permit.answered(read_bytes as u64);
@@ -47,7 +47,7 @@ impl Bucket {
         timeout.is_none() && self.client.shared().config.timeout >= TIMEOUT_DEFAULT
     }
 
-    /// Waits for room to read so many keys.
+    /// Waits for a permit to read `keys` keys.
     pub(super) async fn pace_read(
         &self,
         start: &mut OpContext,
@@ -61,7 +61,7 @@ impl Bucket {
         self.pace(&mut [start], timeout, Class::Read, load).await
     }
 
-    /// Waits for room for these writes, whose values have so many bytes in all.
+    /// Waits for a permit for these writes. `bytes` is the total size of their values.
     pub(super) async fn pace_writes(
         &self,
         starts: &mut [&mut OpContext],
@@ -156,5 +156,5 @@ impl Bucket {
     }
 }
 
-/// How often a call that waits for overloaded replicas asks again.
+/// The retry interval of a call that waits for overloaded replicas.
 const ADMIT_AGAIN: Duration = Duration::from_millis(50);

@@ -24,7 +24,7 @@ pub enum RawEntry {
 }
 
 impl RawEntry {
-    /// Of a last-write-wins record; `None`: it has no value.
+    /// Converts a last-write-wins record; `None` if it has no live value.
     pub(super) fn of(ReadDone { head, value, live }: ReadDone) -> Option<Self> {
         let (head, value) = head.zip(value).filter(|_| live)?;
         Some(Self::Plain {

@@ -1,6 +1,6 @@
-//! Repeats a call that failed because of something that the client knew too late: a newer view,
-//! renewed certificates, or the size of the values that it was reading. Retries within one view
-//! belong to the coordinators.
+//! Retries a call that failed because the client was out of date: about the view, renewed
+//! certificates, or the size of the values that it was reading. Retries within one view belong to
+//! the coordinators.
 
 use super::Bucket;
 use crate::driver::pacer::Pacer;
@@ -130,5 +130,5 @@ impl Bucket {
     }
 }
 
-/// How often one call is repeated.
+/// The most retries of one call.
 const REPEATS_MAX: u32 = 2;

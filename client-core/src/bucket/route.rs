@@ -5,7 +5,7 @@
 //! forms the groups of Rust and Swift calls, and `facade::auto_batch` those of event loops.
 //!
 //! Requests share messages in batches of up to [`KEYS_MAX`] where [`Bucket::can_batch`] allows it.
-//! Otherwise, and when a request has no company, each runs the coordinator of its bucket's mode.
+//! Any other request, and a lone one, runs the coordinator of its bucket's mode.
 
 mod batch;
 pub(crate) mod gather;
@@ -73,7 +73,7 @@ pub(crate) trait Kind: PartialEq + Sized + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Self::Output>> + Send;
 
     /// Runs up to [`KEYS_MAX`] requests of a last-write-wins bucket as one batch, without counting
-    /// them. Returns the batch's room in the window.
+    /// them. Returns the batch's pacing permit.
     fn run_batch(
         &self,
         bucket: &Bucket,
@@ -273,7 +273,7 @@ impl Bucket {
     }
 }
 
-/// Splits requests that write so many bytes each into batches. A batch has one deadline, so its
+/// Splits requests into batches, given the bytes that each writes. A batch has one deadline, so its
 /// bytes are limited too.
 fn batches(sizes: impl Iterator<Item = usize>) -> Vec<Range<usize>> {
     let (mut batches, mut bytes) = (Vec::<Range<usize>>::new(), 0);

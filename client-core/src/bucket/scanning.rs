@@ -1,4 +1,4 @@
-//! Going through a bucket, and what that asks of it.
+//! Scans, and the bucket operations that [`Scan`] builds on.
 
 use super::route::Kind;
 use super::strong::refuse_read_level;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 impl Bucket {
-    /// Goes through everything in the bucket, a page at a time.
+    /// Iterates over the bucket's entries, a page at a time.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -39,12 +39,13 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput`: the page is too long, or the cursor is none.
+    /// `InvalidInput` if the page size is out of range, the prefix is too long, or the cursor is
+    /// invalid.
     pub fn scan(&self, options: ScanOptions) -> Result<Scan> {
         Scan::new(self.clone(), options)
     }
 
-    /// What comes after a cursor in one arc of the ring.
+    /// Scans one token range, from a cursor. `part` is the cursor and the key prefix.
     pub(crate) async fn scan_part(
         &self,
         part: (Bytes, Bytes),
@@ -102,7 +103,8 @@ impl Bucket {
         let read = async {
             let mut start = self.begin_read(key.clone(), options).await?;
             if self.session.is_some() {
-                // As the pages: a long scan must not leave its session with what it cannot forget.
+                // Read at a majority, as pages do, so that a long scan does not fill the session
+                // with keys that it cannot evict.
                 start.level = of_majority(start.level, start.owners().count());
             }
             match start.bucket().mode {
@@ -112,7 +114,7 @@ impl Bucket {
                 }
                 Mode::Lww | Mode::Strong => {
                     let Read { value, live } = self.run_read(start, options, keys_only).await?;
-                    // Of a strong key the read brings it in any case.
+                    // A strong read returns the value even if only the header was requested.
                     let value = value.filter(|_| !keys_only);
                     Ok(live.map(|live| ScanEntry {
                         key,
@@ -129,7 +131,7 @@ impl Bucket {
         self.counted_read(read.await)
     }
 
-    /// What a page has found after a cursor, and its session has seen besides.
+    /// Builds the part after a cursor from a page and the keys that the session has seen.
     pub(crate) fn part(&self, after: Bytes, done: ScanDone, options: &ScanOptions) -> Part {
         let part = Part::new(
             &self.view(),
@@ -146,26 +148,26 @@ impl Bucket {
         part
     }
 
-    /// Sees to it that its session is shown no less than it has seen.
+    /// Keeps the part from returning anything older than the session has seen.
     pub(crate) fn heed(&self, part: &mut Part) {
         if let Some(session) = &self.session {
             part.heed(&session.lock());
         }
     }
 
-    /// How much its session has noted; nothing without one.
+    /// The session's use counter; 0 without a session.
     pub(crate) fn uses(&self) -> u64 {
         let session = self.session.as_ref();
         session.map_or(0, |session| session.lock().uses())
     }
 
-    /// Whether its session has forgotten something that it had noted after so many uses.
+    /// Whether the session has evicted a key that it recorded after its counter was `uses`.
     pub(crate) fn has_forgotten_since(&self, uses: u64) -> bool {
         let session = self.session.as_ref();
         session.is_some_and(|session| session.lock().has_forgotten_since(uses))
     }
 
-    /// Counts the first key of a part as given out, which its session remembers.
+    /// Marks the first key of a part as returned, and records it in the session.
     pub(crate) fn pass(&self, part: &mut Part) {
         let mut session = self.session.as_ref().map(|session| session.lock());
         part.pass(session.as_deref_mut());
@@ -175,14 +177,14 @@ impl Bucket {
         self.client.view()
     }
 
-    /// The time by which expiry is judged, in milliseconds since the Unix epoch.
+    /// The time against which expiry is checked, in milliseconds since the Unix epoch.
     pub(crate) fn judged_ms(&self) -> u64 {
         let shared = self.client.shared();
         let now = shared.clock.now();
         shared.core().judged_ms(now)
     }
 
-    /// The time by which expiry is set, in milliseconds since the Unix epoch.
+    /// The time from which TTLs count, in milliseconds since the Unix epoch.
     #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
         let shared = self.client.shared();
@@ -190,7 +192,7 @@ impl Bucket {
         shared.core().clock.corrected_ms(now)
     }
 
-    /// Runs a future where the client's work runs.
+    /// Spawns a task on the client's runtime.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
@@ -198,7 +200,7 @@ impl Bucket {
         self.client.shared().runtime.spawn(future)
     }
 
-    /// Why that gave no result.
+    /// The error for a task that exited without a result.
     pub(crate) fn lost(&self, what: &str) -> Error {
         self.client.shared().lost(what)
     }

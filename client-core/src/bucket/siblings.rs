@@ -1,4 +1,4 @@
-//! Operations in buckets that keep concurrent writes.
+//! Operations in `siblings` buckets.
 
 use super::{Bucket, expires_at_ms_of, refuse_stale};
 use crate::driver::run::run;
@@ -20,10 +20,11 @@ use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
-    /// [`Bucket::get_with`] in a bucket of mode `siblings`, whose concurrent values the application
-    /// merges: `resolve` is called with all of them where there are several and the bucket has no
-    /// merge of its own, and what it gives is the entry's value. Write it back under the entry's
-    /// context to make it what is stored.
+    /// Reads a key of a `siblings` bucket, and merges its siblings with `resolve`.
+    ///
+    /// `resolve` is called only if there are several siblings and the bucket has not merged them.
+    /// Its result becomes the entry's value. To store the merged value, write it back with the
+    /// entry's context.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -64,7 +65,8 @@ impl Bucket {
         Ok(found.finish(merged))
     }
 
-    /// The steps of [`Bucket::get_merged`] one by one, for whoever cannot pass a function.
+    /// The read of [`Bucket::get_merged`], for callers that cannot pass a closure. Complete it with
+    /// [`Merging::finish`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -109,7 +111,7 @@ impl Bucket {
         Ok(Merging { found })
     }
 
-    /// Notes in the session what a delete has merged away.
+    /// Records in the session the values that a delete has removed.
     fn note_context(&self, start: &OpContext, context: &Bytes) {
         let seen = Siblings::unseal(start.bucket().number, &start.key, context);
         if let Ok(seen) = seen {
@@ -117,7 +119,7 @@ impl Bucket {
         }
     }
 
-    /// A get or an exists that was begun.
+    /// Runs a get, or an exists if `head_only`.
     pub(super) async fn read_siblings(
         &self,
         start: OpContext,
@@ -137,7 +139,7 @@ impl Bucket {
         Ok(done)
     }
 
-    /// A put or a delete that was begun.
+    /// Runs a put, or a delete if there is no value.
     pub(super) async fn write_siblings(
         &self,
         start: OpContext,
@@ -221,7 +223,7 @@ impl Bucket {
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.write", bucket = %self.name, level = %start.level);
         match context {
-            // Who has seen nothing removes nothing.
+            // An empty context covers no values.
             Some(context) if context.is_empty() => {}
             Some(context) => {
                 let operation = delete::under(start.clone(), context.clone())?;
@@ -229,7 +231,7 @@ impl Bucket {
                 self.note_context(&start, &context);
             }
             None => {
-                // Its level stays: the read before it has one of its own.
+                // The delete keeps its level, because its read has a separate one.
                 let (_, floor) = self.in_order(start.clone());
                 let operation = SiblingsDelete::delete(start.clone(), floor)?;
                 let done = run(span, shared, operation, deadline_ms).await?;
@@ -240,7 +242,7 @@ impl Bucket {
     }
 }
 
-/// What a read found in a bucket of mode `siblings`, to be merged by the application.
+/// A read from a `siblings` bucket, which the application has yet to merge.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -265,8 +267,8 @@ pub struct Merging {
 }
 
 impl Merging {
-    /// The concurrent values that nobody has merged, in an order that is the same for every reader;
-    /// `None`: there is one value, or none, or the bucket's own merge has made one of them.
+    /// The siblings to merge, in the same order for every reader. `None` if there are fewer than
+    /// two, or the bucket's built-in merge has combined them.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -287,8 +289,8 @@ impl Merging {
         self.found.unmerged()
     }
 
-    /// The entry, whose value is what was made of the unmerged ones; `None`: there is no value. Of
-    /// values that were left unmerged it is the one written last.
+    /// Returns the entry with `merged` as its value, or `None` if the key is absent. If the
+    /// siblings stay unmerged, the value is the one written last.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -314,7 +316,6 @@ impl Merging {
     }
 }
 
-/// What a reader is told; `None`: there is no value.
 pub(super) fn entry(done: SiblingsDone) -> Option<Entry> {
     let latest = Merge::Lww.apply(&done.values).ok().flatten();
     let value = done.merged.clone().or(latest)?;
@@ -334,7 +335,6 @@ pub(super) fn entry(done: SiblingsDone) -> Option<Entry> {
     })
 }
 
-/// What a scan tells of a key; `None`: there is no value.
 pub(super) fn scanned(key: Bytes, done: SiblingsDone, keys_only: bool) -> Option<ScanEntry> {
     if keys_only {
         return done.live.then(|| ScanEntry {
@@ -363,7 +363,7 @@ fn version(record: &Siblings) -> String {
     format!("{:016x}", record.fingerprint())
 }
 
-/// Concurrent values live as long as one of them does.
+/// The latest expiry time of the siblings; `None` if any never expires.
 fn last_end<'a>(values: impl Iterator<Item = &'a Sibling>) -> Option<u64> {
     let ends = values.map(|one| one.write.expires_at_ms);
     ends.collect::<Option<Vec<_>>>()?.into_iter().max()

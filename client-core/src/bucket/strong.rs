@@ -1,4 +1,4 @@
-//! Operations on a strong bucket: conditional writes, and what became of a write.
+//! Operations in strong buckets: conditional writes, and resolving unknown outcomes.
 
 use super::{Bucket, Live, Read, expires_at_ms_of};
 use crate::driver::key_lock::KeyLock;
@@ -18,7 +18,8 @@ use bytes::Bytes;
 use std::time::Duration;
 
 impl Bucket {
-    /// Stores a value in place of one of this version, in a strong bucket.
+    /// Stores a value only if the key's current value has this version (compare-and-set). Requires
+    /// a strong bucket.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -38,8 +39,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `Conflict` if the key has another version or no value: nothing was changed. Else as
-    /// [`Bucket::put`]; what became of a write of unknown outcome is told by [`Bucket::resolve`].
+    /// `Conflict` if the key has another version or no value; nothing was changed. Otherwise as
+    /// [`Bucket::put`]. If the outcome is unknown, [`Bucket::resolve`] can determine it.
     pub async fn put_if_version(
         &self,
         key: impl AsRef<[u8]>,
@@ -85,7 +86,7 @@ impl Bucket {
         self.put_if(key, value.into(), condition, options).await
     }
 
-    /// Stores a value under a key that has none, in a strong bucket.
+    /// Stores a value only if the key has none. Requires a strong bucket.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -103,7 +104,7 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `Conflict` if it has one; else as [`Bucket::put_if_version`].
+    /// `Conflict` if the key has a value. Otherwise as [`Bucket::put_if_version`].
     pub async fn put_if_absent(
         &self,
         key: impl AsRef<[u8]>,
@@ -147,7 +148,7 @@ impl Bucket {
             .await
     }
 
-    /// Removes a value of this version, in a strong bucket.
+    /// Deletes a key only if its current value has this version. Requires a strong bucket.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -169,7 +170,7 @@ impl Bucket {
             .await
     }
 
-    /// [`Bucket::delete_if_version`] with options; a time to live means nothing here.
+    /// [`Bucket::delete_if_version`] with options. The TTL is ignored.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -202,8 +203,8 @@ impl Bucket {
         self.write_if(key, None, condition, options).await
     }
 
-    /// What became of a write of unknown outcome in a strong bucket. If it has not been applied, it
-    /// never will be.
+    /// Determines whether a write with an unknown outcome was applied, in a strong bucket. A write
+    /// reported as not applied will never be applied later.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -224,8 +225,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput`, or `Unavailable`, `Timeout` or `Overloaded` if too few replicas answered:
-    /// ask again.
+    /// `InvalidInput`, or `Unavailable`, `Timeout` or `Overloaded` if too few replicas answered.
+    /// Repeating the call is safe.
     pub async fn resolve(&self, key: impl AsRef<[u8]>, op_id: &OpId) -> Result<Resolved> {
         let counters = &self.client.shared().counters;
         add(&counters.writes, 1);
@@ -250,7 +251,7 @@ impl Bucket {
         self.run_strong(start, Task::Resolve(*op_id)).await
     }
 
-    /// A read of a strong bucket. `floor`: what its session has seen of the key.
+    /// `floor` is the oldest state that the read may return.
     pub(super) async fn read_strong(
         &self,
         start: OpContext,
@@ -281,13 +282,13 @@ impl Bucket {
         Ok(Read { value, live })
     }
 
-    /// Whether any one owner may be asked: it may lack what the session has forgotten of the key.
+    /// Whether the session allows a read from a single replica, which may lack a version that the
+    /// session has evicted.
     pub(super) fn may_be_stale(&self, start: &OpContext) -> bool {
         let session = self.session.as_ref();
         session.is_none_or(|session| session.may_be_stale(start.hash))
     }
 
-    /// A write of a strong bucket.
     pub(super) async fn write_strong(
         &self,
         start: OpContext,
@@ -315,7 +316,6 @@ impl Bucket {
         Ok(written(version))
     }
 
-    /// A touch in a strong bucket.
     pub(super) async fn touch_strong(
         &self,
         start: OpContext,
@@ -328,7 +328,7 @@ impl Bucket {
         let expires_at_ms = expires_at_ms.map_err(refused)?;
         let touch = Task::Write(Change::Touch { expires_at_ms });
         let _turn = self.turn(&start).await.map_err(refused)?;
-        // A round finds the newest, whatever the session has seen.
+        // A Paxos round finds the newest version, so the session's floor is not needed.
         let done = self.run_strong(start.clone(), touch).await?;
         if let Some(seen) = done.written.or(done.head.map(|head| head.version)) {
             self.note(&start, By::Write, || Known::Register(seen));
@@ -339,7 +339,7 @@ impl Bucket {
         }))
     }
 
-    /// A turn to write the key.
+    /// Waits for this client's write lock on the key.
     pub(super) async fn turn(&self, start: &OpContext) -> Result<KeyLock> {
         let shared = self.client.shared();
         let left_ms = start.budget_ms(shared.clock.mono_ms());
@@ -405,7 +405,7 @@ pub(super) fn parse(version: &str) -> Result<Ballot> {
     })
 }
 
-/// What a majority of the owners agrees on has no levels.
+/// A strong read always uses a majority, so it takes no level.
 pub(super) fn refuse_read_level(options: &ReadOptions) -> Result<()> {
     if options.level.is_some() {
         let why = "a strong bucket takes no level: omit it for a linearizable read, or use `stale` \
@@ -415,7 +415,7 @@ pub(super) fn refuse_read_level(options: &ReadOptions) -> Result<()> {
     Ok(())
 }
 
-/// Every write of a strong bucket needs a majority of the owners, no more and no less.
+/// A strong write always uses a majority, so it takes no level.
 pub(super) fn refuse_level(options: &WriteOptions) -> Result<()> {
     match options.level {
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! A new time to live for a value that stays as it is.
+//! Renews the TTL of a value without rewriting it.
 
 use super::route::Kind;
 use super::{Bucket, expires_at_ms_of};
@@ -15,8 +15,8 @@ use annulet_ring::quorum::Side;
 use bytes::Bytes;
 
 impl Bucket {
-    /// Gives a value a new time to live from now on, without sending it: renewing a session never
-    /// brings an older value back, nor a newer one down. `None` if there is no value.
+    /// Resets a value's TTL from now, without resending the value. Returns `None` if the key is
+    /// absent. Renewing a login this way never restores an older value or overwrites a newer one.
     ///
     /// In a bucket of mode `siblings` a touch is a read followed by a put of each live value. The
     /// version changes, and earlier contexts do not cover the new siblings, so read again before
@@ -40,8 +40,8 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put`]; `InvalidInput` in a bucket with merge `lww`, and for [`Ttl::Bucket`]
-    /// where the bucket has no time to live.
+    /// As [`Bucket::put`]. Also `InvalidInput` in a bucket with merge `lww`, and for
+    /// [`Ttl::Bucket`] if the bucket has no default TTL.
     pub async fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Result<Option<Written>> {
         let options = WriteOptions {
             ttl,
@@ -50,8 +50,9 @@ impl Bucket {
         self.touch_with(key, &options).await
     }
 
-    /// [`Bucket::touch`] with options. The version of the result is the value's, which stays as it
-    /// is; `superseded` says that a newer value was there already, whose expiry was left alone.
+    /// [`Bucket::touch`] with options. The result has the value's version, which a touch does not
+    /// change in an `lww` bucket. `superseded` means that a newer value existed, whose expiry was
+    /// left unchanged.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -104,7 +105,7 @@ impl Bucket {
         let refused = |error: Error| error.with_outcome(Outcome::NotApplied);
         let mode = start.bucket().mode;
         if options.ttl == Ttl::Bucket && start.bucket().ttl_ms.is_none() {
-            // Renewing a session must not make it live for good by mistake.
+            // Renewing a login must not make it permanent by accident.
             let why = "the touch has no TTL and the bucket has no default TTL: pass a TTL, or \
                        specify that the value never expires";
             return Err(refused(Error::new(ErrorKind::InvalidInput, why)));
@@ -140,7 +141,8 @@ impl Bucket {
         }))
     }
 
-    /// A touch of what its session has seen at least, and what its read begins with.
+    /// Builds a touch that sees at least the session's version. Also returns the context of its
+    /// read phase.
     pub(super) fn touching(
         &self,
         start: &OpContext,
@@ -155,7 +157,7 @@ impl Bucket {
         Ok((touch, reading))
     }
 
-    /// Notes in the session what a touch has found, or left with so many owners as its level says.
+    /// Records in the session the version that a touch wrote, or else the one that it read.
     pub(super) fn note_touched(
         &self,
         (reading, start): (&OpContext, &OpContext),

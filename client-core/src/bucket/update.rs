@@ -1,4 +1,4 @@
-//! Updates of a value in a strong bucket: read it, change it, write it, until nobody came between.
+//! Read-modify-write in strong buckets, as a compare-and-set loop.
 
 use super::Bucket;
 use super::strong::{parse, refuse_level};
@@ -12,9 +12,11 @@ use bytes::Bytes;
 use std::time::Duration;
 
 impl Bucket {
-    /// Changes a value by a function of it, in a strong bucket: the function is called anew with
-    /// the newest value until nobody else changed it meanwhile. `None` stands for no value, before
-    /// and after. The result is `None` if there was none and is none.
+    /// Atomically replaces a value with the result of `change`, in a strong bucket.
+    ///
+    /// If another writer changes the key first, `change` is called again with the newest value. It
+    /// receives `None` for an absent key, and returns `None` to delete the key. The call returns
+    /// `None` if the key was absent and stays absent.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -35,7 +37,7 @@ impl Bucket {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put_if_version`]; `Timeout` if others always came between.
+    /// As [`Bucket::put_if_version`], and `Timeout` if conflicts continue until the deadline.
     pub async fn update(
         &self,
         key: impl AsRef<[u8]>,
@@ -45,7 +47,7 @@ impl Bucket {
             .await
     }
 
-    /// [`Bucket::update`] with options. The timeout is for all tries together.
+    /// [`Bucket::update`] with options. The timeout covers all attempts together.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -89,7 +91,7 @@ impl Bucket {
         }
     }
 
-    /// The steps of [`Bucket::update`] one by one, for whoever cannot pass a function.
+    /// Starts a [`Bucket::update`] that the caller drives step by step, without a closure.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -136,7 +138,8 @@ impl Bucket {
     }
 }
 
-/// One update of a value in steps: read it, decide, write it, until nobody came between.
+/// An update in progress. Call [`Update::value`] and then [`Update::commit`], and repeat until the
+/// result is [`Committed::Done`].
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -167,15 +170,15 @@ pub struct Update {
     hash: KeyHash,
     options: WriteOptions,
     state: Loop,
-    /// The value was read, and nothing came of it yet.
+    /// The value has been read since the last commit.
     is_read: bool,
     /// The expiry time of the value that was read.
     expires_at_ms: Option<u64>,
-    /// Among the updates of the key by this client, since the value was read.
+    /// This client's update lock on the key, held since the read.
     turn: Option<Lent>,
 }
 
-/// What became of a step of an [`Update`].
+/// The result of [`Update::commit`].
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -197,14 +200,14 @@ pub struct Update {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committed {
-    /// The value was written, or removed; `None`: there was none to remove.
+    /// The value was written or deleted; `None` if there was no value to delete.
     Done(Option<Written>),
-    /// Somebody came between: look at the value again.
+    /// Another writer changed the key first: read the value again.
     Again,
 }
 
 impl Update {
-    /// The value as it is now; `None`: there is none.
+    /// Reads the current value; `None` if the key is absent.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -221,7 +224,7 @@ impl Update {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::get`]; `Timeout` if the time of the whole update is over.
+    /// As [`Bucket::get`], and `Timeout` if the update's deadline has passed.
     pub async fn value(&mut self) -> Result<Option<Entry>> {
         self.read(None).await
     }
@@ -252,7 +255,8 @@ impl Update {
         Ok(entry)
     }
 
-    /// Writes a value, or removes it, if it still is what [`Update::value`] gave.
+    /// Writes `value`, or deletes the key for `None`, if the key is unchanged since
+    /// [`Update::value`].
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -271,8 +275,8 @@ impl Update {
     /// ```
     ///
     /// # Errors
-    /// As [`Bucket::put_if_version`], but for `Conflict`; `InvalidInput` if the value was not read
-    /// before.
+    /// As [`Bucket::put_if_version`], except that a conflict returns [`Committed::Again`].
+    /// `InvalidInput` if the value was not read first.
     pub async fn commit(&mut self, value: Option<Bytes>) -> Result<Committed> {
         self.commit_if(value, self.options.ttl, self.state.condition())
             .await
@@ -323,7 +327,7 @@ impl Update {
         }
     }
 
-    /// The turn, if it did not take too long since; else the next one.
+    /// Takes back the lent lock, or waits for a new one if the loan has expired.
     async fn turn(&mut self) -> Result<KeyLock> {
         if let Some(turn) = self.turn.take().and_then(|lent| lent.take()) {
             return Ok(turn);

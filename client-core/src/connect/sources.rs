@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where a program's settings are besides its arguments.
+/// The sources of settings other than the arguments.
 pub(super) trait Environment {
     /// The value of a variable, unless it is unset or empty.
     fn variable(&self, name: &str) -> Option<OsString>;

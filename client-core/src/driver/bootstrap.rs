@@ -27,7 +27,7 @@ pub(crate) struct Bootstrap {
     cached: Mutex<Option<View>>,
     /// The client has a region, but does not know which addresses are there.
     is_racing: bool,
-    /// Held during an attempt of a lazy client. Calls pass it in the order in which they came.
+    /// Held during a lazy client's attempt. Calls acquire it in arrival order.
     turn: Arc<tokio::sync::Mutex<()>>,
     failure: Mutex<Option<Failure>>,
 }
@@ -66,12 +66,12 @@ impl Bootstrap {
         self.addresses.iter().take(views::ASKED_MAX)
     }
 
-    /// The value is replaced whole, so a poisoned lock is still good.
+    /// The value is replaced whole, so a poisoned lock is still usable.
     fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The error of a caller whose time is over.
+    /// The error for a caller whose deadline has passed.
     fn timed_out(&self) -> Error {
         let last = self.failure().as_ref().map(|last| last.error.clone());
         last.unwrap_or_else(|| unreachable("no node responded before the timeout"))

@@ -20,12 +20,12 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long a turn may last while others wait. None does but where the owners cannot be reached, or
-/// where the application does not go on with what it has begun.
+/// How long one holder can block waiters. It is reached only if the replicas are unreachable, or
+/// the application abandons an operation.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
-/// How long whoever has read a value may think about the new one before others go on. It may have
-/// been given up, too: other languages drop what nobody needs any more when they get to it.
+/// How long an update keeps its lock between the read and the commit. The update may have been
+/// abandoned, and garbage-collected languages drop it late.
 const THINKING_MAX: Duration = Duration::from_millis(20);
 
 /// The lock queues of the keys in use. Keys with the same hash share a queue, which is harmless.
@@ -45,10 +45,10 @@ struct Wanted {
 
 #[derive(Debug)]
 struct Queue {
-    /// There is one turn at a time, in the order in which they came. Closed once somebody has
-    /// stopped in it: then those who wait go to another queue.
+    /// One permit, granted in FIFO order. It is closed when a holder stalls, which moves the
+    /// waiters to a new queue.
     turn: Arc<Semaphore>,
-    /// Turns that are over.
+    /// Counts releases, by which waiters detect a stalled holder.
     ended: AtomicU64,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct KeyLock {
     turns: Arc<KeyLocks>,
     hash: KeyHash,
     queue: Arc<Queue>,
-    /// `None`: it is still to come.
+    /// `None` while waiting.
     held: Option<OwnedSemaphorePermit>,
 }
 
@@ -67,11 +67,11 @@ pub(crate) struct KeyLock {
 pub(crate) struct Lent(Arc<Mutex<Option<KeyLock>>>);
 
 impl KeyLocks {
-    /// Waits for a turn, for three quarters of the time that is left: whoever comes too late to do
-    /// anything would only keep the next one waiting until that is late, too.
+    /// Waits for the lock, for at most three quarters of the time left. A holder with too little
+    /// time to finish would only make the next waiter late too.
     ///
     /// # Errors
-    /// `Timeout`, without an outcome: whoever waits may want to learn of another write.
+    /// `Timeout`, without an outcome, because the caller may be resolving another write.
     pub(crate) async fn wait(self: &Arc<Self>, hash: KeyHash, left: Duration) -> Result<KeyLock> {
         let turn = tokio::time::timeout(left * 3 / 4, self.next(hash)).await;
         turn.map_err(|_| {
@@ -106,7 +106,7 @@ impl KeyLocks {
         }
     }
 
-    /// A panic elsewhere does not tear the map, so a poisoned lock is still good.
+    /// A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
     fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, Wanted>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -122,7 +122,7 @@ impl Default for Queue {
 }
 
 impl Queue {
-    /// The next turn; `None`: somebody has stopped in the one before.
+    /// Waits for the permit; `None` if the holder has stalled.
     async fn next(&self) -> Option<OwnedSemaphorePermit> {
         let mut next = std::pin::pin!(Arc::clone(&self.turn).acquire_owned());
         loop {
@@ -140,7 +140,7 @@ impl Queue {
 }
 
 impl KeyLock {
-    /// Keeps the turn while the application decides what to do, but not for long.
+    /// Keeps the lock while the application computes a value, for at most [`THINKING_MAX`].
     pub(crate) fn lend(self, runtime: &Handle) -> Lent {
         let lent = Arc::new(Mutex::new(Some(self)));
         let watched = Lent(Arc::clone(&lent));
@@ -153,13 +153,13 @@ impl KeyLock {
 }
 
 impl Lent {
-    /// The turn, unless it took too long.
+    /// Takes the lock back, unless the loan has expired.
     pub(crate) fn take(&self) -> Option<KeyLock> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// Whichever is dropped first, the one that is kept or the one that is watched.
+/// Releases the lock when either the caller's or the timer's handle is dropped.
 impl Drop for Lent {
     fn drop(&mut self) {
         drop(self.take());

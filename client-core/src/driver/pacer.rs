@@ -101,7 +101,7 @@ impl Pacer {
         let now_ms = self.clock.mono_ms();
         let next = || window.start_next(now_ms, oneshot::Sender::is_closed);
         let started: Vec<_> = std::iter::from_fn(next).collect();
-        // A permit that nobody receives is dropped, which takes the lock.
+        // An undelivered permit is dropped, which takes the lock.
         drop(window);
         for (waiter, grant) in started {
             let _ = waiter.send(self.permit(grant));
@@ -116,7 +116,7 @@ impl Pacer {
         }
     }
 
-    /// No method leaves the window torn, so a poisoned lock is still good.
+    /// No method leaves the window inconsistent, so a poisoned lock is still usable.
     fn window(&self) -> MutexGuard<'_, Window<oneshot::Sender<Permit>>> {
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -21,23 +21,21 @@ struct Cell<C: Coordinator> {
     deadline_ms: u64,
 }
 
-/// What a caller that waits is told.
+/// A message to the waiting caller.
 enum Told<T> {
-    /// The result.
     Done(Result<T>),
-    /// Its timer is to end sooner; the rest comes from here.
+    /// The caller must set its timer earlier, and then wait on this receiver.
     Sooner(oneshot::Receiver<Told<T>>),
 }
 
 struct State<C: Coordinator> {
     machine: C,
-    /// `None`: nobody waits any more.
+    /// `None` once the result has been sent.
     done: Option<oneshot::Sender<Told<C::Done>>>,
-    /// The earliest wake-up that is under way. None is earlier than 0: the caller is about to set
-    /// its timer.
+    /// The earliest scheduled wake-up. 0 means that the caller is about to set its timer.
     armed_ms: u64,
-    /// Whether something keeps the operation until then, messages under way apart: its caller, or
-    /// who wakes it.
+    /// Whether the caller or a timer keeps the operation alive until then. Messages in flight do
+    /// not count.
     is_kept: bool,
 }
 
@@ -46,12 +44,12 @@ where
     C: Coordinator + Send + 'static,
     C::Done: Send,
 {
-    /// A coordinator that panicked is not called again, so a poisoned lock is still good.
+    /// A coordinator that panicked is not called again, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, State<C>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes what a call of the coordinator gave back.
+    /// Turns the coordinator's effects into actions, and schedules its next wake-up.
     fn settle(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -73,14 +71,14 @@ where
                 }
                 Effect::Complete(result) => {
                     if let Some(done) = state.done.take() {
-                        // Nobody waits any more: the result is nobody's business.
+                        // The caller may have been cancelled.
                         let _ = done.send(Told::Done(result));
                     }
                 }
             }
         }
-        // At the deadline a caller that waits wakes it, and a channel gives up what nobody
-        // answered.
+        // The deadline needs no wake-up: a waiting caller has its own timer, and channels time out
+        // unanswered messages.
         let Some(wake_ms) = state.machine.next_wake_ms() else {
             return;
         };
@@ -119,8 +117,8 @@ where
         out: &mut Vec<Out>,
     ) {
         let mut state = self.lock();
-        // A channel gives up soon after the deadline. On a busy machine that may come before the
-        // caller's timer, and is to change nothing of what the caller is told.
+        // A channel times out shortly after the deadline. On a busy machine that can precede the
+        // caller's timer, and must not change the caller's result.
         if response.is_err() && state.done.is_some() && now.mono_ms >= self.deadline_ms {
             let effects = state.machine.handle_timer(core, now);
             self.settle(&mut state, effects, out);
@@ -131,7 +129,7 @@ where
         self.settle(&mut state, effects, out);
     }
 
-    /// It only waits for longer: when it is woken, it says until when.
+    /// This can only postpone a timer, so the operation reschedules at its next wake-up.
     fn arrives(&self, now: Now, from: (NodeId, Attempt), bytes: usize) {
         self.lock().machine.handle_arrival(now, from, bytes);
     }
@@ -161,12 +159,11 @@ where
     }
 }
 
-/// Runs an operation to its result. What it has left to do then goes on in the background. If the
-/// returned future is dropped, the operation is cancelled: nobody waits for what it asked, and what
-/// it wrote was written.
+/// Runs an operation until it has a result; any remaining work continues in the background.
+/// Dropping the future cancels the operation, but does not undo its writes.
 ///
-/// The operation is begun here and not by the first poll: what is awaited is a handle of it, and
-/// not itself, which is large and would be moved with every future around it.
+/// The operation starts here, not at the first poll. The future then holds only a handle, and not
+/// the large coordinator, which would be moved with every enclosing future.
 pub(crate) fn run<C>(
     span: Span,
     shared: &Arc<Shared>,
@@ -181,8 +178,8 @@ where
     wait(attended, result).instrument(span)
 }
 
-/// The same of an operation whose parts tell their own callers, and are cancelled as their numbers
-/// come from `given_up`.
+/// Like [`run`], for a batch whose parts deliver their own results. `given_up` yields the indexes
+/// of the parts to cancel.
 pub(crate) fn run_parts<C>(
     span: Span,
     shared: &Arc<Shared>,
@@ -216,7 +213,7 @@ where
     told.instrument(span)
 }
 
-/// Starts an operation: who attends to it, and where its result comes.
+/// Starts an operation. Returns its guard and the receiver of its result.
 fn begin<C>(
     shared: &Arc<Shared>,
     machine: C,
@@ -277,7 +274,8 @@ where
     }
 }
 
-/// An operation whose caller waits.
+/// The guard of an operation whose caller waits. Dropping it before the result cancels the
+/// operation.
 struct Attended<C: Coordinator + Send + 'static>
 where
     C::Done: Send,
@@ -303,7 +301,7 @@ where
         self.shared.carry_out(out);
     }
 
-    /// The caller's own timer serves as the operation's: no task is needed for it.
+    /// Returns the next wake-up. The caller's timer serves the operation, which saves a task.
     fn arm(&self) -> u64 {
         let mut state = self.cell.lock();
         let wake_ms = state
@@ -323,7 +321,7 @@ where
         let mut out = Vec::new();
         let mut state = self.cell.lock();
         if self.over {
-            // From here on nobody's timer serves the operation but its own.
+            // The caller's timer is gone, so background work needs its own wake-ups.
             state.armed_ms = u64::MAX;
             state.is_kept = false;
             self.cell.settle(&mut state, Effects::new(), &mut out);

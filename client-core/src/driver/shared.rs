@@ -40,11 +40,11 @@ use tokio::runtime::Handle;
 
 /// How often idle connections are closed. Each sweep also shows that the process is not frozen.
 const SWEEP: Duration = Duration::from_millis(HEARTBEAT_MS);
-/// How often the files of the credentials are read again.
+/// How often the credential files are reloaded.
 const RELOAD_AGAIN: Duration = Duration::from_secs(5);
-/// How often the newest view is left for the next run, if it is another one.
+/// How often the view cache is rewritten, if the view has changed.
 const SAVE_AGAIN: Duration = Duration::from_secs(60);
-/// How often silence makes it look for a newer view.
+/// The minimum interval between view refreshes that unanswered requests trigger.
 const LOOK_AGAIN_MS: u64 = 1_000;
 
 /// One client's configuration, coordinator state, current view and connection pool.
@@ -67,28 +67,28 @@ pub(crate) struct Shared {
     pub(super) breaker: OnceLock<Mutex<Breaker>>,
     pub(crate) core: Mutex<Core>,
     view: ArcSwap<View>,
-    /// Held while a view is fetched, so that one fetch serves all who need it.
+    /// Held while a view is fetched, so that concurrent callers share one fetch.
     refreshing: tokio::sync::Mutex<()>,
-    /// Who told last of a newer epoch: others may learn of it only later.
+    /// The nodes that last reported a newer epoch. They are asked first, as others may lag.
     ahead: Mutex<Vec<String>>,
     pub(crate) seeds: Vec<String>,
     jitter: OpId,
     drawn: AtomicU64,
-    /// Held while a view with an unknown bucket is looked for: those that were not found.
+    /// The negative cache of bucket names. Held during a lookup.
     missed: Arc<tokio::sync::Mutex<UnknownBuckets>>,
     /// Held during a check that the view is current, whose caller stops waiting at `check_end_ms`.
     checks: Arc<tokio::sync::Mutex<ViewChecks>>,
     check_end_ms: AtomicU64,
     /// By class.
     pub(crate) pacers: [Arc<Pacer>; Class::ALL.len()],
-    /// When a server answered last, or a view was looked for since none did.
+    /// When a node last responded, or silence last triggered a view refresh.
     heard_ms: AtomicU64,
-    /// Updates, and writes, of the keys of strong buckets.
+    /// Key locks of strong buckets: for whole updates, and for single writes.
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
-    /// Operations that go on in the background, to be woken.
+    /// The pending wake-ups of background operations.
     later: Mutex<Later>,
-    /// Why it takes no more calls, once it does not.
+    /// The reason for closing, once the client is closed.
     closed: OnceLock<&'static str>,
 }
 
@@ -98,8 +98,8 @@ pub(crate) struct Shared {
 struct Later {
     entries: Vec<(u64, Sleeper)>,
     is_watched: bool,
-    /// Operations of which some callers may have their results while others wait, by their
-    /// addresses. Those who wait wake them.
+    /// Running batches, by address. Some of their parts may already be in the background. Their
+    /// waiting callers wake them, so they are listed only for [`Shared::hurry`].
     parted: HashMap<usize, Sleeper>,
 }
 
@@ -115,11 +115,11 @@ impl Drop for Parted<'_> {
     }
 }
 
-/// Room of an empty list that is kept.
+/// The capacity that the wake-up list keeps when it is empty.
 const LATER_KEPT: usize = 1_024;
-/// Channels that are remembered while messages are handed to them.
+/// The number of channels that `carry_out` caches.
 const CHANNELS_KNOWN: usize = 6;
-/// How often it is looked whom to wake.
+/// How often due wake-ups are checked.
 const LATER: Duration = Duration::from_millis(20);
 /// A wake-up within this many milliseconds gets an exact timer, because other clients wait for the
 /// release of a parked turn.
@@ -220,14 +220,14 @@ impl Shared {
         }
     }
 
-    /// Takes no more calls, which are told why. The first reason stays.
+    /// Rejects further calls with this reason. The first reason is kept.
     pub(crate) fn close(&self, why: &'static str) {
         let _ = self.closed.set(why);
         self.watches.wake();
     }
 
     /// # Errors
-    /// `Closed` once the client was closed, or the runtime has ended that it works on.
+    /// `Closed` if the client was closed or its runtime has shut down.
     pub(crate) fn check_open(&self) -> Result<()> {
         match self.closed.get() {
             Some(why) => Err(Error::new(ErrorKind::Closed, *why)),
@@ -235,7 +235,7 @@ impl Shared {
         }
     }
 
-    /// Why a task gave no result: it went with its runtime, or there is a fault.
+    /// The error for a task that gave no result: its runtime shut down, or there is a bug.
     pub(crate) fn lost(&self, what: &str) -> Error {
         let fault = || {
             Error::new(
@@ -246,12 +246,12 @@ impl Shared {
         self.check_open().err().unwrap_or_else(fault)
     }
 
-    /// Nobody leaves the list torn, so a poisoned lock is still good.
+    /// The list is replaced whole, so a poisoned lock is still usable.
     fn ahead(&self) -> MutexGuard<'_, Vec<String>> {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells an operation that its time has come.
+    /// Delivers a timer event to an operation.
     pub(crate) fn wake(self: &Arc<Self>, target: Arc<dyn Target>) {
         let mut out = Vec::new();
         let now = self.clock.now();
@@ -259,9 +259,9 @@ impl Shared {
         self.carry_out(out);
     }
 
-    /// Does what operations want done. Call it without holding a lock.
+    /// Executes the actions that operations requested. Call it without holding a lock.
     pub(crate) fn carry_out(self: &Arc<Self>, out: Vec<Out>) {
-        // Operations that begin together mostly send to few servers: one look for each channel.
+        // Operations that start together mostly use a few nodes, so look up each channel once.
         let mut channels: SmallVec<[(NodeId, Class, Arc<NodeChannel>); CHANNELS_KNOWN]> =
             SmallVec::new();
         for out in out {
@@ -282,8 +282,8 @@ impl Shared {
                     }
                     match channel {
                         Some(channel) => channel.push(self, pending),
-                        // The node left the view a moment ago: the newer view comes to the
-                        // operation by the refusal of another owner, or its deadline ends it.
+                        // The node has just left the view. The operation learns the new view from
+                        // another replica's refusal, or times out.
                         None => {
                             tracing::debug!(%node, "dropped a message to a node that left the view")
                         }
@@ -302,7 +302,7 @@ impl Shared {
         }
     }
 
-    /// Tells what goes on in the background that the client is about to close.
+    /// Tells background operations that the client is about to close.
     pub(crate) fn hurry(self: &Arc<Self>) {
         let sleepers: Vec<_> = {
             let later = self.later();
@@ -317,8 +317,8 @@ impl Shared {
         self.carry_out(out);
     }
 
-    /// [Hurries](Self::hurry) this operation as well, until the result is dropped: parts of it go
-    /// on in the background.
+    /// Includes a batch in [`hurry`](Self::hurry) until the returned guard is dropped, because some
+    /// of its parts may continue in the background.
     pub(crate) fn note_parted(&self, target: Weak<dyn Target>) -> Parted<'_> {
         let address = target.as_ptr().addr();
         self.later().parted.insert(address, Sleeper::Kept(target));
@@ -348,7 +348,7 @@ impl Shared {
         }
     }
 
-    /// Wakes whom it is time for, until nobody is left.
+    /// Wakes operations as they become due, until none is left.
     async fn watch(self: Arc<Self>) {
         loop {
             tokio::time::sleep(LATER).await;
@@ -359,7 +359,7 @@ impl Shared {
                 let due = due.collect();
                 let last = later.entries.is_empty();
                 if last {
-                    // What they want to be woken for next has a task of its own.
+                    // Their next wake-ups start a new task.
                     later.is_watched = false;
                     later.entries.shrink_to(LATER_KEPT);
                 }
@@ -374,7 +374,7 @@ impl Shared {
         }
     }
 
-    /// A panic elsewhere does not tear the list, so a poisoned lock is still good.
+    /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
     fn later(&self) -> MutexGuard<'_, Later> {
         self.later.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -413,7 +413,7 @@ impl Host for Shared {
         self.view.load_full()
     }
 
-    /// A coordinator never leaves the core torn, so a poisoned lock is still good.
+    /// A coordinator never leaves the core inconsistent, so a poisoned lock is still usable.
     fn core(&self) -> MutexGuard<'_, Core> {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -518,7 +518,7 @@ impl Sweeper {
 }
 
 impl Drop for Sweeper {
-    /// If there still is a client, it has lost its runtime: nothing would be sent or answered.
+    /// If the client still exists, its runtime has shut down and no call could complete.
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
             shared.close("the tokio runtime of this client has shut down: connect a new one");

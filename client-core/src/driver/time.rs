@@ -1,5 +1,5 @@
-//! Holds calls back while the client's time is in doubt. They share one check, and pass in the
-//! order in which they came, which is the order of their timestamps.
+//! Holds calls back while the client's time is unconfirmed. They share one check, and proceed in
+//! arrival order, which is the order of their timestamps.
 
 use super::run::run;
 use super::shared::Shared;
@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 /// The time between the starts of two checks after one has failed, in milliseconds.
 const RETRY_MS: u64 = 250;
-/// How often a call looks whether a late reply has confirmed the time.
+/// How often a call checks whether a late reply has confirmed the time.
 const POLL: Duration = Duration::from_millis(10);
 
 /// The calls that wait for the time.

@@ -21,10 +21,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use std::panic::AssertUnwindSafe;
 
-/// Groups of gets that others may still join: each call looks at all of them.
+/// The most open groups of gets, because each call searches them.
 const OPEN_MAX: usize = 8;
 
-/// A get that is not begun yet.
+/// A get that has not started yet.
 #[derive(Debug)]
 pub struct Get {
     bucket: Bucket,
@@ -33,7 +33,7 @@ pub struct Get {
 }
 
 impl Get {
-    /// The same as [`Bucket::get`], for languages that are called back.
+    /// Prepares a [`Bucket::get`], for bindings that use callbacks.
     pub fn new(bucket: &Bucket, key: Bytes, options: ReadOptions<'_>) -> Self {
         Self {
             bucket: bucket.clone(),
@@ -49,7 +49,7 @@ impl Get {
         Some(bucket.cache_hit(&self.key, options)?.as_deref().cloned())
     }
 
-    /// It by itself, for a caller that blocks.
+    /// Runs it without automatic batching, for a caller that blocks.
     ///
     /// # Errors
     /// As [`Bucket::get`].
@@ -62,7 +62,7 @@ impl Get {
         }
     }
 
-    /// Begins it as [`begin`] does; it goes with others of the same turn where it can.
+    /// Starts it as [`begin`] does, batched with other gets of the same iteration if possible.
     ///
     /// # Errors
     /// As [`begin`].
@@ -77,7 +77,7 @@ impl Get {
     }
 }
 
-/// A put that is not begun yet.
+/// A put that has not started yet.
 #[derive(Debug)]
 pub struct Put {
     bucket: Bucket,
@@ -87,7 +87,7 @@ pub struct Put {
 }
 
 impl Put {
-    /// The same as [`Bucket::put`], for languages that are called back.
+    /// Prepares a [`Bucket::put`], for bindings that use callbacks.
     pub fn new(bucket: &Bucket, key: Bytes, value: Bytes, options: WriteOptions<'_>) -> Self {
         Self {
             bucket: bucket.clone(),
@@ -97,7 +97,7 @@ impl Put {
         }
     }
 
-    /// It by itself, for a caller that blocks.
+    /// Runs it without automatic batching, for a caller that blocks.
     ///
     /// # Errors
     /// As [`Bucket::put`].
@@ -109,7 +109,7 @@ impl Put {
         }
     }
 
-    /// Begins it as [`begin`] does; it goes with others of the same turn where it can.
+    /// Starts it as [`begin`] does, batched with other puts of the same iteration if possible.
     ///
     /// # Errors
     /// As [`begin`].
@@ -134,27 +134,26 @@ impl Put {
 pub(super) struct AutoBatch {
     /// In the order in which they are to run.
     operations: Vec<Begun>,
-    /// Those that come behind them, and that others may still join. There is one group of puts,
-    /// so that none passes another.
+    /// The open groups, which run after `operations`. There is only one group of puts, so that puts
+    /// are not reordered.
     puts: Option<Group<Puts>>,
     gets: Vec<Group<Gets>>,
 }
 
 impl AutoBatch {
-    /// Adds an operation behind all that was begun before.
+    /// Adds an operation after all earlier ones.
     pub(super) fn add(&mut self, operation: Begun) {
         self.close();
         self.operations.push(operation);
     }
 
-    /// Takes all out, in order.
+    /// Removes all operations, in order.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Begun> + '_ {
         self.close();
         self.operations.drain(..)
     }
 
-    /// Lets nobody join the groups any more. Gets come last: no put that was begun before one of
-    /// them is sent after it.
+    /// Closes the open groups. Gets go last, so that no get overtakes an earlier put.
     fn close(&mut self) {
         self.operations.extend(self.puts.take().map(Group::begun));
         self.operations
@@ -197,7 +196,7 @@ impl<T: Send + 'static> Caller<T> for Done<T, Tell<T>> {
     }
 }
 
-/// Calls that go as one operation.
+/// Calls that run as one operation.
 struct Group<K: Kind> {
     bucket: Bucket,
     calls: group::Group<K, Done<K::Output, Tell<K::Output>>>,
@@ -217,7 +216,7 @@ impl<K: Kind> Group<K> {
         self.calls.add(request, Done::new(tell))
     }
 
-    /// A fault in it is told to its callers, and is no other language's business.
+    /// A panic is reported to the group's callers as an error, and never unwinds into a binding.
     fn begun(self) -> Begun {
         let run = async move {
             // The group runs in the process that started it, so this does not fail.

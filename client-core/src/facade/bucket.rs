@@ -1,4 +1,4 @@
-//! A bucket, as a handle of other languages.
+//! The bucket handle of the bindings.
 
 use super::auto_batch::{Get, Put};
 use super::client::Owned;
@@ -17,18 +17,19 @@ use annulet_coordinator::{Outcome, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// A bucket, see [`crate::Bucket`]. Options are read when the call is made; the operation begins
-/// when its future is polled first, and owns all that it needs. That is boxed there and then: a
-/// call is small before it runs, since it is moved a few times and to another thread. Every
-/// operation fails with `Closed` in a process that was forked from the one that connected.
+/// A bucket, see [`crate::Bucket`].
+///
+/// Options are parsed when the call is made. The returned future owns its inputs, and starts the
+/// operation when first polled. It boxes the operation only then, so that it stays small while it
+/// is moved to another thread. Every operation fails with `Closed` in a forked process.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     owned: Arc<Owned<bucket::Bucket>>,
 }
 
-/// The results of a multi-call, one a key.
+/// The results of a multi-call, one per key.
 type Each<T> = Vec<Result<T>>;
-/// What an operation needs.
+/// An operation's bucket and parsed options.
 type Begun<O> = (Arc<Owned<bucket::Bucket>>, Result<O>);
 
 impl Bucket {
@@ -38,12 +39,12 @@ impl Bucket {
         }
     }
 
-    /// The bucket, unless it is another process's.
+    /// The bucket, or `Closed` in a forked process.
     pub(super) fn ours(&self) -> Result<&bucket::Bucket> {
         self.owned.get()
     }
 
-    /// The same for a write, which was not applied then.
+    /// As `ours`, with the outcome `NotApplied` on the error.
     pub(super) fn ours_to_write(&self) -> Result<&bucket::Bucket> {
         used(&self.owned)
     }
@@ -69,7 +70,7 @@ impl Bucket {
     /// See [`crate::Bucket::get_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn get(
         &self,
         key: Bytes,
@@ -81,7 +82,7 @@ impl Bucket {
     /// See [`crate::Bucket::begin_merge`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn begin_merge(
         &self,
         key: Bytes,
@@ -98,7 +99,7 @@ impl Bucket {
     /// See [`crate::Bucket::exists_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn exists(
         &self,
         key: Bytes,
@@ -114,7 +115,7 @@ impl Bucket {
     /// See [`crate::Bucket::put_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn put(
         &self,
         key: Bytes,
@@ -127,7 +128,7 @@ impl Bucket {
     /// See [`crate::Bucket::delete_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn delete(
         &self,
         key: Bytes,
@@ -143,7 +144,7 @@ impl Bucket {
     /// See [`crate::Bucket::remove_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn remove(
         &self,
         key: Bytes,
@@ -159,7 +160,7 @@ impl Bucket {
     /// See [`crate::Bucket::delete_prefix_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn delete_prefix(
         &self,
         prefix: Bytes,
@@ -175,7 +176,7 @@ impl Bucket {
     /// See [`crate::Bucket::clear_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn clear(
         &self,
         options: WriteOptions<'_>,
@@ -190,7 +191,7 @@ impl Bucket {
     /// See [`crate::Bucket::increment_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn increment(
         &self,
         key: Bytes,
@@ -207,7 +208,7 @@ impl Bucket {
     /// See [`crate::Bucket::increment_detailed`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn increment_detailed(
         &self,
         key: Bytes,
@@ -224,7 +225,7 @@ impl Bucket {
     /// See [`crate::Bucket::lock_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn lock(
         &self,
         name: Bytes,
@@ -243,7 +244,7 @@ impl Bucket {
     /// See [`crate::Bucket::touch_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn touch(
         &self,
         key: Bytes,
@@ -259,7 +260,7 @@ impl Bucket {
     /// See [`crate::Bucket::put_if_version_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn put_if_version(
         &self,
         key: Bytes,
@@ -278,7 +279,7 @@ impl Bucket {
     /// See [`crate::Bucket::put_if_absent_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn put_if_absent(
         &self,
         key: Bytes,
@@ -295,7 +296,7 @@ impl Bucket {
     /// See [`crate::Bucket::delete_if_version_with`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn delete_if_version(
         &self,
         key: Bytes,
@@ -313,7 +314,7 @@ impl Bucket {
     /// See [`crate::Bucket::begin_update`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn begin_update(
         &self,
         key: Bytes,
@@ -330,7 +331,7 @@ impl Bucket {
     /// See [`crate::Bucket::resolve`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn resolve(
         &self,
         key: Bytes,
@@ -343,7 +344,7 @@ impl Bucket {
     /// See [`crate::Bucket::multi_get_with`]. Each value is an [`Entry`], or stays a [`RawEntry`].
     ///
     /// # Errors
-    /// Only of the options: each key has a result of its own.
+    /// Only for invalid options or a forked process: each key has its own result.
     pub fn multi_get<T: From<RawEntry> + Send>(
         &self,
         keys: Vec<Bytes>,
@@ -391,7 +392,7 @@ impl Bucket {
     /// See [`crate::Bucket::scan`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn scan(&self, options: ScanOptions<'_>) -> Result<Scan> {
         let bucket = self.owned.get()?;
         Ok(Scan::new(bucket.scan(options.read()?)?))
@@ -400,7 +401,7 @@ impl Bucket {
     /// See [`crate::Bucket::cached`]. [`Get::hit`] reads the cache without the runtime.
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn cached(&self, max_stale_ms: f64, max_bytes: f64) -> Result<Self> {
         let max_stale = duration("maximum staleness", max_stale_ms)?;
         let max_bytes = size("near cache size", max_bytes)?;
@@ -416,7 +417,7 @@ impl Bucket {
     }
 }
 
-/// The bucket of a write, which was not applied if it is another process's.
+/// The bucket for a write. In a forked process it fails with the outcome `NotApplied`.
 fn used(owned: &Owned<bucket::Bucket>) -> Result<&bucket::Bucket> {
     let bucket = owned.get();
     bucket.map_err(|error| error.with_outcome(Outcome::NotApplied))

@@ -1,4 +1,4 @@
-//! A client and its sessions, as handles of other languages.
+//! The client and session handles of the bindings.
 
 use super::bucket::Bucket;
 use super::options::{BucketChanges, BucketOptions, BucketPolicy, ConnectOptions};
@@ -33,14 +33,14 @@ pub struct Session {
 /// have their own copy of the environment, as Node's workers do.
 ///
 /// # Errors
-/// As there.
+/// As the linked method.
 pub async fn connect_with(
     options: ConnectOptions,
     variables: Vec<(String, String)>,
 ) -> Result<Client> {
     let has_breaker = options.circuit_breaker;
     let prepared = read(options, variables, CONNECT_MAX).await?;
-    // Servers are asked here, and no more once this is given up.
+    // Network I/O happens here, so that cancelling the call stops it.
     let client = prepared.connect().await?.with_circuit_breaker(has_breaker);
     Ok(Client {
         default_bucket: client.default_bucket().into(),
@@ -53,7 +53,7 @@ impl Client {
     ///
     /// # Errors
     /// `InvalidInput` if an option or the profile cannot be used, `Timeout` if its files cannot be
-    /// read within 5 s; else as there.
+    /// read within 5 s. Otherwise as the linked method.
     pub async fn connect(options: ConnectOptions) -> Result<Self> {
         connect_with(options, Vec::new()).await
     }
@@ -83,10 +83,10 @@ impl Client {
         })
     }
 
-    /// A session that goes on, see [`crate::Client::session_from`].
+    /// Resumes a session, see [`crate::Client::session_from`].
     ///
     /// # Errors
-    /// As there, and as [`Client::bucket`].
+    /// As the linked method, and as [`Client::bucket`].
     pub fn session_from(&self, token: &[u8]) -> Result<Session> {
         let session = self.owned.get()?.session_from(token)?;
         Ok(Session {
@@ -94,10 +94,10 @@ impl Client {
         })
     }
 
-    /// Makes a bucket, see [`crate::Client::create_bucket`].
+    /// Creates a bucket, see [`crate::Client::create_bucket`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn create_bucket(
         &self,
         name: String,
@@ -115,7 +115,7 @@ impl Client {
     /// Changes a bucket, see [`crate::Client::set_bucket`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn set_bucket(
         &self,
         name: String,
@@ -136,7 +136,7 @@ impl Client {
     /// Deletes a bucket, see [`crate::Client::delete_bucket`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn delete_bucket(&self, name: String) -> impl Future<Output = Result<()>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move { owned.get()?.delete_bucket(&name).await }
@@ -145,7 +145,7 @@ impl Client {
     /// The buckets of the cluster, see [`crate::Client::buckets`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn buckets(&self) -> impl Future<Output = Result<Vec<BucketPolicy>>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move {
@@ -156,7 +156,7 @@ impl Client {
         }
     }
 
-    /// What this client has done so far, see [`crate::Client::statistics`].
+    /// The client's counters, see [`crate::Client::statistics`].
     ///
     /// # Errors
     /// As [`Client::bucket`].
@@ -164,8 +164,7 @@ impl Client {
         Ok(self.owned.get()?.statistics())
     }
 
-    /// Ends the client, see [`crate::Client::close`]. In a process that was forked there is nothing
-    /// to end.
+    /// Closes the client, see [`crate::Client::close`]. It does nothing in a forked process.
     ///
     /// # Errors
     /// None today.
@@ -189,19 +188,18 @@ impl Session {
         Ok(Bucket::new(self.owned.get()?.bucket(name)))
     }
 
-    /// What another process needs to go on, see [`crate::Session::to_bytes`].
+    /// Exports the session as a token, see [`crate::Session::to_bytes`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn to_bytes(&self) -> impl Future<Output = Result<Bytes>> + Send + 'static {
         let owned = Arc::clone(&self.owned);
         async move { owned.get()?.to_bytes().await }
     }
 }
 
-/// What connecting needs of files. They may be on a disk that does not answer: they are read on a
-/// thread of their own, since all clients of the process share the others, and nobody waits for
-/// them longer than this.
+/// Reads the files needed to connect, within `limit`. It uses a dedicated thread, because an
+/// unresponsive disk must not block the threads that all clients of the process share.
 async fn read(
     options: ConnectOptions,
     variables: Vec<(String, String)>,
@@ -229,12 +227,12 @@ async fn read(
     }
 }
 
-/// How many threads read profiles. Those of a disk that does not answer stay until it does.
+/// The number of threads reading profiles, including those stuck on an unresponsive disk.
 static READERS: AtomicUsize = AtomicUsize::new(0);
-/// As many as tokio would have. A process that only tries again must not fill up with them.
+/// The size of tokio's blocking pool. A process that keeps retrying must not pile up threads.
 const READERS_MAX: usize = 512;
 
-/// One of the threads that read profiles, counted while it does.
+/// Counts a reader thread until it is dropped.
 struct Reader(&'static AtomicUsize);
 
 impl Reader {
@@ -257,12 +255,12 @@ impl Drop for Reader {
     }
 }
 
-/// Something of the process that made it. In a process that was forked from that one it is neither
-/// used nor dropped: its threads are not there, and any of its locks may be held for ever.
+/// A value that belongs to the process that created it. A forked child neither uses nor drops it,
+/// because the child lacks its threads, and its locks may be held forever.
 #[derive(Debug)]
 pub(super) struct Owned<T> {
     process: u32,
-    /// There until it is dropped.
+    /// `None` only during drop.
     value: Option<T>,
 }
 

@@ -1,11 +1,11 @@
-//! Results on their way to a thread of another language.
+//! A completion queue that passes results to a binding's thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 
-/// Results on their way to a thread that must be woken to take them. Waking is what costs, far more
-/// than handing over: the thread is woken by the first result only, and takes all that came until
-/// it looked. `R` is what holds them, a list or what the other language reads.
+/// Results for a consumer thread that must be woken to take them. Waking costs far more than the
+/// hand-over, so only the first result wakes the thread, which then takes all that have arrived.
+/// `R` is the container: a list, or a buffer that the binding reads.
 pub struct Completions<R> {
     ready: Mutex<Ready<R>>,
     wake: Arc<dyn Fn() + Send + Sync>,
@@ -14,13 +14,13 @@ pub struct Completions<R> {
 #[derive(Default)]
 struct Ready<R> {
     results: R,
-    /// The taker was woken, and has not taken anything since.
+    /// The consumer was woken, and has not taken anything since.
     is_woken: bool,
 }
 
 impl<R: Default> Completions<R> {
-    /// Results whose taker is woken so. It is called from any thread, holding no lock; where waking
-    /// fails there is nobody left to take anything.
+    /// Creates a queue that wakes its consumer with `wake`, which is called from any thread without
+    /// a lock held. It can ignore failures, which mean that the consumer is gone.
     pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
             ready: Mutex::default(),
@@ -28,19 +28,19 @@ impl<R: Default> Completions<R> {
         }
     }
 
-    /// Hands over what `add` adds.
+    /// Adds results with `add`, and wakes the consumer.
     pub fn add(&self, add: impl FnOnce(&mut R)) {
         let mut ready = self.lock();
         add(&mut ready.results);
         self.wake_for(ready);
     }
 
-    /// Leaves what `add` adds to be taken whenever the taker is woken next.
+    /// Adds results with `add`, without waking the consumer.
     pub fn put<T>(&self, add: impl FnOnce(&mut R) -> T) -> T {
         add(&mut self.lock().results)
     }
 
-    /// Wakes the taker, unless it was woken and has not taken anything since.
+    /// Wakes the consumer, unless a wake-up is already pending.
     pub fn wake(&self) {
         self.wake_for(self.lock());
     }
@@ -52,7 +52,7 @@ impl<R: Default> Completions<R> {
             return;
         }
         match Handle::try_current() {
-            // Operations that are over already come first: their results go along.
+            // Defer the wake-up, so that operations that are about to finish share it.
             Ok(runtime) => {
                 let wake = Arc::clone(&self.wake);
                 runtime.spawn(async move { wake() });
@@ -61,15 +61,15 @@ impl<R: Default> Completions<R> {
         }
     }
 
-    /// Takes all that is there; what comes from now on wakes the taker again. What is `emptied` is
-    /// filled next.
+    /// Takes all results, and replaces the container with `emptied`. The next result wakes the
+    /// consumer again.
     pub fn take(&self, emptied: R) -> R {
         let mut ready = self.lock();
         ready.is_woken = false;
         std::mem::replace(&mut ready.results, emptied)
     }
 
-    /// Nothing tears what is ready, so a poisoned lock is still good.
+    /// The results are never left inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Ready<R>> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }

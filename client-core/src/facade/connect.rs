@@ -17,7 +17,7 @@ impl ConnectOptions {
         let limit = |most| whole::<u32>("connection limit", most, 1).map(|most| most as usize);
         let chance = |one_in| whole("read repair chance", one_in, 0);
         let time = |what, ms: Option<f64>| ms.map(|ms| duration(what, ms)).transpose();
-        // Every field by name: a new one is one for the other languages, too.
+        // Every field is listed, so that a new one cannot be left out of the bindings.
         Ok(connect::ConnectOptions {
             profile: self.profile.clone(),
             url: self.url.clone(),

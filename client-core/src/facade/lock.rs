@@ -1,4 +1,4 @@
-//! A held lock, as a handle of other languages.
+//! The lock handle of the bindings.
 
 use super::client::Owned;
 use annulet_coordinator::Result;
@@ -34,7 +34,7 @@ impl Lock {
     /// because a binding may cancel a call before it starts.
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn release(&self) -> impl Future<Output = Result<()>> + Send + use<> {
         let guard = AbandonOnDrop(self.clone());
         async move { guard.0.owned.get()?.release().await }

@@ -1,6 +1,5 @@
-//! Values of buckets that merge by themselves. Each function is from plain types to plain types: it
-//! takes what an entry holds, or nothing where there is no entry, and gives what to put under the
-//! same key, together with the entry's context.
+//! Counters and sets, for buckets with a built-in merge. The functions take an entry's value, or
+//! `None` for an absent key. Put an updated value under the same key with the entry's context.
 
 use super::process::process;
 use crate::system;
@@ -9,23 +8,24 @@ use annulet_protocol::siblings::merges::{Counter, Set, Writers};
 use bytes::Bytes;
 use std::sync::{Mutex, PoisonError};
 
-/// Who counts in this process, and which one that is: a forked child counts for itself.
-/// Python counts and forks under one lock of its own, so no child finds this one held.
+/// This process's counter writers, with its process number so that a forked child gets its own.
+/// Python holds one lock for both counting and forking, so no child finds this mutex locked.
 static WRITERS: Mutex<Option<(u32, Writers)>> = Mutex::new(None);
 
-/// What a value of a bucket with merge `counter` comes to; nothing comes to 0.
+/// The total of a value in a bucket with merge `counter`; 0 for `None`.
 ///
 /// # Errors
-/// `InvalidInput` if the value is no counter.
+/// `InvalidInput` if the value is not a counter.
 pub fn counter_total(value: Option<&[u8]>) -> Result<i64> {
     Ok(counter(value)?.total())
 }
 
-/// The value with an amount added, which may be negative. Any number of tasks and processes may add
-/// to the same value at the same time: when all have put what they were given, all counts.
+/// Returns the counter with `amount` added, which may be negative. Concurrent additions all count
+/// once their results have been put. A counter supports 256 writers over its lifetime, and each
+/// process that adds to it uses at least one.
 ///
 /// # Errors
-/// `InvalidInput` if the value is no counter, or too many have counted there.
+/// `InvalidInput` if the value is not a counter, or has reached its limit of writers.
 pub fn counter_add(value: Option<&[u8]>, amount: i64) -> Result<Bytes> {
     let mut counter = counter(value)?;
     let process = process();
@@ -39,10 +39,10 @@ pub fn counter_add(value: Option<&[u8]>, amount: i64) -> Result<Bytes> {
     counter.encode().map_err(Error::of_merge)
 }
 
-/// The elements of a value of a bucket with merge `union`, each once, in order; nothing has none.
+/// The distinct, sorted elements of a value in a bucket with merge `union`; empty for `None`.
 ///
 /// # Errors
-/// `InvalidInput` if the value is no set.
+/// `InvalidInput` if the value is not a set.
 pub fn set_elements(value: Option<&[u8]>) -> Result<Vec<Bytes>> {
     let set = value
         .map(Set::decode)
@@ -51,7 +51,7 @@ pub fn set_elements(value: Option<&[u8]>) -> Result<Vec<Bytes>> {
     Ok(set.unwrap_or_default().0.into_iter().collect())
 }
 
-/// The value that holds these elements, up to 65,536.
+/// Encodes a set of up to 65,536 elements.
 ///
 /// # Errors
 /// `InvalidInput` if there are more.

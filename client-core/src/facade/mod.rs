@@ -1,25 +1,24 @@
-//! What the packages of other languages are made of: the whole API in plain types.
+//! The whole client API in plain types, on which the language bindings are built.
 //!
-//! A binding translates and decides nothing. It takes what its language gives, hands it on as one
-//! of the flat options here, lets an operation run by [`begin`], [`spawn`] or [`wait`], and makes
-//! its language's own values or errors of what comes back. Levels, durations and names of modes are
-//! read here, so that every language takes the same ones and says the same of a wrong one. What is
-//! not given is left to the core: a binding knows no default.
+//! A binding only translates. It converts its arguments to the flat options here, runs the
+//! operation with [`begin`], [`spawn`] or [`wait`], and converts the result or error. Levels,
+//! durations and mode names are parsed here, so that all languages accept the same input and report
+//! the same errors. Bindings define no defaults.
 //!
 //! # Layout
-//! - [`Client`], [`Session`], [`Bucket`], [`Lock`], [`Watch`]: handles;
-//!   an operation is a future that owns all it needs
-//! - [`Scan`], [`Update`], [`Merging`]: operations in steps, for languages that cannot pass a
-//!   function or a loop
-//! - [`counter_add`], [`set_of`] and their like: values of buckets that merge by themselves
-//! - [`ReadOptions`] and its like: options as languages without types for them give them
-//! - [`begin`], [`spawn`], [`wait`]: three ways to let an operation run, each on the runtime that
-//!   all clients of a process share; [`Get`], [`Put`]: the first of them for calls that go
-//!   together; [`Completions`]: results on their way to another language's thread, many with one
-//!   wake-up
-//! - [`RawEntry`]: a value of a multi-get, for a language that has no use for an entry of Rust's
-//! - [`VALUE_BYTES_MAX`]: no longer value needs to be copied, since no cluster takes it
-//! - errors: [`crate::Error`], whose kind, message, outcome and name of a write are plain already
+//! - [`Client`], [`Session`], [`Bucket`], [`Lock`], [`Watch`]: handles; an operation is a future
+//!   that owns its inputs
+//! - [`Scan`], [`Update`], [`Merging`]: stepwise operations, for languages that cannot pass a
+//!   closure
+//! - [`counter_add`], [`set_of`] and others: values of buckets with a built-in merge
+//! - [`ReadOptions`] and others: options in plain types
+//! - [`begin`], [`spawn`], [`wait`]: run an operation with a callback, as a future, or blocking, on
+//!   the runtime that all clients of a process share
+//! - [`Get`], [`Put`]: [`begin`] with automatic batching
+//! - [`Completions`]: passes many results to a binding's thread with one wake-up
+//! - [`RawEntry`]: a multi-get result, for a binding that builds its own entry type
+//! - [`VALUE_BYTES_MAX`]: no cluster accepts a larger value, so a binding need not copy one
+//! - errors: [`crate::Error`], whose kind, message, outcome and op id are already plain
 
 mod auto_batch;
 mod bucket;

@@ -35,9 +35,9 @@ pub struct ConnectOptions {
     pub lazy: bool,
     /// How long to retry connecting, in milliseconds, 1 to 600,000.
     pub connect_timeout_ms: Option<f64>,
-    /// How long an operation may take that names no timeout, in milliseconds, 1 to 600,000.
+    /// The default timeout of operations, in milliseconds, 1 to 600,000.
     pub timeout_ms: Option<f64>,
-    /// The level of operations that name none.
+    /// The default consistency level of operations.
     pub level: Option<String>,
     /// The client's zone, in place of the profile's.
     pub zone: Option<String>,
@@ -45,7 +45,7 @@ pub struct ConnectOptions {
     pub region: Option<String>,
     /// See [`crate::Config::connections_max`].
     pub connections_max: Option<i64>,
-    /// See [`crate::Config::idle_after`], in milliseconds; infinite: for good.
+    /// See [`crate::Config::idle_after`], in milliseconds; infinite: never close.
     pub idle_after_ms: Option<f64>,
     /// See [`crate::Config::check_one_in`].
     pub check_one_in: Option<i64>,
@@ -71,9 +71,9 @@ pub struct WriteOptions<'a> {
     pub level: Option<&'a str>,
     /// How long the call may take, in milliseconds.
     pub timeout_ms: Option<f64>,
-    /// How long the value lives, in milliseconds; infinite: until it is overwritten or deleted.
+    /// The value's TTL in milliseconds; infinite: it never expires.
     pub ttl_ms: Option<f64>,
-    /// Up to when it lives, in milliseconds since the Unix epoch. Not together with `ttl_ms`.
+    /// When the value expires, in milliseconds since the Unix epoch. Not with `ttl_ms`.
     pub expires_at_ms: Option<f64>,
     /// See [`crate::WriteOptions::context`].
     pub context: Option<Bytes>,
@@ -129,7 +129,7 @@ pub struct BucketOptions {
     pub read_level: Option<String>,
     /// The level's name.
     pub write_level: Option<String>,
-    /// How long a value lives if its writer does not say, in milliseconds; infinite: for good.
+    /// The default TTL in milliseconds; infinite: values never expire.
     pub ttl_ms: Option<f64>,
     /// The merge's name: `union`, `max`, `counter` or `lww`.
     pub merge: Option<String>,
@@ -152,7 +152,7 @@ pub struct BucketChanges {
     pub read_level: Option<String>,
     /// The level's name.
     pub write_level: Option<String>,
-    /// How long a value lives if its writer does not say, in milliseconds; infinite: for good.
+    /// The default TTL in milliseconds; infinite: values never expire.
     pub ttl_ms: Option<f64>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: Option<f64>,
@@ -171,17 +171,17 @@ pub struct BucketPolicy {
     pub name: String,
     /// The mode's name.
     pub mode: String,
-    /// Owners of each key in each region.
+    /// The replication factor per region.
     pub replicas: u8,
     /// `group` or `async`.
     pub durability: String,
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     pub read_level: String,
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     pub write_level: String,
-    /// How long a value lives if its writer does not say, in milliseconds; `None`: for good.
+    /// The default TTL in milliseconds; `None`: values never expire.
     pub ttl_ms: Option<u64>,
-    /// The merge's name; `None`: concurrent values stand until the application merges them.
+    /// The built-in merge's name; `None`: siblings remain until the application merges them.
     pub merge: Option<String>,
     /// The grace period in milliseconds, see [`crate::Client::create_bucket_with_grace`].
     pub grace_ms: u64,
@@ -204,7 +204,7 @@ impl ReadOptions<'_> {
 }
 
 impl WriteOptions<'_> {
-    /// What is wrong with it was not applied.
+    /// Its errors have the outcome `NotApplied`.
     pub(super) fn read(self) -> Result<options::WriteOptions> {
         self.try_read()
             .map_err(|error| error.with_outcome(Outcome::NotApplied))
@@ -277,7 +277,7 @@ impl BucketOptions {
         let replicas = self
             .replicas
             .map(|given| whole("number of replicas", given, 1));
-        // Every field by name, as above.
+        // Every field is listed, so that a new one cannot be left out of the bindings.
         Ok(BucketSpec {
             mode: parsed(self.mode.as_deref())?.or(Some(Mode::Lww)),
             replicas: replicas.transpose()?,
@@ -334,10 +334,10 @@ impl BucketPolicy {
     }
 }
 
-/// The name of a write of unknown outcome, as an error told it.
+/// Parses the op id that an error reported for a write with an unknown outcome.
 ///
 /// # Errors
-/// `InvalidInput` if it is none.
+/// `InvalidInput` if the text is not an op id.
 pub fn op_id(text: &str) -> Result<OpId> {
     text.parse().map_err(invalid)
 }
@@ -346,7 +346,7 @@ pub(super) fn parsed<T: FromStr<Err = String>>(given: Option<&str>) -> Result<Op
     given.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
-/// A whole number from `least` on; the core may say less of how large it may be.
+/// Converts an integer of at least `least`. The core may enforce a lower maximum than `T`'s.
 pub(super) fn whole<T: TryFrom<i64>>(what: &str, given: i64, least: i64) -> Result<T> {
     let number = T::try_from(given).ok().filter(|_| given >= least);
     number.ok_or_else(|| match given < least {
@@ -386,7 +386,7 @@ fn ttl(ms: f64) -> Result<Ttl> {
     }
 }
 
-/// The core says how long it may be; one without end is the longest there is.
+/// Converts milliseconds; infinity becomes `Duration::MAX`. The core checks the range.
 pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
     match Duration::try_from_secs_f64(ms / 1e3) {
         Ok(duration) => Ok(duration),
@@ -398,7 +398,7 @@ pub(super) fn duration(what: &str, ms: f64) -> Result<Duration> {
 }
 
 fn moment(at_ms: f64) -> Result<u64> {
-    // Up to there every whole number of milliseconds has a floating-point number of its own.
+    // 2^53, up to which an `f64` represents every integer.
     const LAST: f64 = 9_007_199_254_740_992.0;
     match (0.0..=LAST).contains(&at_ms) {
         true => Ok(at_ms as u64),

@@ -1,11 +1,10 @@
-//! Which process this is. Whatever is handed to another language knows the one that it belongs to,
-//! and looks on every call; the system's own number takes a system call each time.
+//! Fork detection. Every handle of a binding checks on each call that it belongs to the current
+//! process, and the process id would cost a system call each time.
 
 use annulet_coordinator::{Error, ErrorKind};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// One more than the forks between the process that began to count them and this one; 0: nobody
-/// counts.
+/// One more than the number of forks since counting began; 0 if forks are not counted.
 static FORKS: AtomicU32 = AtomicU32::new(0);
 
 /// A number that a forked process does not share with its parent.
@@ -16,22 +15,22 @@ pub fn process() -> u32 {
     }
 }
 
-/// What a forked process is told that uses something of its parent's.
+/// The error for using a parent's handle in a forked process.
 pub(super) fn not_ours() -> Error {
     let why = "this client was connected before the process was forked: connect a new one in the \
                child";
     Error::new(ErrorKind::Closed, why)
 }
 
-/// To be called before anything else of this module, by languages that call [`forked`] or cannot
-/// fork: [`process`] takes their word for it.
+/// Makes [`process`] count forks instead of reading the process id. Call it before anything else,
+/// and only from a binding that calls [`forked`] after every fork or cannot fork.
 pub fn count_forks() {
-    // Counted already, if this is another thread's turn.
+    // Another thread may have started counting already.
     let _ = FORKS.compare_exchange(0, 1, Ordering::Relaxed, Ordering::Relaxed);
 }
 
-/// To be called first in a process that was forked: from here on, nothing of the parent's is used.
-/// It may be called where only little may be done, as in a handler of `pthread_atfork`.
+/// Records a fork, after which the parent's handles are unusable. Call it first in the child. It is
+/// async-signal-safe, so a `pthread_atfork` handler can call it.
 pub fn forked() {
     FORKS.fetch_add(1, Ordering::Relaxed);
 }

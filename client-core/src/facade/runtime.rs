@@ -1,8 +1,7 @@
-//! Where the operations of other languages run: one runtime for all clients of a process.
+//! The tokio runtime of the bindings, which all clients of a process share.
 //!
-//! A process that was forked has none of its parent's threads: it gets a runtime of its own, and
-//! whatever belonged to the parent's is left alone, since any lock of it may have been held by a
-//! thread that is not there.
+//! A forked process lacks its parent's threads, so it gets a new runtime. The parent's state is
+//! leaked, because a missing thread may hold any of its locks.
 
 use super::auto_batch::{AutoBatch, Place, Tell};
 use super::completions::Completions;
@@ -23,48 +22,47 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-/// How often a caller that waits is asked whether it still wants to.
+/// How often a blocked caller is asked whether to keep waiting.
 pub(super) const LOOK: Duration = Duration::from_millis(50);
-/// How long a thread that awaits an operation may drive the runtime for it, at most.
+/// The longest time that an awaiting thread drives the runtime inline.
 const MOMENT: Duration = Duration::from_millis(1);
-/// How many operations are begun before that is tried again, once one took longer.
+/// The number of operations that skip the inline path after one was too slow for it.
 const SLOW_ONES: usize = 64;
-/// How long nobody may have waited before the runtime's own thread drives it again.
+/// How long after the last blocking caller the background thread resumes driving the runtime.
 const QUIET: Duration = Duration::from_millis(1);
 
-/// The runtime of this process. No lock guards it: one could be held at a fork.
+/// The runtime of this process. It has no lock, because one could be held during a fork.
 static RUNTIME: ArcSwapOption<Owned> = ArcSwapOption::const_empty();
 
 struct Owned {
     /// The process that it belongs to.
     process: u32,
-    /// One thread at a time drives it: that manages more operations a second than another language
-    /// begins, and hands nothing from one to another.
+    /// Single-threaded: one thread completes operations faster than a binding starts them, and
+    /// needs no hand-over between threads.
     runtime: Runtime,
-    /// Operations that were begun by threads that do not drive it. To wake the one that does for
-    /// each costs more than most of them do: it is woken for the first, and takes all that are
-    /// there.
+    /// Operations started by threads that do not drive the runtime. A wake-up costs more than most
+    /// operations, so the driving thread is woken once and takes them all.
     begun: Arc<Completions<AutoBatch>>,
-    /// Operations that run and whose callers do not drive it.
+    /// The number of running operations whose callers do not drive the runtime.
     under_way: AtomicUsize,
-    /// Its own thread drives it, or would if nobody else did.
+    /// The background thread is driving the runtime, or waiting to.
     is_kept: AtomicBool,
-    /// Says to that thread that it is to stand aside.
+    /// Asks the background thread to stop driving.
     aside: Notify,
-    /// A caller that blocks drives it, or did a moment ago.
+    /// A caller is driving the runtime, or recently was.
     is_driven: AtomicBool,
-    /// Says to the runtime's own thread that nobody else drives it.
+    /// Asks the background thread to resume driving.
     ask: SyncSender<()>,
-    /// A thread that awaits an operation drives it for a moment.
+    /// An awaiting thread is driving the runtime inline.
     is_lent: AtomicBool,
-    /// Operations for which no thread is lent, since one took long.
+    /// The number of operations that will still skip the inline path.
     slow_ones: AtomicUsize,
 }
 
-/// An operation, up to the call of whom it is done for.
+/// An operation, including the call of its callback.
 pub(super) type Begun = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The runtime of this process, made if there is none.
+/// The runtime of this process, which is created on first use.
 fn current() -> Result<Arc<Owned>> {
     let process = process();
     loop {
@@ -73,12 +71,12 @@ fn current() -> Result<Arc<Owned>> {
             if owned.process == process {
                 return Ok(Arc::clone(owned));
             }
-            // The parent's: ending it would wait for threads that are not there.
+            // Leak the parent's runtime: dropping it would wait for threads that do not exist.
             std::mem::forget(Arc::clone(owned));
         }
         let (owned, keeper) = Owned::start(process)?;
         let before = RUNTIME.compare_and_swap(&found, Some(Arc::clone(&owned)));
-        // Another thread may have been faster: then this one's ends, and it goes again.
+        // If another thread won the race, this runtime is dropped and the loop finds the winner's.
         if before.as_ref().map(Arc::as_ptr) == found.as_ref().map(Arc::as_ptr) {
             let _ = keeper.send(owned);
         }
@@ -93,7 +91,8 @@ pub(super) fn sleep(duration: Duration) -> Result<tokio::time::Sleep> {
 }
 
 impl Owned {
-    /// A runtime, and whom to tell that it is to be driven.
+    /// Creates a runtime and its background thread. Sending the runtime through the returned
+    /// channel makes the thread drive it.
     fn start(process: u32) -> Result<(Arc<Self>, Sender<Arc<Self>>)> {
         let runtime = Builder::new_current_thread()
             .thread_name("annulet")
@@ -114,7 +113,7 @@ impl Owned {
         let (wake, asks) = (Arc::clone(&is_waiting), ask.clone());
         let begun = Arc::new(Completions::<AutoBatch>::new(move || {
             wake.notify_one();
-            // Perhaps nobody drives it. If that was said already, it was not heard yet.
+            // No thread may be driving the runtime. A full channel already holds a request.
             let _ = asks.try_send(());
         }));
         runtime.spawn(run_begun(is_waiting, Arc::clone(&begun)));
@@ -133,13 +132,13 @@ impl Owned {
         Ok((owned, keeper))
     }
 
-    /// Drives the runtime, except for while callers that block do.
+    /// The background thread: drives the runtime whenever no caller does.
     fn keep(&self, asked: &Receiver<()>) {
         loop {
             self.is_kept.store(true, SeqCst);
             self.runtime.block_on(async {
                 self.aside.notified().await;
-                // Others do not wait for one who blocks.
+                // Other operations must not depend on a blocking caller for progress.
                 while self.under_way.load(SeqCst) > 0 {
                     self.aside.notified().await;
                 }
@@ -149,7 +148,8 @@ impl Owned {
         }
     }
 
-    /// Drives the runtime until this is done, or for so long: so nobody needs to wake anybody.
+    /// Drives the runtime on this thread until `work` finishes or `limit` passes, which avoids
+    /// waking another thread.
     fn drive<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         self.is_driven.store(true, SeqCst);
         let is_free = self.under_way.load(SeqCst) == 0;
@@ -159,8 +159,8 @@ impl Owned {
         let limited = async {
             let done = tokio::time::timeout(limit, work).await.ok();
             if done.is_none() {
-                // What has done its share of a turn is woken before the next one. After the last
-                // nobody would wake it, and a part of the work would stand still for ever.
+                // A task that has used up its cooperative budget is woken only before the next
+                // scheduler tick. Without one more tick, part of the work would stall forever.
                 tokio::task::yield_now().await;
             }
             done
@@ -168,9 +168,9 @@ impl Owned {
         self.runtime.block_on(limited)
     }
 
-    /// Drives the runtime on a thread that awaits this and nothing else is under way for. To hand
-    /// the operation over, sleep and be woken takes longer than most of them do; those that take
-    /// longer than a moment are handed over after all.
+    /// Drives the runtime inline on the awaiting thread, if no other operation is running. Handing
+    /// over and being woken takes longer than most operations do. Returns `None` if the operation
+    /// must be handed over, as it is when it takes longer than a millisecond.
     fn lend<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let slow_one = |left: usize| left.checked_sub(1);
         let is_slow = self
@@ -190,7 +190,7 @@ impl Owned {
     }
 }
 
-/// An operation that runs and is not driven by its caller.
+/// Counts a running operation that its caller does not drive.
 struct UnderWay(Arc<Owned>);
 
 impl UnderWay {
@@ -206,7 +206,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// Lets operations run that other threads began.
+/// Spawns the operations that other threads have started.
 async fn run_begun(is_waiting: Arc<Notify>, begun: Arc<Completions<AutoBatch>>) {
     let mut taken = AutoBatch::default();
     loop {
@@ -223,7 +223,7 @@ fn no_threads(error: std::io::Error) -> Error {
     Error::new(ErrorKind::Internal, why)
 }
 
-/// An operation that was begun. Dropping it changes nothing.
+/// A handle that cancels a started operation. Dropping it has no effect.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The process that it runs in.
@@ -234,7 +234,7 @@ pub struct Call {
 #[derive(Clone, Debug)]
 pub(super) enum Runs {
     Alone(AbortHandle),
-    /// With others of its [`AutoBatch`].
+    /// In a group of an [`AutoBatch`].
     Together(Place),
 }
 
@@ -246,25 +246,24 @@ impl Call {
         }
     }
 
-    /// Gives the operation up: nothing more is sent for it, and whoever waits for it is told so,
-    /// unless it was over. A write may be applied all the same: a message that it shares with other
-    /// calls goes on for their sake. In a process that was forked from the one that it runs in
-    /// there is nothing to give up.
+    /// Cancels the operation, unless it has finished: nothing more is sent for it, and its caller
+    /// gets an error. A write may still be applied, because a message shared with other calls is
+    /// not cancelled. It does nothing in a forked process.
     pub fn cancel(&self) {
         if self.process == process() {
             match &self.runs {
                 Runs::Alone(abort) => abort.abort(),
                 Runs::Together(place) => place.give_up(),
             }
-            // It may not have run yet, and never would if its event loop has ended.
+            // It may not have started yet, and never would if its event loop has exited.
             go();
         }
     }
 }
 
-/// Begins an operation, which runs from the next [`go`] on, and tells `done` what came of it,
-/// exactly once, on a thread of the runtime: for languages that are called back. An event loop
-/// begins many in one turn; handed over together they leave in fewer messages.
+/// Queues an operation, for bindings that use callbacks. It starts at the next [`go`], and calls
+/// `done` with its result exactly once, on a thread of the runtime. Operations that an event loop
+/// queues in one iteration start together, and so need fewer messages.
 ///
 /// # Errors
 /// `Internal` if no thread can be started; `done` is not called then.
@@ -289,7 +288,7 @@ pub fn begin<T: Send + 'static>(
     })
 }
 
-/// The same of a call that `join` lets go with others.
+/// Like [`begin`], for a call that `join` adds to a group.
 pub(super) fn begin_together<T>(
     join: impl FnOnce(&mut AutoBatch, Tell<T>) -> Place,
     done: impl FnOnce(Result<T>) + Send + 'static,
@@ -306,7 +305,7 @@ pub(super) fn begin_together<T>(
     })
 }
 
-/// Lets everything run that was begun.
+/// Starts all queued operations.
 pub fn go() {
     let owned = RUNTIME
         .load_full()
@@ -316,8 +315,8 @@ pub fn go() {
     }
 }
 
-/// An operation as a future for whatever executor polls it, which begins it: for languages that
-/// await Rust. Its first poll may take a millisecond, in which it is mostly done.
+/// Wraps an operation in a future that any executor can poll, for bindings that await Rust futures.
+/// The first poll starts it and may block for a millisecond, which usually completes it.
 ///
 /// # Errors
 /// `Internal` if no thread can be started.
@@ -334,12 +333,14 @@ pub fn spawn<T: Send + 'static>(
     })
 }
 
-/// Lets an operation run and waits for it, for callers that block. From time to time `go_on` is
-/// asked whether to wait on; if not, the operation is given up and the result is `None`. It may
-/// itself wait for other operations, or fork: the operation stays the parent's.
+/// Runs an operation and blocks until it finishes.
+///
+/// It calls `go_on` periodically; if that returns `false`, it cancels the operation and returns
+/// `None`. `go_on` may itself wait for other operations, or fork. After a fork the operation
+/// continues only in the parent.
 ///
 /// # Errors
-/// What the operation gives; `Internal` if no thread can be started.
+/// The operation's error, or `Internal` if no thread can be started.
 pub fn wait<T>(
     operation: impl Future<Output = Result<T>>,
     mut go_on: impl FnMut() -> bool,
@@ -359,7 +360,7 @@ pub fn wait<T>(
             return goes_on.then(|| Err(not_ours()));
         }
         if !goes_on {
-            // It may have something to let go of in the background.
+            // Its destructors may spawn background tasks.
             let _context = owned.runtime.enter();
             drop(operation);
             return None;
@@ -367,17 +368,17 @@ pub fn wait<T>(
     }
 }
 
-/// The operation; one that panics is an error of ours, and no other language's business.
+/// Turns a panic of the operation into an `Internal` error, so that it never reaches a binding.
 async fn unbroken<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
     let result = AssertUnwindSafe(operation).catch_unwind().await;
     result.unwrap_or_else(|_| Err(fault()))
 }
 
-/// An operation, and its result once it is over. Dropping it gives the operation up.
+/// The future of a spawned operation. Dropping it cancels the operation.
 pub struct Task<T> {
     process: u32,
     abort: AbortHandle,
-    /// There until it is over.
+    /// `None` once it has finished.
     work: Option<Work<T>>,
 }
 
@@ -387,7 +388,7 @@ enum Work<T> {
 }
 
 impl<T> Task<T> {
-    /// What gives the operation up.
+    /// A handle that cancels the operation.
     pub fn call(&self) -> Call {
         Call {
             process: self.process,
@@ -412,7 +413,7 @@ impl<T: Send + 'static> Future for Task<T> {
                     operation.await
                 });
                 if !owned.is_kept.load(SeqCst) {
-                    // If that was said already, it was not heard yet.
+                    // A full channel already holds a request.
                     let _ = owned.ask.try_send(());
                 }
                 handle
@@ -438,7 +439,7 @@ impl<T> Drop for Task<T> {
             return;
         };
         if owned.process == process() {
-            // It may have something to let go of in the background.
+            // Its destructors may spawn background tasks.
             let _context = owned.runtime.enter();
             drop(operation);
         } else {
@@ -453,7 +454,7 @@ impl<T> std::fmt::Debug for Task<T> {
     }
 }
 
-/// Whom to tell the result, told when this is dropped: so also of an operation that was given up.
+/// Calls a callback with the result when dropped, so that a cancelled operation reports too.
 pub(super) struct Done<T, F: FnOnce(Result<T>)> {
     tell: Option<F>,
     result: Option<Result<T>>,

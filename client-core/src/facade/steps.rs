@@ -1,4 +1,4 @@
-//! Operations in steps, for languages that pass no functions.
+//! Stepwise operations, for languages that cannot pass closures.
 
 use super::client::Owned;
 use super::runtime::{begin, go};
@@ -13,30 +13,30 @@ use futures_util::future::{BoxFuture, Shared, WeakShared};
 use std::sync::{Arc, Mutex as Lock, PoisonError};
 use tokio::sync::Mutex;
 
-/// A scan, see [`crate::Scan`]. Calls that come together wait for the same page.
+/// A scan, see [`crate::Scan`]. Concurrent calls wait for the same page.
 #[derive(Clone, Debug)]
 pub struct Scan {
     owned: Arc<Owned<Mutex<Pages>>>,
-    /// The page that callers wait for. It is given up with the last of them.
+    /// The page that callers are waiting for. Its fetch is cancelled with the last of them.
     coming: Arc<Lock<Option<WeakShared<Coming>>>>,
 }
 
-/// A page on its way.
+/// The fetch of a page.
 type Coming = BoxFuture<'static, Result<NumberedPage>>;
 
-/// A scan and the page that it gave last.
+/// A scan and its latest page.
 #[derive(Debug)]
 struct Pages {
     scan: scan::Scan,
     last: NumberedPage,
 }
 
-/// A page and its number, from 1; the page after the last one is `None`.
+/// A page and its position in its scan.
 #[derive(Clone, Debug, Default)]
 pub struct NumberedPage {
-    /// Its number.
+    /// Counts from 1.
     pub number: u64,
-    /// What is in it.
+    /// The page; `None` after the last one.
     pub page: Option<ScanPage>,
 }
 
@@ -51,8 +51,8 @@ impl Scan {
         }
     }
 
-    /// Lets go of what was fetched ahead, for whoever stops in the middle: another language may
-    /// keep the scan for long. It goes on all the same.
+    /// Drops prefetched data. Call it when iteration stops early, because a garbage collector may
+    /// keep the scan for a long time. The scan can still be continued.
     pub fn leave(&self) {
         let Ok(owned) = self.owned.get() else {
             return;
@@ -61,7 +61,7 @@ impl Scan {
             pages.scan.forget_ahead();
             return;
         }
-        // A page is under way, or was given up a moment ago: this comes after it.
+        // A fetch is running or was just cancelled, so do this after it.
         let owned = Arc::clone(&self.owned);
         let left = async move {
             owned.get()?.lock().await.scan.forget_ahead();
@@ -72,12 +72,12 @@ impl Scan {
         }
     }
 
-    /// The page after those `seen` so far, see [`crate::Scan::next_page`]. One that was on its way
-    /// to a caller who had given up is given again, so nothing is lost; callers that come together
-    /// are given the same one, and tell so by its number.
+    /// The page after number `seen`, see [`crate::Scan::next_page`]. A page is returned until a
+    /// caller has seen it, so cancelling a call loses nothing. Concurrent callers get the same
+    /// page, and recognise it by its number.
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn next_page(
         &self,
         seen: u64,
@@ -89,7 +89,8 @@ impl Scan {
             loop {
                 let (page, is_own) = scan.coming(seen);
                 let page = page.await;
-                // Who asked before may have seen fewer, or had less time left.
+                // The caller that started the fetch may have seen fewer pages, or had less time
+                // left.
                 if is_own || page.as_ref().is_ok_and(|page| page.number > seen) {
                     return page;
                 }
@@ -97,9 +98,8 @@ impl Scan {
         }
     }
 
-    /// The page that follows, which any of those who wait for it brings on: the first one may stand
-    /// still until a later one is done, as when the handler of a signal has interrupted it.
-    /// Says whether nobody had asked for it before.
+    /// The shared fetch of the next page, and whether this call started it. Any waiter can drive
+    /// it, because the first may be suspended until a later one finishes, as in a signal handler.
     fn coming(&self, seen: u64) -> (Shared<Coming>, bool) {
         let mut coming = self.coming.lock().unwrap_or_else(PoisonError::into_inner);
         let known = coming.as_ref().and_then(WeakShared::upgrade);
@@ -122,7 +122,7 @@ impl Scan {
     }
 }
 
-/// An update, see [`crate::Update`]. Calls that come together take turns.
+/// An update, see [`crate::Update`]. Concurrent calls run one at a time.
 #[derive(Clone, Debug)]
 pub struct Update {
     owned: Arc<Owned<Mutex<bucket::Update>>>,
@@ -138,7 +138,7 @@ impl Update {
     /// See [`crate::Update::value`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn value(&self) -> impl Future<Output = Result<Option<Entry>>> + Send + use<> {
         let owned = Arc::clone(&self.owned);
         async move { owned.get()?.lock().await.value().await }
@@ -147,7 +147,7 @@ impl Update {
     /// See [`crate::Update::commit`].
     ///
     /// # Errors
-    /// As there.
+    /// As the linked method.
     pub fn commit(
         &self,
         value: Option<Bytes>,
@@ -157,7 +157,7 @@ impl Update {
     }
 }
 
-/// Concurrent values that are to be merged, see [`crate::Merging`].
+/// Siblings to be merged, see [`crate::Merging`].
 #[derive(Debug)]
 pub struct Merging {
     merging: Lock<Option<bucket::Merging>>,
@@ -179,8 +179,8 @@ impl Merging {
     /// See [`crate::Merging::finish`].
     ///
     /// # Errors
-    /// `InvalidInput` if it was finished before, or if nothing was made of values that stand
-    /// unmerged: one of them would be taken for all.
+    /// `InvalidInput` if it was already finished. Also if there are unmerged siblings and `merged`
+    /// is `None`, because one sibling would then replace all.
     pub fn finish(&self, merged: Option<Bytes>) -> Result<Option<Entry>> {
         let mut merging = self.merging.lock().unwrap_or_else(PoisonError::into_inner);
         let stands = merging

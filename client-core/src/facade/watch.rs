@@ -1,4 +1,4 @@
-//! A watch, as a handle of other languages.
+//! The watch handle of the bindings.
 
 use super::client::Owned;
 use super::options::duration;

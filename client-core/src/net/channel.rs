@@ -33,28 +33,28 @@ use std::time::Duration;
 
 /// Most messages in one request.
 const BATCH_MAX: usize = 128;
-/// The same of reads while the last ones took less than [`QUICK_US`] each. A request costs as much
-/// as fifty reads from memory; from a slow disk so many would take all the time that they have.
+/// The limit for reads while recent ones took less than [`QUICK_US`] each. A request costs as much
+/// as fifty reads from memory, but from a slow disk so many reads would time out.
 const QUICK_BATCH_MAX: usize = 512;
 const QUICK_US: u64 = 100;
-/// Bytes aimed at in one reply to a batch of reads.
+/// The target size of the reply to a batch of reads.
 const REPLY_BYTES_AIM: u64 = 1 << 20;
-/// Most messages that wait in one channel and are ready, and most that are held back.
+/// The limit on a channel's ready messages, and separately on its held-back ones.
 const QUEUE_MAX: usize = 16_384;
-/// Longest reply whose time says how quick a server is.
+/// The largest reply that counts as a sample of a node's latency.
 const COMPARED_BYTES_MAX: usize = 128 << 10;
-/// Who waits for a longer reply is told when it begins to come.
+/// Operations are notified when a reply larger than this starts to arrive.
 const AT_ONCE_BYTES_MAX: usize = 64 << 10;
-/// Replies of more bytes say nothing of how busy a server is by what they refuse.
+/// Refusals in a reply larger than this do not indicate overload.
 const LONG_REPLY_BYTES: usize = 4 << 20;
-/// Operations end by their own deadlines, and after those what they have under way.
+/// A request outlives its operations' deadlines by this much, so that they time out first.
 const GRACE: Duration = Duration::from_millis(20);
-/// What a message has besides keys and values, about.
+/// The approximate size of a message without its keys and values.
 const MESSAGE_BYTES: usize = 160;
 /// The time that a poll for changes may take beyond its wait.
 const POLL_GRACE: Duration = Duration::from_secs(2);
 
-/// A far node gets one request in flight for each such part of its round trip.
+/// A remote node gets one request in flight per this much round-trip time.
 const REQUEST_EVERY_US: u64 = 4_000;
 const FAR_REQUESTS_MAX: usize = 32;
 
@@ -75,11 +75,11 @@ pub(crate) struct NodeChannel {
     class: Class,
     queue: Mutex<Queue>,
     link: Arc<Link>,
-    /// Requests on the way whose answers may be given up.
+    /// The cancellable requests in flight.
     under_way: UnderWay,
-    /// Recent mean of a reply's bytes for each message in it.
+    /// A moving average of the reply bytes per message.
     reply_bytes: AtomicU64,
-    /// Whether the messages of its last request were done, and [quickly](QUICK_US).
+    /// Whether the last request took less than [`QUICK_US`] per completed message.
     is_quick: AtomicBool,
     /// The shortest round trip to a node of another region, which load does not inflate. Else 0.
     distance_us: AtomicU64,
@@ -109,7 +109,7 @@ impl NodeChannel {
         }
     }
 
-    /// Queues a message. If there is no room for it, that is answered at once.
+    /// Queues a message. If the queue is full, the message fails with `Overloaded`.
     pub(crate) fn push(self: &Arc<Self>, host: &Arc<impl Host>, pending: Pending) {
         let mut queue = self.lock();
         if queue.is_full_for(&pending.send, QUEUE_MAX) {
@@ -119,7 +119,7 @@ impl NodeChannel {
                 self.node
             );
             let full = SendFailure::Rejected(Error::new(ErrorKind::Overloaded, why), None);
-            // Not from here: the caller may hold the operation's lock.
+            // Deliver from a task, because the caller may hold the operation's lock.
             let host = Arc::clone(host);
             let runtime = host.runtime().clone();
             runtime.spawn(async move {
@@ -163,23 +163,23 @@ impl NodeChannel {
         Ok(notices)
     }
 
-    /// Whether messages wait or are under way.
+    /// Whether any message is queued or in flight.
     pub(crate) fn is_busy(&self) -> bool {
         let queue = self.lock();
         queue.workers > 0 || queue.count() > 0
     }
 
-    /// The answer to a message is of no use any more.
+    /// Marks the response to a message as no longer needed.
     pub(crate) fn cancel(&self, target: &Arc<dyn Target>, attempt: Attempt) {
         self.under_way.cancel(target, attempt);
     }
 
-    /// No worker leaves the queue torn, so a poisoned lock is still good.
+    /// No worker leaves the queue inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends until nothing waits.
+    /// Sends batches until the queue is empty.
     async fn work(self: Arc<Self>, host: Arc<impl Host>) {
         while let Some(Batch { messages, is_ahead }) = self.take(&host) {
             let _busy = self.link.hold();
@@ -190,16 +190,16 @@ impl NodeChannel {
         }
     }
 
-    /// The next messages that may go together; `None`: this worker is signed off.
+    /// The next batch; `None` if this worker must exit.
     fn take(self: &Arc<Self>, host: &Arc<impl Host>) -> Option<Batch> {
         let mut queue = self.lock();
         let batch = queue.take(host.clock().mono_ms(), self.batch_max());
-        // What was held back for a time may be enough for others, too.
+        // Messages that were held back may now be enough for more workers.
         self.sign_on(host, queue);
         batch
     }
 
-    /// Most messages of its next request.
+    /// The most messages in the next request.
     fn batch_max(&self) -> usize {
         let most = match self.class {
             Class::Large | Class::Queue => 1,
@@ -210,7 +210,7 @@ impl NodeChannel {
         usize::try_from(REPLY_BYTES_AIM / mean).map_or(most, |fit| fit.clamp(1, most))
     }
 
-    /// Notes how many messages of a request were done, and how long that took.
+    /// Records how many messages a request completed, and how long it took.
     fn note_pace(&self, done: u64, round_trip_us: u64) {
         let is_quick = round_trip_us < done * QUICK_US;
         self.is_quick.store(is_quick, Ordering::Relaxed);
@@ -226,7 +226,7 @@ impl NodeChannel {
         }
     }
 
-    /// Starts another worker if there is something for it to do.
+    /// Starts another worker if there is work for it.
     fn sign_on(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
         let distance_us = self.distance_us.load(Ordering::Relaxed);
         if queue.signs_on(requests_max(self.class, distance_us)) {
@@ -236,13 +236,13 @@ impl NodeChannel {
         }
     }
 
-    /// Sends one request and hands out what became of its messages.
+    /// Sends one request and delivers the result of each message.
     async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
         let (body, budget_ms) = request(host, &batch);
         let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
         let told = batch.iter().filter(|next| is_told(&next.send.operation));
         let told = told.count();
-        // Keys and values are of no use any more.
+        // Frees the keys and values.
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
         let reads = match self.class {
             Class::Read => count_of(&sent) as u64,
@@ -274,13 +274,13 @@ impl NodeChannel {
                         .filter(|_| worked && bytes <= COMPARED_BYTES_MAX),
                 };
                 let epoch = reply.epoch;
-                // What finds no room in a long reply is refused by a server that has time enough.
+                // A node also refuses what does not fit in a large reply, which is not overload.
                 let is_long = bytes > LONG_REPLY_BYTES;
                 let refused = refused_of(&sent, &reply.results) * u64::from(!is_long);
                 let bucket = known_bucket(&sent, &reply.results);
                 let each = |(sent, answer): (Sent, Answer)| (sent, Some(epoch), Ok(answer));
                 let answers = sent.into_iter().zip(reply.results).map(each).collect();
-                // Before the core is locked: others wait for that.
+                // Do this before taking the core's lock, which is contended.
                 let waits_ms = {
                     let mut queue = self.lock();
                     queue.note_known(epoch, bucket);
@@ -302,7 +302,7 @@ impl NodeChannel {
                 host.hear_of(epoch, std::slice::from_ref(&self.link.address));
             }
             Some(Err(failure)) => self.fail(host, sent, (reads, sent_us / 1_000), &failure),
-            // Nobody waits for any of the answers.
+            // Every message was cancelled.
             None => {
                 add(&host.counters().cancelled, count);
                 let mut core = host.core();
@@ -326,7 +326,7 @@ impl NodeChannel {
         host.deliver(answers.collect(), |_, _| {});
     }
 
-    /// What its messages do, if they are short.
+    /// Whether the channel carries small reads or small writes.
     fn side(&self) -> Option<Side> {
         match self.class {
             Class::Read => Some(Side::Read),
@@ -335,7 +335,7 @@ impl NodeChannel {
         }
     }
 
-    /// Tells those who wait that there is no answer.
+    /// Delivers a failure to every message of a request.
     fn fail(
         &self,
         host: &Arc<impl Host>,
@@ -358,8 +358,8 @@ impl NodeChannel {
             failure,
             SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Unauthorized
         );
-        // A server refuses a certificate only once the client takes the connection for open: it
-        // would shake hands for every request, and for nothing.
+        // A node rejects a certificate only after the client considers the connection open. Without
+        // backoff, every request would cost a futile handshake.
         if is_stranger {
             self.link.back_off_if_closed(host, failure);
         }
@@ -384,7 +384,7 @@ impl NodeChannel {
         }
     }
 
-    /// Sends a request and gives the reply's body; `None`: its answers are of no use any more.
+    /// Sends a request and returns the reply's body; `None` if all its messages were cancelled.
     async fn exchange_or_give_up(
         self: &Arc<Self>,
         host: &Arc<impl Host>,
@@ -414,7 +414,7 @@ impl NodeChannel {
         body: Body,
     ) -> Result<Bytes, SendFailure> {
         host.note_request(self.node);
-        // Who sends much has not stopped, however long that takes.
+        // A node that is sending a large reply is alive, however long the reply takes.
         let arrives = |bytes: usize| {
             if bytes > AT_ONCE_BYTES_MAX {
                 host.note_response(self.node);
@@ -429,7 +429,7 @@ impl NodeChannel {
         self.link.post_ops(host, body, arrives).await
     }
 
-    /// Reads a reply, checks that it is one to this request, and says how long it is.
+    /// Decodes a reply and checks that it matches the request. Also returns its size.
     fn check(
         &self,
         host: &Arc<impl Host>,
@@ -457,7 +457,7 @@ impl NodeChannel {
         }
         let mean = self.reply_bytes.load(Ordering::Relaxed);
         let each = (body.len() / count_of(sent).max(1)) as u64;
-        // Quick to grow, slow to shrink: a reply too big costs more than one too small.
+        // Grow fast and shrink slowly: an oversized reply costs more than an undersized one.
         let mean = if each > mean {
             each
         } else {
@@ -468,27 +468,26 @@ impl NodeChannel {
     }
 }
 
-/// For how many messages these count.
+/// The number of messages, counting each key of a multi-key message.
 fn count_of(sent: &[Sent]) -> usize {
     sent.iter().map(|sent| sent.count).sum()
 }
 
-/// How many of that many a server has not refused outright.
+/// As [`count_of`], for the messages that the node did not refuse outright.
 fn done_of(sent: &[Sent], results: &[Answer]) -> u64 {
     let each = sent.iter().zip(results);
     let done = each.filter(|(_, answer)| !matches!(answer, Answer::Refused(_)));
     done.map(|(sent, _)| sent.count as u64).sum()
 }
 
-/// How many of that many a server refuses since it has too much to do.
+/// As [`count_of`], for the messages that the node refused because of overload.
 fn refused_of(sent: &[Sent], results: &[Answer]) -> u64 {
     let each = sent.iter().zip(results);
     each.map(|(sent, answer)| throttle::refused(answer, sent.count))
         .sum()
 }
 
-/// The bytes of a request of these messages, and how long the last of them is waited for, in
-/// milliseconds.
+/// Encodes a request. Also returns the longest time budget of its messages, in milliseconds.
 fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
     let operations: Vec<_> = batch
         .iter()
@@ -525,8 +524,8 @@ fn request(host: &Arc<impl Host>, batch: &[Pending]) -> (Body, u32) {
     (body.into_array(), budget_ms)
 }
 
-/// The highest number of a bucket that a server has done something in, so that it must have heard
-/// of it; 0: none.
+/// The highest bucket number for which the node accepted a message, and which it therefore knows; 0
+/// if there is none.
 fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
     let answered = sent.iter().zip(results);
     let done = answered.filter(|(_, answer)| !matches!(answer, Answer::Refused(_)));
@@ -534,8 +533,8 @@ fn known_bucket(sent: &[Sent], results: &[Answer]) -> u32 {
     buckets.max().unwrap_or(0)
 }
 
-/// Whether a server had to work for its answers. What it is only told, and what it refuses, waits
-/// for no disk, and says nothing of how quick that is.
+/// Whether a reply is a useful latency sample. Notifications and refusals never wait for the disk,
+/// so they say nothing about its speed.
 fn has_worked(told: usize, results: &[Answer]) -> bool {
     let done = results
         .iter()

@@ -1,8 +1,8 @@
-//! One HTTP/2 connection to one server.
+//! One HTTP/2 connection to one node.
 //!
-//! A request leaves in one piece: its head and its body are one write here and one wake-up there,
-//! which is half of what a short one costs. That is why this is made of `h2` and not of `hyper`,
-//! whose client sends a body only once the head is on its way.
+//! A request's headers and body go out in one write and cause one wake-up on the node, which halves
+//! the cost of a small request. That is why this uses `h2` directly: `hyper`'s client sends the
+//! body only after the headers.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the client's socket module"
@@ -34,31 +34,31 @@ use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Window of one stream: a value of a megabyte arrives without a pause.
+/// The flow-control window of a stream, so that a 1 MB value arrives without a pause.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// Window of a connection: what its streams may have on the way together.
+/// The flow-control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// Longest head of an answer.
+/// The size limit of a response's headers.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
-/// Requests given up whose late answers are told from nonsense.
+/// The number of cancelled streams whose late frames are not taken for protocol errors.
 const GIVEN_UP_MAX: usize = 1_024;
-/// How long a server that was asked something may be silent, and then have for a sign of life.
+/// How long a node may be silent after a request, and then again after a ping.
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(5);
-/// One address of a name is given so long before the next is tried as well.
+/// The delay before the next address of a host name is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
-/// Longest time from a connection's end to its task's word about it.
+/// How long to wait for a closed connection's task to report the reason.
 const ENDING_MAX: Duration = Duration::from_millis(100);
-/// Longest answer: all concurrent values of a key come in one.
+/// The size limit of a reply, which may hold all siblings of a key.
 pub(super) const REPLY_BYTES_MAX: usize =
     codec::merged_bytes_max(VALUE_BYTES_MAX) + 16 * REQUEST_OVERHEAD_BYTES;
 
-/// The longest frames in which answers may come. Each is a write for the server, and only a whole
-/// one is seen here.
+/// The maximum frame size of responses. Each frame costs the node a write, but the client only sees
+/// complete frames.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Frames {
-    /// 16 KiB: a view that comes over a slow link is seen to come.
+    /// 16 KiB, so that a view shows progress over a slow link.
     Short,
-    /// 64 KiB, as servers take them: for values.
+    /// 64 KiB, the size that nodes accept. For values.
     Long,
 }
 
@@ -74,7 +74,7 @@ impl Frames {
 /// The body of a request, in pieces so that a large value need not be copied.
 pub(crate) type Body = [Bytes; 3];
 
-/// The way to a node.
+/// The addresses by which a node is reached.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route<'a> {
     /// The `host:port` by which the node is known, whose host its certificate must name.
@@ -159,7 +159,7 @@ impl Connection {
         connection.map_err(|e| route.failure("HTTP/2 handshake with", &e))
     }
 
-    /// Speaks HTTP/2 over a stream that is open.
+    /// Starts HTTP/2 on an open stream.
     pub(super) async fn over<S>(
         stream: S,
         address: &str,
@@ -208,7 +208,7 @@ impl Connection {
         })
     }
 
-    /// Whether it can take no more requests: it has ended, or the server wants to end it.
+    /// Whether the connection is closed, or the node is closing it.
     pub(crate) fn is_closed(&self) -> bool {
         let ready = self
             .sender
@@ -217,13 +217,14 @@ impl Connection {
         matches!(ready, Poll::Ready(Err(_))) || self.ended.has_changed().is_err()
     }
 
-    /// Posts a message and gives the answer's body.
+    /// Sends a POST and returns the response's body.
     pub(crate) async fn post(&mut self, path: &str, body: Bytes) -> Result<Bytes, SendFailure> {
         let body = [body, Bytes::new(), Bytes::new()];
         self.post_and_tell(path, body, |_| {}).await
     }
 
-    /// The same, and tells how long the answer is whenever a part of it has arrived.
+    /// Like [`Connection::post`], and calls `arrives` with the response's total length whenever a
+    /// part arrives.
     pub(crate) async fn post_and_tell(
         &mut self,
         path: &str,
@@ -234,8 +235,8 @@ impl Connection {
         accepted(head.status, answer)
     }
 
-    /// Gets a document, and what the server's clock shows if that is told with it. Tells whenever
-    /// some of it has come.
+    /// Sends a GET. Returns the body, and the node's time if the response has it. Calls `arrives`
+    /// whenever a part arrives.
     pub(crate) async fn get_timed(
         &mut self,
         path: &str,
@@ -261,7 +262,7 @@ impl Connection {
         Ok((body.transpose()?, time_ms(&head)))
     }
 
-    /// Gets a document that says something with any status.
+    /// Sends a GET and returns the response, whatever its status.
     pub(crate) async fn get_any(&mut self, path: &str) -> Result<(StatusCode, Bytes), SendFailure> {
         let (head, answer) = self
             .exchange(Method::GET, path, Body::default(), |_| {})
@@ -269,7 +270,7 @@ impl Connection {
         Ok((head.status, answer))
     }
 
-    /// Tells how long the answer is when its head has come, and again with each part of it.
+    /// Calls `arrives` with the response's total length after the headers and after each part.
     async fn exchange(
         &mut self,
         method: Method,
@@ -300,7 +301,7 @@ impl Connection {
             .body(())
             .map_err(|e| SendFailure::NotSent(format!("malformed request: {e}")))?;
         let _under_way = UnderWay::new(&self.signs);
-        // One that has sent nothing yet is always ready.
+        // A fresh clone is always ready.
         let mut sender = self.sender.clone();
         let (response, upload) = match sender.send_request(request, unsent == 0) {
             Ok(sent) => sent,
@@ -350,12 +351,12 @@ impl Connection {
         }
     }
 
-    /// Why a request failed. Where the connection went with it, that is the better reason.
+    /// Classifies a failed request. If the connection has closed, its reason is preferred.
     async fn failure(&self, unsent: bool, error: &h2::Error) -> SendFailure {
         let mut why = describe(error);
         let mut certificate = is_certificate_trouble(error);
         if self.is_closed() {
-            // The connection's task says why in the moment that it ends, or leaves without a word.
+            // The connection's task reports the reason as it exits, if there is one.
             let mut ended = self.ended.clone();
             let ended = ended.wait_for(Option::is_some);
             if let Ok(Ok(ended)) = tokio::time::timeout(ENDING_MAX, ended).await
@@ -383,15 +384,15 @@ fn is_unprocessed(error: &h2::Error) -> bool {
     error.is_remote() && (is_refused || error.is_go_away())
 }
 
-/// Connects to whichever address of `host:port` answers. The first one may say nothing: networks
-/// offer IPv6 and lose all that is sent over it, and one of several machines may be away.
+/// Connects to whichever address of `host:port` responds. The first may be a black hole: some
+/// networks offer IPv6 but drop its traffic, and one of several machines may be down.
 async fn connect(address: &str) -> io::Result<TcpStream> {
     let found: Vec<_> = lookup_host(address).await?.collect();
     first_of(found.into_iter().map(TcpStream::connect)).await
 }
 
-/// What the first attempt gives that succeeds. The next one is begun as soon as one has failed, or
-/// takes long.
+/// Returns the first successful attempt. The next attempt starts when one fails, or after
+/// [`NEXT_ADDRESS_AFTER`].
 async fn first_of<T, F>(mut attempts: impl Iterator<Item = F>) -> io::Result<T>
 where
     F: Future<Output = io::Result<T>>,
@@ -415,14 +416,14 @@ where
     }
 }
 
-/// How long an answer is by its head; 0: that does not say.
+/// The response's `Content-Length`, or 0 if it has none.
 fn announced(head: &Parts) -> usize {
     let length = head.headers.get(http::header::CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
     length.unwrap_or(0)
 }
 
-/// The body of an answer, within the limit. Tells of each part that comes.
+/// Reads a response's body, up to [`REPLY_BYTES_MAX`]. Calls `hear` for each part.
 async fn whole(
     mut body: RecvStream,
     announced: usize,
@@ -436,7 +437,7 @@ async fn whole(
         if length > REPLY_BYTES_MAX {
             return Err(format!("the response exceeds {REPLY_BYTES_MAX} bytes"));
         }
-        // It fails only where more is given back than came.
+        // This fails only if more capacity is released than was received.
         let _ = body.flow_control().release_capacity(part.len());
         if length == part.len() {
             first = part;
@@ -472,7 +473,7 @@ pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |error| error.source()) {
         let cause = cause.to_string();
-        // Some errors already say what their cause says.
+        // Some errors already include their cause.
         if !text.ends_with(&cause) {
             text = format!("{text}: {cause}");
         }
@@ -480,11 +481,10 @@ pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     text
 }
 
-/// Whether one side does not accept the other's certificate. With TLS 1.3 a server refuses a
-/// client's only after the client thinks that it is connected, so this may come with any request.
+/// Whether either side rejected the other's certificate. In TLS 1.3 the server rejects a client's
+/// only after the client's handshake has finished, so any request can fail this way.
 pub(super) fn is_certificate_trouble(error: &(dyn std::error::Error + 'static)) -> bool {
-    /// Alerts that speak of a certificate, as rustls prints them: HTTP/2 hands its transport's
-    /// errors on as text alone.
+    /// Certificate alerts as rustls prints them. `h2` passes on transport errors only as text.
     const ALERTS: [&str; 8] = [
         "UnknownCA",
         "BadCertificate",
@@ -511,7 +511,7 @@ pub(super) fn is_certificate_trouble(error: &(dyn std::error::Error + 'static)) 
     })
 }
 
-/// The body of what was answered with 200, and an error for any other status.
+/// Returns the body if the status is 200, and otherwise an error.
 pub(crate) fn accepted(status: StatusCode, body: Bytes) -> Result<Bytes, SendFailure> {
     match status {
         StatusCode::OK => Ok(body),
@@ -525,7 +525,7 @@ fn time_ms(head: &Parts) -> Option<u64> {
     time.to_str().ok()?.parse().ok()
 }
 
-/// What a status other than 200 means.
+/// Converts a response with a status other than 200 to an error.
 fn rejection(status: StatusCode, body: &[u8]) -> SendFailure {
     let Ok(failure) = codec::decode_failure(body) else {
         let why = format!("the node returned {status} without an error message");
@@ -542,7 +542,7 @@ fn rejection(status: StatusCode, body: &[u8]) -> SendFailure {
     SendFailure::Rejected(Error::new(kind, failure.message), failure.retry_after_ms)
 }
 
-/// Undoes the compression of an answer, within the limit.
+/// Decompresses a response, up to the size limit of a view.
 pub(super) fn unpack(body: &[u8]) -> Result<Bytes, String> {
     use std::io::Read;
     let decoder = zstd::Decoder::new(body).map_err(|e| e.to_string())?;

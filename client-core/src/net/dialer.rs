@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// See the module.
+/// The address map and the current TLS configuration of a client.
 pub(crate) struct Dialer {
     /// From an advertised address to the address to dial.
     address_map: HashMap<String, String>,
@@ -204,7 +204,7 @@ impl Dialer {
         Ok(())
     }
 
-    /// The value is replaced whole, so a poisoned lock is still good.
+    /// The value is replaced whole, so a poisoned lock is still usable.
     fn only_seed(&self) -> MutexGuard<'_, Option<OnlySeed>> {
         self.only_seed
             .lock()

@@ -20,8 +20,8 @@ pub(crate) struct Link {
     prefers_frames: bool,
     state: tokio::sync::Mutex<State>,
     open: AtomicBool,
-    /// When the connection was opened, or its server answered last. Another one may answer, where a
-    /// name led to it for a while: such a connection is as good as idle, and is closed in the end.
+    /// When the connection was opened, or the expected node last responded. If DNS led to another
+    /// node, the connection therefore counts as idle and is eventually closed.
     used_ms: AtomicU64,
     /// When the first request since the last response was sent; `u64::MAX` if there is none.
     asked_ms: AtomicU64,
@@ -50,7 +50,7 @@ impl Link {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Its connection, if it has one that is not being changed at this moment.
+    /// The open connection, unless there is none or it is being replaced.
     pub(crate) fn connection(&self) -> Option<Transport> {
         let state = self.state.try_lock().ok()?;
         let is_usable =
@@ -64,7 +64,7 @@ impl Link {
         self.asked_ms.store(u64::MAX, Ordering::Relaxed);
     }
 
-    /// Since when its connection owes a response.
+    /// When the first request since the last response was sent.
     pub(super) fn silent_since_ms(&self) -> Option<u64> {
         Some(self.asked_ms.load(Ordering::Relaxed)).filter(|ms| *ms != u64::MAX)
     }
@@ -129,8 +129,8 @@ impl Link {
         }
     }
 
-    /// The open connection, or a new one. Opening it goes on when the time of who asked is over:
-    /// it may take longer than any request has.
+    /// Returns the open connection, or opens one. Connecting continues after the caller times out,
+    /// because it may take longer than any request's timeout.
     pub(super) async fn connect(
         self: &Arc<Self>,
         host: &Arc<impl Host>,
@@ -156,7 +156,7 @@ impl Link {
         opened.await.unwrap_or_else(lost)
     }
 
-    /// Opens a connection unless somebody else has just done so.
+    /// Opens a connection, unless another task just has.
     async fn reopen(&self, host: &Arc<impl Host>) -> Result<Transport, SendFailure> {
         let mut state = self.state.lock().await;
         if let Some(known) = state.known(host) {
@@ -208,7 +208,7 @@ impl Link {
         }
     }
 
-    /// Opens no connection for a time, each client up to its own point of the upper half.
+    /// Starts a backoff with jitter, between half of `whole_ms` and all of it.
     fn rest(&self, host: &Arc<impl Host>, state: &mut State, whole_ms: u64, why: &SendFailure) {
         let wait_ms = whole_ms / 2 + host.jitter(self.node) % (whole_ms / 2 + 1);
         state.away_until_ms = host.clock().mono_ms() + wait_ms;
@@ -220,7 +220,6 @@ impl Link {
 #[derive(Debug, Default)]
 struct State {
     connection: Option<Transport>,
-    /// The connection's.
     slot: Option<ConnectionSlot>,
     /// The dialer's count of renewed credentials at the last attempt to connect.
     renewals: u64,
@@ -233,7 +232,7 @@ struct State {
 }
 
 impl State {
-    /// The open connection, or why there is none for now; `None`: one may be opened.
+    /// The open connection, or the last failure during a backoff; `None` if one may be opened.
     fn known(&self, host: &Arc<impl Host>) -> Option<Result<Transport, SendFailure>> {
         if self.renewals != host.dialer().renewals() {
             return None;
@@ -247,7 +246,7 @@ impl State {
     }
 }
 
-/// Longest time to open a connection.
+/// The timeout for opening a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
-/// Where all connections are busy that there may be, another one waits for one to become idle: so
-/// long between two looks, and for so many looks.
+/// When the pool is full and all connections are busy, a new one polls for an idle one at this
+/// interval, up to `BUSY_LOOKS` times.
 const BUSY_LOOK: Duration = Duration::from_millis(5);
 const BUSY_LOOKS: usize = 4;
 
@@ -60,7 +60,7 @@ pub(crate) struct Pool {
     servers: RwLock<ByNode<Server>>,
     slots: ConnectionSlot,
     reconnects: Mutex<Reconnects>,
-    /// Held by who waits for a slot.
+    /// Held while waiting for a slot.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -85,7 +85,7 @@ impl Pool {
         Some(Arc::clone(&server.channels[class as usize]))
     }
 
-    /// Forgets servers that left or moved. Their channels end with the messages they hold.
+    /// Removes nodes that left or changed address. Their channels live on until they are drained.
     pub(crate) fn keep_members(&self, view: &View) {
         let mut servers = self.servers.write().unwrap_or_else(PoisonError::into_inner);
         servers.retain(|node, server| {
@@ -94,7 +94,6 @@ impl Pool {
         });
     }
 
-    /// Every channel.
     pub(crate) fn channels(&self) -> Vec<Arc<NodeChannel>> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         servers
@@ -103,13 +102,12 @@ impl Pool {
             .collect()
     }
 
-    /// Every link.
     pub(crate) fn links(&self) -> Vec<Arc<Link>> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         servers.values().flat_map(|s| s.links.clone()).collect()
     }
 
-    /// Servers that a connection is open to, by their addresses.
+    /// An open connection to each node that has one, by address.
     pub(crate) fn connections(&self) -> HashMap<String, Transport> {
         let servers = self.servers.read().unwrap_or_else(PoisonError::into_inner);
         let open = servers.values().filter_map(|server| {
@@ -160,9 +158,9 @@ impl Pool {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A slot for another connection. At the cap, idle ones make room for it. While all are busy
-    /// it is given nevertheless, since requests would fail without, but only to one after the
-    /// other: else there would soon be more sockets than the process may open.
+    /// Returns a slot for a new connection, closing idle ones at the limit. If all are busy, it
+    /// exceeds the limit rather than fail requests. It does so one slot at a time, so that the
+    /// process does not quickly run out of file descriptors.
     pub(crate) async fn slot(&self, host: &Arc<impl Host>) -> ConnectionSlot {
         let _one_at_a_time = self.turn.lock().await;
         for _ in 0..BUSY_LOOKS {
@@ -174,8 +172,8 @@ impl Pool {
         Arc::clone(&self.slots)
     }
 
-    /// Whether another connection may be opened, if need be after idle ones were closed: several at
-    /// once, so that not every connection takes a look at all links.
+    /// Whether another connection may be opened. At the limit it closes several idle ones at once,
+    /// so that not every new connection scans all links.
     fn has_room(&self, host: &Arc<impl Host>) -> bool {
         let most = host.config().connections_max;
         if self.count() >= most {
@@ -196,9 +194,8 @@ impl Pool {
         self.close_idle(host, host.config().connections_max);
     }
 
-    /// Closes connections that nobody has used for long, and of the others the least recently used
-    /// ones until there are only so many. Those of a closed client are idle as soon as nothing is
-    /// sent over them.
+    /// Closes connections past the idle timeout, and then the least recently used idle ones until
+    /// `most` remain. A closed client's idle timeout is zero.
     fn close_idle(&self, host: &Arc<impl Host>, most: usize) {
         let now_ms = host.clock().mono_ms();
         let mut open: Vec<_> = self
@@ -206,7 +203,8 @@ impl Pool {
             .into_iter()
             .filter(|link| link.is_open())
             .collect();
-        // Each is asked once: they are used meanwhile, and sorting may panic if the order changes.
+        // Read each key once: they change concurrently, and an inconsistent order can make sorting
+        // panic.
         open.sort_by_cached_key(|link| link.used_ms());
         let mut over = self.count().saturating_sub(most);
         let idle_after = match host.is_closed() {
@@ -223,8 +221,7 @@ impl Pool {
     }
 }
 
-/// Whether a connection that was used last then has been idle for so long. `Duration::MAX` is a way
-/// to say never.
+/// Whether a connection has been idle for `after`. `Duration::MAX` means never.
 fn is_idle(used_ms: u64, now_ms: u64, after: Duration) -> bool {
     Duration::from_millis(now_ms.saturating_sub(used_ms)) >= after
 }

@@ -1,9 +1,9 @@
-//! What waits in a channel, and what of it may go together.
+//! The queue of a channel, and the rules for which messages may share a request.
 //!
-//! A server that is asked about an epoch or a bucket of which it has not heard looks for newer
-//! epochs before it answers. That takes long where it is cut off from those who have them, and
-//! nothing else is to wait for it: what may make the server look is *ahead* of it, shares no
-//! request with the rest, and is under way in one request at a time.
+//! A node that is asked about an unknown epoch or bucket fetches newer epochs before it responds.
+//! That is slow during a network partition, and must not block other messages. A message that may
+//! trigger such a fetch is *ahead* of the node. Such messages are batched separately, with at most
+//! one request in flight.
 
 use super::target::Pending;
 use annulet_coordinator::Outgoing;
@@ -14,12 +14,12 @@ use std::collections::VecDeque;
 /// Most bytes of values in one request.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// See the module.
+/// The messages that wait in one channel.
 #[derive(Default)]
 pub(super) struct Queue {
-    /// What may go at once.
+    /// Messages that can be sent immediately.
     ready: Line,
-    /// What is ahead of the server.
+    /// Messages that are ahead of the node.
     ahead: Line,
     is_ahead_under_way: bool,
     known: Known,
@@ -27,10 +27,10 @@ pub(super) struct Queue {
     pub(super) workers: usize,
 }
 
-/// A message, and when it came, in monotonic milliseconds.
+/// A message and when it was queued, in monotonic milliseconds.
 type Waiting = (u64, Pending);
 
-/// Messages in the order in which they came.
+/// Messages in FIFO order.
 #[derive(Default)]
 struct Line {
     messages: VecDeque<Waiting>,
@@ -55,8 +55,8 @@ impl Line {
     }
 }
 
-/// For how many messages one counts while it waits. Callers of writes go on once a quorum has
-/// answered, so only the queue limits how many of those pile up for a server that has stopped.
+/// A message's weight against the queue limit. Writers continue once a quorum has responded, so
+/// only this limit bounds the writes that pile up for a stalled node.
 fn weight(operation: &Operation) -> usize {
     match operation {
         Operation::WriteMany(many) => many.records.count(),
@@ -64,57 +64,56 @@ fn weight(operation: &Operation) -> usize {
     }
 }
 
-/// What a server has shown to know.
+/// The metadata that a node's responses show it to have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Known {
-    /// The newest epoch that it has answered with; 0: it has not answered yet.
+    /// The newest epoch in its responses; 0 before the first.
     epoch: u64,
-    /// The highest number of a bucket that it has answered about. It has heard of all below.
+    /// The highest bucket number that it has served. It knows all lower ones too.
     bucket: u32,
 }
 
 impl Known {
-    /// Whether a message may make the server look for newer epochs.
+    /// Whether a message may make the node fetch newer epochs.
     fn is_behind(self, send: &Outgoing) -> bool {
-        // Whoever has the whole view has its buckets.
+        // A node that has the message's view also has its buckets.
         let lacks_some = self.epoch > 0 && send.view > self.epoch;
         lacks_some && (send.epoch > self.epoch || send.bucket > self.bucket)
     }
 }
 
-/// Messages that go together.
+/// Messages that share a request.
 pub(super) struct Batch {
     pub(super) messages: Vec<Pending>,
-    /// Whether they are ahead of the server: then [`Queue::ahead_is_over`] follows.
+    /// Whether they are ahead of the node. If so, call [`Queue::ahead_is_over`] afterwards.
     pub(super) is_ahead: bool,
 }
 
 impl Queue {
-    /// How many messages wait.
+    /// The total weight of the queued messages.
     pub(super) fn count(&self) -> usize {
         self.ready.weight + self.ahead.weight
     }
 
-    /// Since how long the oldest message waits that only waits for its turn.
+    /// How long the oldest ready message has waited.
     pub(super) fn waits_ms(&self, now_ms: u64) -> u64 {
-        // What the server is only told waits for company.
+        // Notifications wait deliberately, to share a request.
         let asks = |(_, next): &&Waiting| !is_told(&next.send.operation);
         let oldest = self.ready.messages.iter().find(asks);
         oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
     }
 
-    /// Whether there is no room for a message, if `most` of each kind may wait: what is held back
-    /// takes none from the rest.
+    /// Whether the queue is full for this message. The limit `most` applies separately to ready and
+    /// held-back messages, so that the latter cannot crowd out the former.
     pub(super) fn is_full_for(&self, send: &Outgoing, most: usize) -> bool {
         let waiting = match self.known.is_behind(send) {
             true => &self.ahead,
             false => &self.ready,
         };
-        // What was held back may have come to the rest, which is then over its own limit.
+        // Released messages can push the ready queue over its limit, so bound the total too.
         waiting.weight >= most || self.count() >= 2 * most
     }
 
-    /// Queues a message.
     pub(super) fn push(&mut self, now_ms: u64, pending: Pending) {
         let waiting = match self.known.is_behind(&pending.send) {
             true => &mut self.ahead,
@@ -123,15 +122,15 @@ impl Queue {
         waiting.push((now_ms, pending));
     }
 
-    /// Notes what an answer shows: the server's epoch, and the highest bucket that it has answered
-    /// about; 0: none.
+    /// Records a response's epoch and the highest bucket number that it served (0 for none), and
+    /// reclassifies the queued messages.
     pub(super) fn note_known(&mut self, epoch: u64, bucket: u32) {
         let before = self.known;
         self.known = Known {
             epoch: before.epoch.max(epoch),
             bucket: before.bucket.max(bucket),
         };
-        // The first answer shows what is ahead. After that, what is may only become less.
+        // The first response can put messages ahead. Later ones can only release them.
         let is_sorted = self.ahead.is_empty() || self.known == before;
         if before.epoch > 0 && is_sorted {
             return;
@@ -144,10 +143,10 @@ impl Queue {
         }
     }
 
-    /// Signs another worker on if there is something for it to do and there are not so many yet.
-    /// What the server is only told makes no request of its own while one is under way: whoever
-    /// sent that comes back for it. Only a request that makes the server look for epochs may take
-    /// long, and nothing waits for that.
+    /// Registers another worker and returns `true`, if there is work and fewer than `workers_max`.
+    ///
+    /// Notifications do not start a worker while a request is in flight, because that request's
+    /// worker will pick them up. A request that is ahead does not count, since it may be slow.
     pub(super) fn signs_on(&mut self, workers_max: usize) -> bool {
         let may_go_ahead = !self.is_ahead_under_way && !self.ahead.is_empty();
         let is_idle = self.workers == usize::from(self.is_ahead_under_way);
@@ -158,9 +157,9 @@ impl Queue {
         signs_on
     }
 
-    /// The next messages that may go together, `most` at most. If there are none, the worker that
-    /// asks is signed off in the same step, so that a message queued after it starts a new one.
-    /// What is ahead and is held back, the worker takes that has such messages under way.
+    /// Takes the next batch of about `most` messages. If there is none, the calling worker is
+    /// deregistered in the same step, so that a later message starts a new one. Held-back messages
+    /// are left to the worker whose request is ahead.
     pub(super) fn take(&mut self, now_ms: u64, most: usize) -> Option<Batch> {
         if !self.is_ahead_under_way {
             let messages = gather(&mut self.ahead, now_ms, most);
@@ -183,14 +182,14 @@ impl Queue {
         })
     }
 
-    /// The request of messages that were ahead is over: the next one may go.
+    /// Allows the next request that is ahead, after the previous one has finished.
     pub(super) fn ahead_is_over(&mut self) {
         self.is_ahead_under_way = false;
     }
 }
 
-/// Takes what may share a request from the front, and drops what nobody waits for any more. A
-/// message about many keys counts for each, and may be the one that makes more than `most`.
+/// Takes a batch from the front, and drops messages that are no longer awaited. A multi-key message
+/// counts once per key, and may take the batch over `most`.
 fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
     let mut batch = Vec::with_capacity(waiting.messages.len().min(most));
     let (mut bytes, mut count) = (0, 0);
@@ -213,7 +212,7 @@ fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
             break;
         }
         batch.extend(waiting.pop().map(|(since_ms, mut next)| {
-            // What it has waited is no longer left.
+            // Time in the queue counts against the budget.
             let waited_ms = now_ms.saturating_sub(since_ms);
             let waited_ms = u32::try_from(waited_ms).unwrap_or(u32::MAX);
             next.send.budget_ms = next.send.budget_ms.saturating_sub(waited_ms).max(1);
@@ -223,7 +222,7 @@ fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
     batch
 }
 
-/// Whether a message only tells the server something: nothing depends on it, and nobody waits.
+/// Whether a message is a notification, whose response no operation waits for.
 pub(super) fn is_told(operation: &Operation) -> bool {
     matches!(operation, Operation::Spread(_))
 }
@@ -238,7 +237,7 @@ pub(super) fn size(operation: &Operation) -> usize {
         Operation::Hint(hint) => hint.key.len() + hint.record.value.len(),
         Operation::Touch(touch) => touch.key.len(),
         Operation::Scan(scan) => scan.after.len() + scan.prefix.len(),
-        // No client asks it.
+        // Only nodes send this.
         Operation::CopyArc(asked) => asked.after.len() + asked.last.len(),
         Operation::Mint(mint) => mint.key.len() + mint.context.len() + mint.write.value.len(),
         Operation::Merge(merge) => merge.key.len() + merge.record.len(),

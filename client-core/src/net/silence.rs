@@ -1,4 +1,4 @@
-//! Connections whose other side has gone without a word: the system would wait for it for minutes.
+//! Detects dead connections with pings. TCP would take minutes to notice them.
 
 use h2::{Ping, PingPong};
 use std::sync::Arc;
@@ -6,24 +6,24 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
-/// What tells whether the other side is still there.
+/// Recent activity on a connection.
 #[derive(Debug, Default)]
 pub(super) struct Signs {
-    /// Requests on the way.
+    /// The number of requests in flight.
     under_way: AtomicUsize,
-    /// A request was sent, and something came, since it was looked last.
+    /// Whether a request was sent, and whether data arrived, since the last check.
     sent: AtomicBool,
     heard: AtomicBool,
 }
 
 impl Signs {
-    /// Something came from the other side.
+    /// Records that data arrived.
     pub(super) fn note_heard(&self) {
         self.heard.store(true, Relaxed);
     }
 }
 
-/// A request on the way.
+/// Counts a request as in flight until it is dropped.
 pub(super) struct UnderWay<'a>(&'a Signs);
 
 impl<'a> UnderWay<'a> {
@@ -40,11 +40,11 @@ impl Drop for UnderWay<'_> {
     }
 }
 
-/// Is done once the other side is silent: it has sent nothing for so long in which it was asked
-/// something, and then not even answered a ping.
+/// Completes once the peer is dead: it sent nothing for `most` despite a request, and then did not
+/// answer a ping within `most` either.
 pub(super) async fn silence(pings: Option<PingPong>, signs: Arc<Signs>, most: Duration) {
     let Some(mut pings) = pings else {
-        // Somebody else asks.
+        // Another task owns the pings.
         return std::future::pending().await;
     };
     loop {
@@ -58,9 +58,9 @@ pub(super) async fn silence(pings: Option<PingPong>, signs: Arc<Signs>, most: Du
         loop {
             match tokio::time::timeout(most, &mut pong).await {
                 Ok(Ok(_)) => break,
-                // The connection itself says why.
+                // The connection reports its own error.
                 Ok(Err(_)) => std::future::pending().await,
-                // It waits behind a long answer.
+                // The pong is queued behind a large response.
                 Err(_) if signs.heard.swap(false, Relaxed) => {}
                 Err(_) => return,
             }

@@ -1,8 +1,8 @@
-//! A socket that raises no signal when the other side has closed it.
+//! A socket that does not raise SIGPIPE when the peer has closed it.
 //!
-//! Such a write ends the whole process unless it ignores SIGPIPE, and what it does is not ours to
-//! choose: Rust's programs, Python and Node ignore it, Swift's do not. The standard library sends
-//! a single buffer without the signal, and several with it.
+//! SIGPIPE kills a process that does not ignore it, and a library cannot choose that: Rust, Python
+//! and Node programs ignore it, but Swift programs do not. The standard library suppresses the
+//! signal for plain writes, but not for vectored ones.
 
 use std::io::{ErrorKind, IoSlice, Result};
 use std::pin::Pin;
@@ -10,11 +10,11 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// See the module.
+/// A TCP stream whose vectored writes suppress SIGPIPE.
 #[derive(Debug)]
 pub(super) struct Socket(pub(super) TcpStream);
 
-/// Sends what the system takes at once.
+/// A non-blocking vectored write.
 #[cfg(target_os = "linux")]
 fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> Result<usize> {
     use nix::sys::socket::{MsgFlags, sendmsg};
@@ -26,7 +26,7 @@ fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> Result<usize> {
     })
 }
 
-/// Elsewhere the runtime sets up its sockets so, or there are no signals.
+/// On other systems, the runtime disables SIGPIPE on its sockets, or there are no signals.
 #[cfg(not(target_os = "linux"))]
 fn send(socket: &TcpStream, buffers: &[IoSlice<'_>]) -> Result<usize> {
     socket.try_write_vectored(buffers)

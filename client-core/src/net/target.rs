@@ -7,17 +7,17 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::view::View;
 use std::sync::{Arc, Weak};
 
-/// What an operation wants done.
+/// An action that an operation requests.
 #[expect(
     clippy::large_enum_variant,
     reason = "nearly every one is a message, and is moved once"
 )]
 pub(crate) enum Out {
-    /// Send this.
+    /// Send a message.
     Send(Pending),
-    /// The answer to this message of the operation is of no use any more.
+    /// The response to this message is no longer needed.
     Cancel(NodeId, Attempt, Arc<dyn Target>),
-    /// Get a view of this epoch and tell the operation.
+    /// Fetch a view of this epoch and pass it to the operation.
     NeedView(u64, Arc<dyn Target>),
     /// Wake the operation at this monotonic millisecond.
     Wake(u64, Sleeper),
@@ -26,15 +26,15 @@ pub(crate) enum Out {
 /// A reference to an operation that is waiting for a timer.
 #[derive(Clone)]
 pub(crate) enum Sleeper {
-    /// The messages under way keep it. If they are answered first, there may be nothing left to
-    /// wake, and nothing left of what it held.
+    /// Its messages in flight keep it alive. If they are answered first, it can be freed before the
+    /// timer fires.
     Kept(Weak<dyn Target>),
-    /// Nothing else keeps it.
+    /// Only the timer keeps it alive.
     Idle(Arc<dyn Target>),
 }
 
 impl Sleeper {
-    /// The operation, if there still is one.
+    /// The operation, unless it has been freed.
     pub(crate) fn target(self) -> Option<Arc<dyn Target>> {
         match self {
             Self::Kept(target) => target.upgrade(),
@@ -63,12 +63,12 @@ pub(crate) trait Target: Send + Sync {
         response: Response,
         out: &mut Vec<Out>,
     );
-    /// The answer to a message has begun to come, and is this long.
+    /// A response of this total size has started to arrive.
     fn arrives(&self, now: Now, from: (NodeId, Attempt), bytes: usize);
     fn view(self: Arc<Self>, core: &mut Core, now: Now, view: &Arc<View>, out: &mut Vec<Out>);
     fn wake(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>);
     fn hurry(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>);
-    /// Whether a message of it that has not been sent yet should be.
+    /// Whether a queued message still needs to be sent.
     fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool;
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Sent {
     pub(crate) node: NodeId,
     pub(crate) attempt: Attempt,
     pub(super) bucket: u32,
-    /// For how many it counts: one for each of its keys.
+    /// The number of keys in the message.
     pub(super) count: usize,
     pub(crate) target: Arc<dyn Target>,
 }

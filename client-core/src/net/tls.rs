@@ -165,7 +165,7 @@ impl fmt::Debug for Part {
     }
 }
 
-/// Servers whose sessions are remembered, so that a connection opened again costs no full
+/// The number of nodes whose TLS sessions are cached, so that reconnecting skips the full
 /// handshake.
 const SERVERS_MAX: usize = 4_096;
 /// rustls divides the size of its session cache by this.

@@ -1,25 +1,24 @@
-//! Requests on the way, and which of their answers are still of use. One whose answers are all of
-//! no use is given up: its stream is reset, and the server need not work on it.
+//! Tracks which responses of the requests in flight are still needed. A request that needs none is
+//! cancelled, so that the node can skip its work.
 
 use super::target::{Sent, Target};
 use annulet_coordinator::Attempt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// See the module.
+/// The cancellable requests in flight on one channel.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay(Mutex<Vec<Entry>>);
 
 #[derive(Debug)]
 struct Entry {
-    /// Messages whose answers are of use: the operation, by the address of its cell, and the
-    /// message.
+    /// The messages still awaited, each as its operation's address and its attempt.
     awaited: Vec<(usize, Attempt)>,
     given_up: Arc<Notify>,
 }
 
 impl UnderWay {
-    /// Notes a request that goes out. Says when it is to be given up.
+    /// Registers a request. The result is notified when the request should be cancelled.
     pub(super) fn note(&self, sent: &[Sent]) -> Arc<Notify> {
         let given_up = Arc::new(Notify::new());
         let awaited = sent
@@ -32,7 +31,7 @@ impl UnderWay {
         given_up
     }
 
-    /// The answer to a message is of no use any more.
+    /// Marks the response to a message as no longer needed.
     pub(super) fn cancel(&self, target: &Arc<dyn Target>, attempt: Attempt) {
         let message = (address(target), attempt);
         let mut entries = self.lock();
@@ -46,19 +45,19 @@ impl UnderWay {
         }
     }
 
-    /// A request is over.
+    /// Removes a finished request.
     pub(super) fn over(&self, given_up: &Arc<Notify>) {
         self.lock()
             .retain(|entry| !Arc::ptr_eq(&entry.given_up, given_up));
     }
 
-    /// Nobody leaves the list torn, so a poisoned lock is still good.
+    /// No method leaves the list inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Names an operation for as long as somebody holds it.
+/// Identifies an operation for as long as it is alive.
 fn address(target: &Arc<dyn Target>) -> usize {
     Arc::as_ptr(target).cast::<()>().addr()
 }

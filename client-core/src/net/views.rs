@@ -1,5 +1,5 @@
-//! Where views come from: any server, and the file that remembers the last one. Who has a view
-//! already asks for what follows it, and takes the whole if that cannot be had.
+//! Fetches the view from any node, and caches it in a file. A client that has a view asks for the
+//! epochs after it, and falls back to fetching the whole view.
 
 use super::connection::Frames;
 use super::dialer::Dialer;
@@ -18,23 +18,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// One server is given so long before the next is asked as well.
+/// The delay before the next node is asked in parallel.
 pub(crate) const NEXT_AFTER: Duration = Duration::from_millis(300);
-/// One that sends its view may pause for so long: in a large cluster that has megabytes, and would
-/// come later still if others sent theirs at the same time.
+/// The longer delay once a view has started to arrive. A large cluster's view has megabytes, and
+/// parallel downloads would only slow it down.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
-/// What keeps coming may take so many times as long as silence.
+/// A download that makes progress may take this multiple of the silence limit.
 const LIMITS_MAX: u32 = 12;
-/// Most messages of what follows a view that are asked of one server.
+/// The most requests for epochs to one node.
 const DELTAS_MAX: usize = 4;
-/// Most epochs that are gone through to the newest one. Each makes a whole view of the one before,
-/// which takes a millisecond in a cluster of ten thousand: who was away for long would never get
-/// there in time.
+/// The most epochs that are applied incrementally. Each builds a whole view, which takes a
+/// millisecond with 10,000 nodes, so a client that is far behind would time out.
 const STEPS_MAX: u64 = 100;
-/// Most servers that are asked for one view.
+/// The most nodes that are asked for one view.
 pub(crate) const ASKED_MAX: usize = 16;
 
-/// A server that may be asked, by the connection that is open to it or by one for this alone.
+/// A node's address and an open connection to it. Without one, a temporary one is opened.
 pub(crate) type Source = (String, Option<Transport>);
 
 /// The view that a client has already.
@@ -48,22 +47,22 @@ pub(crate) enum Known {
     Current(Arc<View>),
 }
 
-/// A view that a server told.
+/// A view that a node returned.
 #[derive(Debug)]
 pub(crate) struct Told {
-    /// The server's address.
+    /// The node's address.
     pub(crate) from: String,
     pub(crate) view: View,
     /// Its cluster time, if it sent that, and a clock that was started when it was asked.
     pub(crate) time: Option<(u64, Clock)>,
 }
 
-/// The view of the first server that has one which `wanted` accepts, by the address and the view.
-/// Servers are asked in order, the next as soon as one fails or is silent for `next_after`.
+/// Returns the first view that `wanted` accepts, given the node's address and the view. Nodes are
+/// asked in order, the next as soon as one fails or is silent for `next_after`.
 ///
 /// # Errors
-/// `Unauthorized` if a server says so and none has a view; `Unavailable` if nothing comes for
-/// `limit`, or no whole view within [`LIMITS_MAX`] times that.
+/// `Unauthorized` if a node rejects the client and none returns a view. `Unavailable` if no data
+/// arrives for `limit`, or no complete view within [`LIMITS_MAX`] times that.
 pub(crate) async fn fetch(
     servers: Vec<Source>,
     dialer: &Arc<Dialer>,
@@ -98,7 +97,7 @@ pub(crate) async fn fetch(
                     let why = format!("a node is still at epoch {}", told.view.epoch);
                     last = Error::new(ErrorKind::Unavailable, why);
                 }
-                // It speaks for one server alone, but says more than silence.
+                // Keep `Unauthorized`: it comes from one node only, but explains more.
                 Some(Ok(Err(_))) if last.kind() == ErrorKind::Unauthorized => {}
                 Some(Ok(Err(error))) => last = error,
                 Some(Err(panic)) => last = Error::new(ErrorKind::Internal, panic.to_string()),
@@ -120,7 +119,7 @@ pub(crate) async fn fetch(
     }
 }
 
-/// Is done once nothing has come for so long; `later`: after something has.
+/// Completes after a silence of `first`, or of `later` once any data has arrived.
 async fn quiet(mut arrived: watch::Receiver<()>, first: Duration, later: Duration) {
     let mut pause = first;
     while let Ok(Ok(())) = tokio::time::timeout(pause, arrived.changed()).await {
@@ -190,8 +189,8 @@ async fn ask(
     Ok(told(view, time))
 }
 
-/// Goes on from a view by what follows it. `None`: that cannot be had from this server, or is too
-/// much.
+/// Updates a view by applying the epochs after it. `None` if this node cannot supply them, or there
+/// are too many.
 async fn follow(
     connection: &mut Transport,
     known: &View,
@@ -219,19 +218,19 @@ async fn follow(
             return Some(view);
         }
         if deltas.records.is_empty() {
-            // Its chain begins after this view: what is between is not there.
+            // The node's metadata log starts after this view.
             return None;
         }
     }
     None
 }
 
-/// Whether an epoch is near enough to be gone to from a view.
+/// Whether an epoch is within [`STEPS_MAX`] of a view.
 fn is_near(view: &View, newest: EpochId) -> bool {
     newest.number.saturating_sub(view.epoch) <= STEPS_MAX
 }
 
-/// The view that an earlier run left. What cannot be read is as good as nothing.
+/// Loads the view cache. An unreadable one is ignored.
 pub(crate) fn load(path: &Path) -> Option<View> {
     let bytes = std::fs::read(path).ok()?;
     codec::decode_view(&bytes)
@@ -239,8 +238,8 @@ pub(crate) fn load(path: &Path) -> Option<View> {
         .ok()
 }
 
-/// Addresses of as many members as are asked for a view, from all over the list: its first ones may
-/// have gone, and would be asked by all clients that start together.
+/// Samples [`ASKED_MAX`] addresses evenly from the members. The first members may be gone, and all
+/// clients that start together would ask them.
 pub(crate) fn some_of(members: &[Member], seed: u64) -> impl Iterator<Item = String> {
     let first = (seed % members.len().max(1) as u64) as usize;
     let step = (members.len() / ASKED_MAX).max(1);
@@ -249,9 +248,9 @@ pub(crate) fn some_of(members: &[Member], seed: u64) -> impl Iterator<Item = Str
     some.map(|member| member.address.clone())
 }
 
-/// Leaves a view for the next run, and every `pause` the `newest` one if that is another, until
-/// there is none. Not each: in a large cluster a view has megabytes, and its epochs may follow one
-/// another for hours.
+/// Writes the view cache, and rewrites it every `pause` if the view has changed, until `newest`
+/// returns `None`. It does not write every epoch, because a large cluster's view has megabytes and
+/// can keep changing for hours.
 pub(crate) async fn keep_saved(
     path: PathBuf,
     mut view: Arc<View>,
@@ -275,7 +274,7 @@ pub(crate) async fn keep_saved(
     }
 }
 
-/// Leaves the view for the next run. It is only a help, so failing is not an error.
+/// Writes the view cache. It is optional, so a failure is only logged.
 fn save(path: &Path, view: &View) {
     if let Err(why) = files::replace(path, &codec::encode(view), false) {
         tracing::debug!(%why, path = %path.display(), "failed to write the view cache");

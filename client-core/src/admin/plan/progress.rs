@@ -162,7 +162,7 @@ impl Progress {
     /// ```
     #[must_use]
     pub fn of(view: &View, members: &[MemberStatus]) -> Self {
-        // Members that cannot be planned for move nothing.
+        // If no plan can be computed, no moves are pending.
         let still_to_do = RebalancePlan::of(view, &[], &stored(members)).ok();
         let moves: Vec<_> = {
             let told = told(members);
@@ -216,8 +216,8 @@ impl Progress {
     }
 }
 
-/// What each server says of each partition; of others than those of the view's epoch it counts for
-/// nothing.
+/// Each node's reported progress, by partition and epoch. Only reports for the epoch of the
+/// partition's current preference lists count.
 type Told = BTreeMap<NodeId, BTreeMap<(u32, u64), CopyState>>;
 
 fn told(members: &[MemberStatus]) -> Told {

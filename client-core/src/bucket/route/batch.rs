@@ -1,4 +1,4 @@
-//! Runs one batch, and repeats by themselves the requests that may succeed then.
+//! Runs one batch, and retries its failed requests individually where that may help.
 
 use super::{Kind, lock};
 use crate::bucket::Bucket;

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
-/// The calls in flight from which a new one is gathered. With fewer, groups are too small to repay
+/// New calls are gathered once this many are in flight. With fewer, groups are too small to repay
 /// the extra task.
 const CALLS_MIN: usize = 16;
 /// The most groups of one kind that wait, because each call searches them.

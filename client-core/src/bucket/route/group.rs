@@ -64,8 +64,8 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
     }
 }
 
-/// The places of a group's cancelled calls, on their way to its operation. It is no channel, which
-/// wakes a task when it is dropped: a forked process drops what was its parent's.
+/// The indexes of a group's cancelled calls. This is not a channel, because dropping a channel
+/// wakes a task, and a forked process drops its parent's state.
 #[derive(Debug, Default)]
 struct GivenUp {
     places: Mutex<Vec<usize>>,
@@ -77,7 +77,7 @@ impl GivenUp {
         std::mem::take(&mut lock(&self.places))
     }
 
-    /// Each of them, from now on and without end.
+    /// An endless stream of the cancelled indexes.
     fn places(&self) -> impl Stream<Item = usize> + Send + '_ {
         let next = move |()| async move {
             self.has_more.notified().await;
@@ -87,7 +87,7 @@ impl GivenUp {
     }
 }
 
-/// Where a call is in its group.
+/// A call's position in its group, by which it is cancelled.
 #[derive(Clone, Debug)]
 pub(crate) struct Place {
     group: Arc<GivenUp>,

@@ -64,13 +64,13 @@ impl Shared {
     /// Fetches a newer view in the background, and tells the operation that needs it.
     pub(super) fn refresh_for(self: &Arc<Self>, epoch: u64, target: Option<Arc<dyn Target>>) {
         if target.is_none() && self.refreshing.try_lock().is_err() {
-            // Someone is at it already.
+            // A fetch is already running.
             return;
         }
         let shared = Arc::clone(self);
         self.runtime.spawn(async move {
-            // Few servers are asked at a time, and these may learn of it a moment later than the
-            // one that named it.
+            // Retry, because only a few nodes are asked at a time, and they may learn of the epoch
+            // later than the node that reported it.
             let tries = if target.is_some() { REFRESH_TRIES } else { 1 };
             let mut again = REFRESH_AGAIN;
             for left in (0..tries).rev() {
@@ -93,20 +93,22 @@ impl Shared {
         });
     }
 
-    /// There is this bucket by now, whatever was found when it was looked for.
+    /// Removes a bucket that now exists from the negative cache.
     pub(crate) async fn look_again(&self, bucket: &str) {
         self.missed.lock().await.forget(bucket);
     }
 
-    /// Looks for a view that has this bucket, if the present one has not, and says whether there is
-    /// one. After a name that was not found it waits before it asks for that again, longer each
-    /// time: it may as well be wrong. Who comes while it is asked waits for what that finds.
+    /// Returns whether a bucket exists, fetching a newer view if the current one lacks it.
+    ///
+    /// A missing name may be a typo, so it is looked up again only after an increasing backoff.
+    /// Concurrent callers wait for the lookup in progress.
     ///
     /// # Errors
-    /// If no bucket can have this name, or too few servers say which there are: it may be new.
+    /// If the name is invalid, or too few nodes respond to rule out a new bucket.
     pub(crate) async fn look_for_bucket(self: &Arc<Self>, name: &str) -> Result<bool> {
         if self.core().has_bucket(name) {
-            // It came a moment ago, or never was what the caller lacks: trying again shows it.
+            // The bucket has just arrived, or the caller's error had another cause. A retry tells
+            // which.
             return Ok(true);
         }
         check_name(name).map_err(|why| Error::new(ErrorKind::InvalidInput, why))?;
@@ -118,8 +120,8 @@ impl Shared {
             return told.map(|()| false);
         }
         let (shared, wanted) = (Arc::clone(self), name.to_owned());
-        // It goes on when this caller's time is over, for the next one, who waits for it: else
-        // looks pile up where nobody answers, and newer views wait for all of them.
+        // The lookup outlives this caller's timeout, and the next caller waits for it. Otherwise
+        // lookups would pile up during an outage, and delay every view refresh.
         let look = self.runtime.spawn(async move {
             // Any node knows a bucket within seconds, so not all clients need to ask the voters.
             if shared.view().members.len() > SMALL_MAX {
@@ -139,11 +141,11 @@ impl Shared {
         look.await.unwrap_or_else(lost)
     }
 
-    /// Takes the view of a keeper that has this bucket. A bucket is made when a majority of the
-    /// keepers have it: other servers may learn of it only after its maker was told.
+    /// Fetches the view of a metadata voter that has this bucket. A bucket exists once a majority
+    /// of the voters has it; other nodes may learn of it only after its creator does.
     ///
     /// # Errors
-    /// If nobody has it, and fewer than a majority of the keepers say so: then it may be new.
+    /// If no node has it and no majority of the voters confirms that, so it may be new.
     async fn refresh_from_keepers(self: &Arc<Self>, bucket: &str) -> Result<()> {
         let one_at_a_time = self.refreshing.lock().await;
         let view = self.view();
@@ -154,7 +156,7 @@ impl Shared {
         let (told, newest) = (AtomicUsize::new(0), AtomicU64::new(0));
         let has_it = |from: &str, found: &View| {
             newest.fetch_max(found.ordinal(), Ordering::Relaxed);
-            // Where there are no keepers nobody makes buckets, and every server knows all.
+            // Without voters no bucket can be created, so every node knows them all.
             let counts = keepers.is_empty() || asked.iter().any(|keeper| keeper == from);
             told.fetch_add(usize::from(counts), Ordering::Relaxed);
             found.bucket_named(bucket).is_some()
@@ -164,7 +166,7 @@ impl Shared {
         drop(one_at_a_time);
         let newest = newest.load(Ordering::Relaxed);
         if newest > view.ordinal() {
-            // It may have other keepers: they are asked next time.
+            // The newer view may have other voters, which the next lookup asks.
             self.hear_of(newest, first);
         }
         match fetched {
@@ -180,10 +182,10 @@ impl Shared {
         }
     }
 
-    /// Makes sure that the view is of at least the epoch of this ordinal.
+    /// Ensures that the view's ordinal is at least `epoch`.
     ///
     /// # Errors
-    /// If no server has one.
+    /// If no node returns such a view.
     pub(crate) async fn refresh(&self, epoch: u64) -> Result<()> {
         let _one_at_a_time = self.refreshing.lock().await;
         let view = self.view();
@@ -196,9 +198,10 @@ impl Shared {
             .await
     }
 
-    /// Takes the first view that is wanted, of these servers and the seeds. After the `first`,
-    /// whose word it is about, come those that it is connected to: a new connection takes longer
-    /// than the answer, and all clients ask at the same time.
+    /// Installs the first view that `wanted` accepts, from these nodes and the seeds.
+    ///
+    /// The nodes in `first` are asked first, then those with an open connection: connecting takes
+    /// longer than the response, and all clients ask at the same time.
     async fn fetch(
         &self,
         first: &[String],
@@ -208,7 +211,8 @@ impl Shared {
         let view = self.view();
         let turn = self.jitter(NodeId(view.ordinal())) % addresses.len().max(1) as u64;
         addresses.rotate_left(turn as usize);
-        // Not last: these servers may all have gone, and only so many are asked.
+        // Some seeds go early, because all of these nodes may be gone and only a limited number of
+        // addresses is tried.
         let mut seeds = self.seeds.clone();
         let seed = turn as usize % seeds.len().max(1);
         seeds.rotate_left(seed);
@@ -248,15 +252,15 @@ impl Shared {
     }
 }
 
-/// Longest time that servers may say nothing while a newer view is looked for.
+/// How long a view refresh waits while no data arrives.
 const REFRESH_MAX: Duration = Duration::from_secs(2);
 
-/// How often a view is looked for that an operation waits for.
+/// Attempts to fetch a view that an operation is waiting for.
 const REFRESH_TRIES: u32 = 10;
-/// Time between the first two such looks, which doubles from look to look, and the longest.
+/// The backoff between those attempts, which doubles up to the maximum.
 const REFRESH_AGAIN: Duration = Duration::from_millis(4);
 const REFRESH_AGAIN_MAX: Duration = Duration::from_millis(250);
-/// Seeds that are asked for a view before most servers, and how many servers come before them.
+/// How many seeds are asked early for a view, and how many nodes precede them.
 const SEEDS_EARLY: usize = 4;
 const SERVERS_BEFORE_SEEDS: usize = 2;
 /// Longest time for which a check of the view delays an error.
