@@ -1,31 +1,30 @@
-//! Is there an order of the operations on a key that explains their answers?
+//! The search for a linearization of each key's operations.
 //!
-//! The search is Wing and Gong's ("Testing and verifying concurrent objects", 1993): of the
-//! operations that were called before the first return among those not yet placed, place one that
-//! can have its answer in the present state, and go back where that leads nowhere. As Lowe does
-//! ("Testing for linearizability", 2016), calls and returns are a linked list from which placed
-//! operations are taken out, and a configuration (which operations were placed, and the state) is
-//! never gone on from twice. Operations of unknown outcome have no return, and need not be placed.
+//! The algorithm is Wing and Gong's ("Testing and verifying concurrent objects", 1993). Among the
+//! unplaced operations that were called before the first pending return, it places one whose result
+//! fits the current state, and backtracks at a dead end. Following Lowe ("Testing for
+//! linearizability", 2016), calls and returns form a linked list from which placed operations are
+//! removed, and no configuration (the placed operations and the state) is expanded twice.
+//! Operations of unknown outcome have no return, and need not be placed.
 //!
-//! Since a value tells its write ([`register`]), much needs no trying:
-//! - What changes nothing is placed as soon as it can be. An order that places it later stays one
-//!   if it is moved to the front: the others find the states that they found before.
-//! - The value of a write does not come back. So a state is only left when all operations that were
-//!   done in it and nowhere else are placed, and who leaves it may be the last of these itself.
-//! - Of writes that can come next and have the same guard and the same effect, the one that returns
-//!   first goes first. In an order in which another one does, the two can change places: what comes
-//!   between them did not have to wait for the return of the first, so not for that of the other.
-//! - A write of unknown outcome is only placed if one comes next that could not have come without
-//!   it. In the shortest order it is always so: if the next one is a write, or there is none, the
-//!   first could be left out, since the state after both is the same without it; and what changes
-//!   nothing and could have come is already placed. Likewise for several such writes in a row, so
-//!   before them an operation is blocked that was done. One that can explain no answer is never
-//!   placed.
-//! - A configuration is as good as seen if one with the same state and fewer writes of unknown
-//!   outcome was: what leads on from here, leads on from there.
+//! Each value identifies its write (see [`register`]), which allows this pruning:
+//! - An operation that changes nothing is placed as early as possible. Moving it forward in a valid
+//!   order does not affect the states that the others see.
+//! - An overwritten value never returns. A state is therefore left only after all required
+//!   operations that need it are placed. The write that leaves it may be the last of those.
+//! - Of candidate writes with the same guard and effect, only the one that returns first is tried.
+//!   In an order that starts with another, the two can be swapped: the operations between them were
+//!   called before the earlier return, and so also before the later one.
+//! - A write of unknown outcome is placed only if it enables the next operation. This holds in the
+//!   shortest valid order: the write could be omitted before an unconditional write or at the end,
+//!   and enabled operations that change nothing are already placed. The same applies to a run of
+//!   such writes, so some required operation must be blocked before them. A write that explains no
+//!   result is never placed.
+//! - A configuration is skipped if one was seen that differs only in having placed a subset of its
+//!   writes of unknown outcome. Any continuation of this one also continues that one.
 //!
-//! Which write is tried first changes only how soon an order is found: it is the one whose value
-//! must be there first, by the returns of those who found it.
+//! The order of candidates affects only speed. The write whose value is needed first, by the return
+//! times of its readers, is tried first.
 
 mod list;
 mod longest;
@@ -41,16 +40,14 @@ use placed::{Placed, Seen};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// Steps that are enough for a good history of many thousand operations on a key, by tens of
-/// processes. Each takes some 100 bytes.
+/// A step limit that suffices for a valid history of many thousand operations on one key, from tens
+/// of processes. Each step uses about 100 bytes.
 pub const STEPS_MAX: usize = 1_000_000;
 
-/// Checks that the operations on each key are linearizable. A search tries at most `steps_max`
-/// writes on a key.
+/// Checks that each key's operations are linearizable, trying at most `steps_max` writes per key.
 ///
 /// # Errors
-/// A violation on one of the keys, if there is any; else a key for which it could not be decided,
-/// which is no better.
+/// A violation, if any key has one. Otherwise, a key for which the check was inconclusive.
 pub fn check(history: &[Operation], steps_max: usize) -> Result<(), Failure> {
     let mut undecided = None;
     for (key, operations) in by_key(history) {
@@ -96,7 +93,7 @@ fn check_key(key: &Bytes, operations: &[&Operation], steps_max: usize) -> Result
     })
 }
 
-/// Says what is wrong with a key's history.
+/// Converts a flaw into a failure with its evidence.
 pub(crate) fn failure(key: &Bytes, operations: &[&Operation], flaw: Flaw) -> Failure {
     let evidence = |why, unplaced: &[usize]| Evidence {
         key: key.clone(),
@@ -120,36 +117,36 @@ enum End {
     GivenUp,
 }
 
-/// A search under way. Moves go by their index.
+/// The state of a search. Moves are identified by their index.
 struct Search<'a> {
     moves: &'a [Move],
     steps_left: usize,
-    /// Those that are required and not placed.
+    /// The required moves that are not placed yet.
     calls: Calls,
-    /// Those that are not required, in the order of their calls.
+    /// The moves of unknown outcome, in call order.
     optional: Vec<Optional>,
-    /// When the value that a move makes must be there.
+    /// For each move, the time by which its value must have been written.
     deadlines: Vec<u64>,
     state: State,
     order: Vec<usize>,
     placed: Placed,
-    /// How many of the required moves not yet placed can come in this state only.
+    /// For each state, the number of unplaced required moves that need it.
     waiting: HashMap<State, usize>,
     seen: Seen,
     longest: Longest,
 }
 
-/// A move that is not required.
+/// A move of unknown outcome.
 struct Optional {
     index: usize,
-    /// Whether it may let another one of its kind come next.
+    /// Whether it can enable another optional move.
     leads_on: bool,
 }
 
-/// A configuration that the search may come back to.
+/// A configuration to which the search can backtrack.
 struct Branch {
     state: State,
-    /// Moves placed.
+    /// The number of placed moves.
     length: usize,
     /// Moves still to try, the best last.
     candidates: Vec<usize>,
@@ -213,7 +210,7 @@ impl<'a> Search<'a> {
         End::Found
     }
 
-    /// Places all that can be placed and changes nothing.
+    /// Places every enabled move that changes nothing.
     fn observe(&mut self) {
         let mut event = self.calls.first();
         while let Event::Call(next) = event {
@@ -225,7 +222,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// What can be tried from here.
+    /// Collects the candidates for the next move.
     fn branch(&self) -> Branch {
         let mut candidates = Vec::new();
         let mut blocked = Vec::new();
@@ -253,8 +250,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Adds the writes of unknown outcome that can come next, before the first return, and help one
-    /// of those that are blocked.
+    /// Adds the writes of unknown outcome that were called by the first pending return, and that
+    /// may enable a blocked move.
     fn add_optional(&self, first_return_ns: u64, blocked: &[Guard], candidates: &mut Vec<usize>) {
         for optional in &self.optional {
             let a_move = &self.moves[optional.index];
@@ -280,7 +277,7 @@ impl<'a> Search<'a> {
         candidates.dedup_by_key(|index| kind(index));
     }
 
-    /// Whether a move can leave this state: its guard holds, and no other one waits for the state.
+    /// Whether a move can leave the current state: its guard holds, and no other move needs it.
     fn can_change(&self, a_move: &Move) -> bool {
         let waits_itself = a_move.is_required && a_move.guard == Guard::Is(self.state);
         let waiting = self.waiting.get(&self.state).copied().unwrap_or(0);

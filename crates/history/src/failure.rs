@@ -1,31 +1,30 @@
-//! Why a history does not pass, for people.
+//! Human-readable reports of failed checks.
 
 use crate::operation::{Operation, Short};
 use bytes::Bytes;
 use std::fmt;
 
-/// Why a history does not pass. Both fail whoever asked: what could not be decided is not good.
+/// The reason why a history fails. An inconclusive check is a failure too.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// No store that keeps its promise gives these answers.
+    /// No correct store could have given these results.
     #[error("{0}")]
     Violation(Evidence),
-    /// Nobody knows: the search was given up, or the history does not say enough.
+    /// The check is inconclusive: it reached its step limit, or the history is ambiguous.
     #[error("not decided, {0}")]
     Undecided(Evidence),
 }
 
-/// What was found on a key.
+/// The details of a failure on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
     /// The key.
     pub key: Bytes,
     /// What is wrong.
     pub why: String,
-    /// The longest order of operations that explains their answers and was found, if the whole
-    /// history was searched for one.
+    /// The longest valid order that the search found. Empty if no search ran.
     pub prefix: Vec<Operation>,
-    /// The operations that could have been next but cannot, or that contradict each other.
+    /// The operations that could not follow `prefix`, or that contradict each other.
     pub unplaced: Vec<Operation>,
 }
 
@@ -57,5 +56,5 @@ fn list<'a>(
     Ok(())
 }
 
-/// Most operations that are printed of a list.
+/// Most operations printed per list.
 const PRINTED_MAX: usize = 20;

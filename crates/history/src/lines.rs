@@ -1,8 +1,8 @@
-//! Histories as JSON Lines: one operation a line, in any order, for checkers in any language.
+//! Histories as JSON Lines: one operation per line, in any order, for checkers in any language.
 //! `docs/internals/histories.md` describes the fields.
 //!
-//! Keys and values are bytes: a string where they are UTF-8, else an object with the single field
-//! `base64`, so that one cannot be taken for the other.
+//! Keys and values are strings if they are valid UTF-8, and otherwise objects with the single field
+//! `base64`, so the two forms cannot be confused.
 
 use crate::operation::{Answer, Condition, Op, Operation, Outcome};
 use base64::Engine as _;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;
 
-/// A line that is no operation.
+/// A line that is not a valid operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {why}")]
 pub struct LineError {
@@ -28,10 +28,10 @@ pub fn write(operation: &Operation, into: &mut Vec<u8>) {
     into.push(b'\n');
 }
 
-/// Reads a history. Empty lines count and are passed over.
+/// Parses a history. Empty lines are skipped, but count in line numbers.
 ///
 /// # Errors
-/// At the first line that is no operation.
+/// At the first invalid line.
 pub fn read(text: &[u8]) -> Result<Vec<Operation>, LineError> {
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let numbered = lines.enumerate().filter(|(_, line)| !line.is_empty());
@@ -47,12 +47,12 @@ pub fn read(text: &[u8]) -> Result<Vec<Operation>, LineError> {
 }
 
 fn read_line(line: &[u8]) -> Result<Operation, String> {
-    // A list of the fields would be taken for an object.
+    // Serde would also accept an array of the fields.
     if !line.starts_with(b"{") {
         return Err(String::from("not a JSON object"));
     }
     let line: Line<'_> = serde_json::from_slice(line).map_err(|error| {
-        // The place that the error prints has a line, too, which is always the first.
+        // Drop the error's own position, whose line is always 1.
         let text = error.to_string();
         let what = text.split(" at line ").next().unwrap_or_default();
         format!("column {}: {what}", error.column())
@@ -60,7 +60,7 @@ fn read_line(line: &[u8]) -> Result<Operation, String> {
     line.operation()
 }
 
-/// An operation as it stands in a line.
+/// The JSON form of an operation.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
@@ -106,7 +106,7 @@ struct Arg<'a> {
 struct ResultFields<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     held: Option<bool>,
-    // Of a get alone, where null says that the key has none.
+    // Only for a get, where null means that the key is absent.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -116,7 +116,7 @@ struct ResultFields<'a> {
     version: Option<Cow<'a, str>>,
 }
 
-/// Bytes, as text if they are.
+/// Bytes, as a string if they are valid UTF-8.
 #[derive(Serialize, Deserialize)]
 #[serde(
     untagged,
@@ -297,7 +297,7 @@ impl<'a> Octets<'a> {
     }
 }
 
-/// Tells a value that is null from one that is left out.
+/// Distinguishes a null value from a missing field.
 fn null_or_value<'de, 'a, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<Octets<'a>>>, D::Error> {

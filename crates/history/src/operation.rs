@@ -1,4 +1,4 @@
-//! What was asked of a key, and what came of it.
+//! The operations of a history, and their outcomes.
 
 use bytes::Bytes;
 use std::fmt;
@@ -6,39 +6,39 @@ use std::fmt;
 /// An operation that a process called, on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Who called it; only for people, since the times alone tell what came before what.
+    /// The calling process. It is only for display, since the times determine the order.
     pub process: u64,
     /// The key. Before the first operation of a history it has no value.
     pub key: Bytes,
-    /// What was asked. **No two operations on one key write the same value**, so that a value tells
-    /// which of them wrote it.
+    /// The request. **No two operations on a key may write the same value**, so that each value
+    /// identifies its write.
     pub op: Op,
     /// When it was called, in nanoseconds of a clock that all processes of the history share.
     pub start_ns: u64,
-    /// When the process had its outcome, by the same clock. An operation comes before another if
-    /// it ended before the other was called; at one and the same moment, neither is first.
+    /// When it returned, by the same clock. An operation precedes another only if it returned
+    /// strictly before the other was called.
     pub end_ns: Option<u64>,
-    /// What the process was told.
+    /// The outcome that the process saw.
     pub outcome: Outcome,
 }
 
-/// What is asked of a key.
+/// A request on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// What is its value?
+    /// Reads the value.
     Get,
-    /// It has this value from now on.
+    /// Sets the value.
     Put {
         /// The value.
         value: Bytes,
     },
-    /// It has no value from now on.
+    /// Deletes the value.
     Delete,
     /// A put or a delete, if the condition holds.
     Cas {
         /// The condition.
         condition: Condition,
-        /// What is put; `None`: it is deleted.
+        /// The value to put, or `None` to delete.
         value: Option<Bytes>,
     },
 }
@@ -48,44 +48,44 @@ pub enum Op {
 pub enum Condition {
     /// The key has no value.
     Absent,
-    /// The key has a value, and this is its version. The version of a delete names no value.
+    /// The key has a value with this version. The version of a delete never matches.
     Version(String),
 }
 
-/// What became of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was done. A condition that did not hold is an answer, too.
+    /// It completed. This includes a conditional write whose condition did not hold.
     Ok(Answer),
     /// It failed, and never takes effect.
     NotApplied,
-    /// It failed or was never heard of again: it took effect, or will at any later time, or never.
+    /// It failed or never returned, and may take effect at any time after its call, or never.
     Unknown,
 }
 
-/// The answer to an operation that was done.
+/// The result of a completed operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To a get: the key has a value.
+    /// A get found a value.
     Found {
         /// The value.
         value: Bytes,
-        /// Its version, an opaque string that no other write of the key has; `None`: not told.
+        /// Its version, if reported: an opaque string that is unique among the key's writes.
         version: Option<String>,
     },
-    /// To a get: the key has no value.
+    /// A get found no value.
     Absent,
-    /// To everything that writes: it took effect.
+    /// A write took effect.
     Written {
-        /// The version that it made, as [`Answer::Found`] has it.
+        /// The version that it created, as in [`Answer::Found`].
         version: Option<String>,
     },
-    /// To a conditional write: the condition did not hold, and nothing changed.
+    /// A conditional write changed nothing, because its condition did not hold.
     NotHeld,
 }
 
 impl Operation {
-    /// Whether the answer is one to what was asked.
+    /// Whether the kind of answer matches the kind of request.
     pub fn is_answered_in_kind(&self) -> bool {
         let Outcome::Ok(answer) = &self.outcome else {
             return true;
@@ -103,8 +103,8 @@ impl Operation {
         }
     }
 
-    /// What it leaves in the key where it takes effect: a value, or none. `None` if it changes
-    /// nothing.
+    /// The key's value if the operation takes effect: `Some(None)` for a delete, and `None` if it
+    /// changes nothing.
     pub(crate) fn effect(&self) -> Option<Option<&Bytes>> {
         match &self.outcome {
             Outcome::NotApplied | Outcome::Ok(Answer::NotHeld) => None,
@@ -112,7 +112,7 @@ impl Operation {
         }
     }
 
-    /// The version that it is known by its own answer to have made.
+    /// The version that the write's own answer reports.
     pub(crate) fn told_version(&self) -> Option<&str> {
         match &self.outcome {
             Outcome::Ok(Answer::Written { version }) => version.as_deref(),
@@ -120,7 +120,7 @@ impl Operation {
         }
     }
 
-    /// The version on which a conditional write took effect.
+    /// The version that a successful conditional write replaced.
     pub(crate) fn replaced_version(&self) -> Option<&str> {
         match (&self.op, &self.outcome) {
             (
@@ -203,7 +203,7 @@ impl fmt::Display for Answer {
     }
 }
 
-/// Bytes as people read them, the beginning of long ones.
+/// Displays bytes escaped, and truncated if they are long.
 pub(crate) struct Short<'a>(pub(crate) &'a [u8]);
 
 impl fmt::Display for Short<'_> {
@@ -218,5 +218,5 @@ impl fmt::Display for Short<'_> {
     }
 }
 
-/// Shortest value of which only the beginning is printed.
+/// Values of this length or more are truncated for display.
 const SHORT_BYTES_MAX: usize = 64;

@@ -1,21 +1,21 @@
-//! One key as a register: the states that it can have, and what each operation asks of them.
+//! Models one key as a register: its states, and each operation's constraints on them.
 //!
-//! Since no two writes have the same value, or the same version, a value and its version each tell
-//! the write that made them, wherever in the history they were shown. So all of that is looked up
-//! before any order is searched for: the version of a write whose answer was lost is the one that a
-//! get shows beside its value, and a condition on a version is one on the write that made it. A
-//! state is then just the write that made it, and what cannot be looked up is wrong in any order.
+//! No two writes share a value or a version, so either one identifies its write wherever it appears
+//! in the history. These references are resolved before the search. A write whose answer was lost
+//! gets the version that a get returned with its value, and a condition on a version becomes a
+//! condition on its write. A state is then just the write that produced it. A read of a value that
+//! was never written is a violation in any order.
 
 use crate::operation::{Answer, Condition, Op, Operation, Outcome};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 
-/// What a key has.
+/// The state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum State {
     /// No value.
     Absent,
-    /// A value that no operation reads or names in a condition: which one makes no difference.
+    /// A value that is never read or named in a condition. All such values are interchangeable.
     Unnamed {
         /// Whether its version is known.
         is_told: bool,
@@ -29,38 +29,38 @@ pub(crate) enum State {
     },
 }
 
-/// In which states an operation can have had its answer.
+/// The states in which an operation's result is possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Guard {
-    /// In all of them.
+    /// Every state.
     Any,
-    /// In this one.
+    /// Only this state.
     Is(State),
-    /// In all but this one.
+    /// Every state but this one.
     IsNot(State),
-    /// Where the key has a value whose version is not known: the condition names a version that
-    /// nobody is known to have made. Which of several such values has it is not followed up.
+    /// Any value with an unknown version, for a condition on a version that no known write created.
+    /// The checker does not track which of those values had it.
     Untold,
 }
 
-/// What an operation asks of the register, and does to it.
+/// An operation's precondition and effect on the register.
 #[derive(Clone, Debug)]
 pub(crate) struct Move {
     /// The operation's index in the history.
     pub(crate) operation: usize,
     /// When it was called.
     pub(crate) start_ns: u64,
-    /// When it returned; the largest number if it may take effect at any later time.
+    /// When it returned, or `u64::MAX` if it may take effect at any later time.
     pub(crate) end_ns: u64,
-    /// Whether it took effect for certain.
+    /// Whether it certainly took effect, and so must be placed.
     pub(crate) is_required: bool,
-    /// In which states it can.
+    /// The states in which it can take effect.
     pub(crate) guard: Guard,
     /// The state after it; `None` if it changes nothing.
     pub(crate) makes: Option<State>,
 }
 
-/// What is wrong with a history in whatever order it is put.
+/// A problem with a history that does not depend on the order of its operations.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Flaw {
     /// Answers that contradict each other.
@@ -69,14 +69,14 @@ pub(crate) enum Flaw {
     RepeatedValue(usize, usize),
 }
 
-/// What answers say about the writes of a key.
+/// The relations between a key's writes, values and versions, as the answers show them.
 pub(crate) struct Facts<'a> {
     operations: &'a [&'a Operation],
-    /// Who wrote a value, if anybody did.
+    /// The write of each value.
     writers: HashMap<&'a Bytes, usize>,
     /// The version that each operation made, if it is known.
     pub(crate) versions: Vec<Option<&'a str>>,
-    /// Who made a version.
+    /// The write that created each version.
     makers: HashMap<&'a str, usize>,
 }
 
@@ -101,15 +101,15 @@ impl Guard {
     }
 }
 
-/// The moves of the operations that matter, in the order of their calls.
+/// Converts the relevant operations into moves, in call order.
 ///
 /// # Errors
-/// If no order can explain the answers, whatever the times.
+/// If the history has a [`Flaw`].
 pub(crate) fn moves(operations: &[&Operation]) -> Result<Vec<Move>, Flaw> {
     let facts = Facts::of(operations)?;
     let named = facts.named();
-    // Where no condition asks for a version that nobody made, it makes no difference whether the
-    // version of an unnamed value is known.
+    // Unless a condition names a version that no known write created, it does not matter whether an
+    // unnamed value's version is known.
     let are_told = !facts.has_foreign_conditions();
     let state = |writer: usize| match operations[writer].effect().flatten() {
         None => State::Absent,
@@ -146,7 +146,7 @@ pub(crate) fn moves(operations: &[&Operation]) -> Result<Vec<Move>, Flaw> {
 }
 
 impl<'a> Facts<'a> {
-    /// Looks up who wrote what.
+    /// Resolves values and versions to their writes.
     ///
     /// # Errors
     /// As [`moves`].
@@ -216,7 +216,7 @@ impl<'a> Facts<'a> {
         Ok(())
     }
 
-    /// A write on a version replaces it, so only one can have found it, and none that of a delete.
+    /// At most one conditional write can succeed on a version, and none on that of a delete.
     fn find_lost_updates(&self) -> Result<(), Flaw> {
         let mut replaced_by = HashMap::new();
         for (index, operation) in self.operations.iter().enumerate() {
@@ -269,12 +269,12 @@ impl<'a> Facts<'a> {
         versions.any(|version| !self.makers.contains_key(version))
     }
 
-    /// In which states an operation can come; `None` if in none, or if it says nothing.
+    /// An operation's guard, or `None` if it cannot take effect or constrains nothing.
     fn guard(&self, operation: &Operation, state: impl Fn(usize) -> State) -> Option<Guard> {
         let (condition, holds) = match (&operation.op, &operation.outcome) {
             (_, Outcome::NotApplied) | (Op::Get, Outcome::Unknown) => return None,
             (Op::Get, Outcome::Ok(Answer::Found { value, .. })) => {
-                // There is one: a value that nobody wrote is a contradiction by itself.
+                // `Facts::of` has already rejected reads of values that were never written.
                 return Some(Guard::Is(state(self.writers[value])));
             }
             (Op::Get, Outcome::Ok(_)) => return Some(Guard::Is(State::Absent)),
@@ -287,7 +287,7 @@ impl<'a> Facts<'a> {
             Condition::Absent => Some(State::Absent),
             Condition::Version(version) => match self.makers.get(version.as_str()) {
                 Some(&maker) => match state(maker) {
-                    // The version of a delete names no value.
+                    // The version of a delete never matches.
                     State::Absent => return (!holds).then_some(Guard::Any),
                     named => Some(named),
                 },

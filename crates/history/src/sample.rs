@@ -1,4 +1,4 @@
-//! Operations for the tests beside the code.
+//! Operation builders for unit tests.
 
 use crate::operation::{Answer, Condition, Op, Operation, Outcome};
 use std::ops::Range;
@@ -40,7 +40,7 @@ pub(crate) fn at(version: &str) -> Condition {
 }
 
 impl Operation {
-    /// The same, told this version.
+    /// Sets the version in the answer.
     pub(crate) fn told(mut self, told: &str) -> Self {
         if let Outcome::Ok(Answer::Found { version, .. } | Answer::Written { version }) =
             &mut self.outcome

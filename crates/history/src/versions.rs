@@ -1,13 +1,12 @@
-//! Do the versions of a key rise, as a store promises whose versions can be compared?
+//! Checks that a key's versions increase, for stores whose versions are ordered.
 //!
-//! Versions are compared as strings. What has to rise is the version of one write after another in
-//! the order in which they took effect, which nobody knows exactly; so this looks at what times
-//! alone prove. An operation shows that a version was there before it returned: it made it, read
-//! it, or replaced it. A write that was called after that return makes a higher one, and a read
-//! sees one at least as high. A write that replaced a version makes a higher one, too.
+//! Versions are compared as strings. The exact order of writes is unknown, so the check uses only
+//! what the times prove. An operation that created, read or replaced a version shows that it
+//! existed by the time it returned. A write called after that must create a higher version, and a
+//! read must see one at least as high. A write must also exceed the version that it replaced.
 //!
-//! What else is wrong with a history is not looked for, except where it keeps versions from being
-//! told apart: that is for [`check`](fn@crate::check).
+//! Other flaws are reported only if they make versions ambiguous. The rest is left to
+//! [`check`](fn@crate::check).
 
 use crate::check::{by_key, failure};
 use crate::failure::{Evidence, Failure};
@@ -15,7 +14,7 @@ use crate::operation::{Answer, Operation, Outcome};
 use crate::register::Facts;
 use bytes::Bytes;
 
-/// Checks that the versions of each key rise.
+/// Checks that the versions of each key increase.
 ///
 /// # Errors
 /// At the first key on which they do not, or on which answers contradict each other.
@@ -41,7 +40,7 @@ fn check_key(key: &Bytes, operations: &[&Operation]) -> Result<(), Failure> {
     let mut by_start: Vec<Sight<'_>> = sights.collect();
     let mut by_end = by_start.clone();
     by_start.sort_by_key(|sight| sight.operation.start_ns);
-    // What has no end is last and never comes before anything.
+    // Operations without a known end sort last, and precede nothing.
     by_end.sort_by_key(|sight| sight.end_ns());
     let mut ended = by_end.into_iter().peekable();
     let mut highest: Option<(&str, &Operation)> = None;
@@ -76,12 +75,12 @@ fn check_key(key: &Bytes, operations: &[&Operation]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What an operation shows of versions.
+/// The versions that an operation created or observed.
 #[derive(Clone)]
 struct Sight<'a> {
     operation: &'a Operation,
     made: Option<&'a str>,
-    /// Read or replaced.
+    /// The version that it read or replaced.
     found: Option<&'a str>,
 }
 
@@ -98,7 +97,7 @@ impl<'a> Sight<'a> {
         }
     }
 
-    /// The highest version that was there when it returned.
+    /// The highest version known to exist when it returned.
     fn shown(&self) -> Option<&'a str> {
         self.made.max(self.found)
     }

@@ -1,4 +1,4 @@
-//! One process's share of a benchmark: its callers, and the clock they go by.
+//! Runs one process's share of a benchmark: its callers and their pacing.
 
 use super::store::Store;
 use super::tally::Tally;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// What one process does.
+/// The settings of one process's run.
 #[derive(Clone)]
 pub struct Plan {
     pub workload: Workload,
@@ -23,14 +23,14 @@ pub struct Plan {
     pub callers: usize,
     /// Keys per call.
     pub batch: usize,
-    /// Calls a second of an open loop; a closed one if it is not given.
+    /// Calls per second in an open loop. `None` runs a closed loop.
     pub rate: Option<f64>,
     pub warmup: Duration,
     pub measured: Duration,
     pub seed: u64,
 }
 
-/// Values to write, cut out of random bytes, so that storing them is no easier than real ones.
+/// Values to write, sliced from random bytes so that they do not compress.
 #[derive(Clone)]
 pub struct Values {
     pool: Bytes,
@@ -88,7 +88,7 @@ pub async fn run(plan: Plan, stores: &[impl Store]) -> io::Result<Tally> {
     }
     let elapsed = clock::now().max(end) - from;
     if let Some(pacer) = pacer {
-        // It ends by itself at the end of the time, which is over.
+        // The thread exits by itself at `end`, which has passed.
         pacer
             .join()
             .map_err(|_| io::Error::other("the pacing thread panicked"))?;
@@ -102,7 +102,7 @@ pub async fn run(plan: Plan, stores: &[impl Store]) -> io::Result<Tally> {
     Ok(whole)
 }
 
-/// One caller: an operation after the other.
+/// A task that issues one call at a time.
 struct Caller<S> {
     plan: Plan,
     store: S,
@@ -116,8 +116,7 @@ struct Caller<S> {
 impl<S: Store> Caller<S> {
     async fn run(mut self, pace: Option<Arc<Pace>>) {
         loop {
-            // In an open loop latency counts from when the operation was meant to begin, so that
-            // a slow answer does not hide what waits behind it.
+            // An open loop measures from the scheduled start, to avoid coordinated omission.
             let began = match &pace {
                 None => Some(clock::now()).filter(|now| *now < self.end),
                 Some(pace) => pace.next(self.from, self.end).await,
@@ -198,11 +197,11 @@ impl<S: Store> Caller<S> {
     }
 }
 
-/// When the operations of an open loop are due: the n-th at `start + n / rate`.
+/// The schedule of an open loop: the n-th call is due at `start + n / rate`.
 struct Pace {
     start: Instant,
     rate: f64,
-    /// Operations that are due and not begun. A number, not a queue: it takes no memory.
+    /// One permit per call that is due but not started, so a backlog takes no memory.
     due: Semaphore,
     begun: AtomicU64,
 }
@@ -217,8 +216,8 @@ impl Pace {
         }
     }
 
-    /// Waits for the next operation that is due and says since when; `None` when there is none
-    /// any more, or too late for it. What of the warm-up is left when measuring begins is skipped.
+    /// Waits until the next call is due, and returns its scheduled time. Returns `None` once the
+    /// schedule is exhausted or [`CATCH_UP`] has passed. Skips any backlog from the warm-up.
     async fn next(&self, from: Instant, end: Instant) -> Option<Instant> {
         loop {
             self.due.acquire().await.ok()?.forget();
@@ -242,21 +241,20 @@ impl Pace {
         self.start + Duration::from_secs_f64(number as f64 / self.rate)
     }
 
-    /// How many are due until a time.
+    /// The number of calls due before `time`.
     fn due_until(&self, time: Instant) -> u64 {
         let seconds = time.saturating_duration_since(self.start).as_secs_f64();
         (seconds * self.rate).ceil() as u64
     }
 
-    /// Measured operations that were due and never begun.
+    /// The number of measured calls that were due but never started.
     fn unstarted(&self, from: Instant, end: Instant) -> u64 {
         let begun = self.begun.load(Ordering::Relaxed).max(self.due_until(from));
         self.due_until(end).saturating_sub(begun)
     }
 }
 
-/// Lets operations begin when they are due. On a thread of its own, since tokio's timers tick in
-/// milliseconds.
+/// Releases calls when they are due. It is a thread because tokio's timers tick in milliseconds.
 fn pacing_thread(
     pace: Arc<Pace>,
     end: Instant,
@@ -270,7 +268,7 @@ fn pacing_thread(
             pace.due.add_permits((due - released) as usize);
             released = due;
             if now >= end {
-                // One more for each caller, to find out that it is over.
+                // Wake every caller, so that it sees that the run is over.
                 pace.due.add_permits(callers);
                 return;
             }
@@ -284,13 +282,13 @@ fn pacing_thread(
         .map_err(|error| io::Error::other(format!("cannot start a thread: {error}")))
 }
 
-/// Random bytes beyond one value: so many different values there are.
+/// The pool's size beyond one value, and so about the number of distinct values.
 const POOL_BYTES: usize = 64 << 10;
-/// Callers share this many tallies: few enough for their memory, enough not to wait for one.
+/// The number of tallies that callers share, which trades memory against lock contention.
 const TALLIES: usize = 8;
-/// How long after its end an open loop goes on with what was due before.
+/// How long an open loop works off its backlog after the end of the run.
 const CATCH_UP: Duration = Duration::from_secs(5);
-/// A pause the system can keep; shorter ones only burn the processor.
+/// The pacer's shortest sleep. Shorter ones are imprecise and waste CPU.
 const SHORTEST_PAUSE: Duration = Duration::from_micros(50);
 
 #[cfg(test)]

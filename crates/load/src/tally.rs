@@ -1,4 +1,4 @@
-//! What was measured: a latency histogram and counts, of one process or merged from several.
+//! Benchmark results: a latency histogram and counters, of one process or merged from several.
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -10,22 +10,22 @@ use std::time::Duration;
 pub struct Tally {
     latency: Histogram<u64>,
     errors: BTreeMap<String, u64>,
-    /// What the first error of each kind said.
+    /// The first error message of each kind.
     reasons: BTreeMap<String, String>,
     /// Operations before the measurement, to which some of the process's CPU time belongs.
     pub warmup_operations: u64,
     /// Reads that found nothing.
     pub not_found: u64,
-    /// Operations of an open loop whose time came, and that no caller was free to begin.
+    /// Operations of an open loop that were due but never started, because no caller was free.
     pub unstarted: u64,
-    /// From the begin of measuring to the end of the last operation.
+    /// The time from the start of measurement to the end of the last operation.
     pub elapsed: Duration,
 }
 
-/// A tally on its way between processes.
+/// The serializable form of a [`Tally`].
 #[derive(Serialize, Deserialize)]
 pub struct Packed {
-    /// Each latency with how often it was seen.
+    /// Pairs of latency and count.
     latency: Vec<(u64, u64)>,
     errors: BTreeMap<String, u64>,
     reasons: BTreeMap<String, String>,
@@ -52,13 +52,13 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// An operation was done.
+    /// Records a successful operation.
     pub(crate) fn record(&mut self, latency: Duration) {
         let nanoseconds = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         self.latency.saturating_record(nanoseconds.max(1));
     }
 
-    /// An operation failed. Its latency is no measure of the others.
+    /// Counts a failed operation. Its latency is not recorded, since it would skew the histogram.
     pub(crate) fn record_error(&mut self, kind: &str, reason: impl FnOnce() -> String) {
         match self.errors.get_mut(kind) {
             Some(count) => *count += 1,
@@ -119,7 +119,7 @@ impl Tally {
         }
     }
 
-    /// The latency that this part of the operations did not exceed, in microseconds.
+    /// The latency at a quantile, in microseconds.
     pub fn quantile_us(&self, quantile: f64) -> f64 {
         microseconds(self.latency.value_at_quantile(quantile) as f64)
     }
@@ -164,7 +164,7 @@ impl Packed {
     }
 }
 
-/// Tenths of a microsecond are as much as is meant.
+/// Converts to microseconds, rounded to one decimal.
 fn microseconds(nanoseconds: f64) -> f64 {
     (nanoseconds / 100.0).round() / 10.0
 }

@@ -1,4 +1,4 @@
-//! What a benchmark does: the mix of operations, and which keys they fall on.
+//! Workloads: the mix of operations, and the distribution of their keys.
 
 use super::zipfian::{Zipfian, scatter};
 use clap::ValueEnum;
@@ -37,13 +37,13 @@ pub(crate) enum Operation {
     ReadThenUpdate,
 }
 
-/// Which of the keys an operation falls on.
+/// The distribution of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Choice {
     Uniform,
-    /// A few keys, all over the range, much more often than the rest.
+    /// A few hot keys, scattered over the key space.
     Zipfian,
-    /// The newest keys much more often than the rest.
+    /// Skewed towards the newest keys.
     Latest,
 }
 
@@ -56,7 +56,7 @@ impl Workload {
             .unwrap_or_default()
     }
 
-    /// Whether the level in effect is that of writes.
+    /// Whether to report the consistency level of writes, and not that of reads.
     pub fn mostly_writes(self) -> bool {
         self == Self::Put
     }
@@ -87,8 +87,8 @@ impl Workload {
     }
 }
 
-/// The keys of one process: those that were loaded, and those that it inserts. Each process
-/// inserts keys of its own, so that they need not ask each other.
+/// One process's key space: the preloaded keys, and those that it inserts. Processes insert
+/// disjoint keys, so they need no coordination.
 #[derive(Clone, Debug)]
 pub struct Keys {
     loaded: u64,
@@ -111,7 +111,7 @@ impl Keys {
         }
     }
 
-    /// The key that was loaded, or is to be, under a number.
+    /// The key with this number.
     pub fn name(number: u64) -> String {
         // `format!` would be a noticeable part of the CPU time of a batched get.
         let (mut digits, mut rest) = ([b'0'; 12], number);
@@ -122,7 +122,7 @@ impl Keys {
         ["bench-", str::from_utf8(&digits).unwrap_or_default()].concat()
     }
 
-    /// A key that is there.
+    /// Draws an existing key.
     pub(crate) fn existing(&self, random: &mut impl Rng) -> String {
         let place = match self.choice {
             Choice::Uniform => random.random_range(0..self.loaded),
@@ -135,7 +135,7 @@ impl Keys {
         Self::name(self.number(place))
     }
 
-    /// A key that is not there yet. It counts as there once it is [`Keys::was_inserted`].
+    /// Reserves a new key. It counts as existing after [`Keys::was_inserted`].
     pub(crate) fn fresh(&self, taken: &AtomicU64) -> String {
         let place = self.loaded + taken.fetch_add(1, Ordering::Relaxed);
         Self::name(self.number(place))

@@ -1,17 +1,17 @@
-//! Ballots: numbered attempts to agree on a value, each one proposer's own.
+//! Paxos ballots.
 
 use crate::ids::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// One attempt to agree. Compared by number, then by proposer, so that no two proposers ever have
-/// the same one; a proposer uses a number once. The default is below all that anybody proposes.
+/// Identifies a Paxos round. Ballots are ordered by number, then by proposer, and a proposer uses
+/// each number once, so they are unique. The default is lower than any real ballot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Ballot {
-    /// Rises with each attempt.
+    /// Increases with each attempt.
     pub number: u64,
-    /// Who attempts: one life of a client core, or of a server.
+    /// The incarnation of the proposing client or node.
     pub proposer: Incarnation,
 }
 
@@ -22,7 +22,7 @@ impl Ballot {
         Self { number, proposer }
     }
 
-    /// The first ballot of this proposer that is above this one.
+    /// The ballot of `proposer` with the next higher number.
     #[must_use]
     pub fn next(self, proposer: Incarnation) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl fmt::Display for Ballot {
 impl FromStr for Ballot {
     type Err = String;
 
-    /// Reads what [`fmt::Display`] writes.
+    /// Parses the [`fmt::Display`] form.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || format!("`{text}` is not a valid version for a strong bucket");
         let (number, proposer) = text.split_once('-').ok_or_else(wrong)?;

@@ -65,7 +65,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// These keys. `None` if there are none, or one has more than 65,535 bytes.
+    /// Encodes keys. Returns `None` if there are none, or one is longer than 65,535 bytes.
     pub fn new<'a>(keys: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Self> {
         let mut bytes = Vec::with_capacity(keys.clone().map(|key| 2 + key.len()).sum());
         let mut count = 0;
@@ -78,17 +78,17 @@ impl Keys {
         (count > 0).then_some(Self { bytes, count })
     }
 
-    /// How many there are.
+    /// The number of keys.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// How many bytes they take.
+    /// The encoded size, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Each, in order. They share their memory.
+    /// The keys in order, as slices of the shared buffer.
     pub fn iter(&self) -> impl Iterator<Item = Bytes> + '_ {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || take_key(&mut rest).map(|key| self.bytes.slice_ref(key)))
@@ -124,14 +124,14 @@ fn take_key<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 pub struct FoundMany {
     /// The encoded answers, in the format described in the module documentation.
     pub answers: Bytes,
-    /// Why, for each that is refused.
+    /// The refusals, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub refusals: Vec<Refusal>,
 }
 
 impl FoundMany {
-    /// These answers to reads.
+    /// Encodes the answers to reads.
     pub fn new(answers: &[Answer]) -> Self {
         let size = |answer: &Answer| match answer {
             Answer::Found(record) => ANSWER_BYTES_MAX + record.value.len(),
@@ -157,8 +157,8 @@ impl FoundMany {
         Self { answers, refusals }
     }
 
-    /// The answers, if it is exactly so many. Each value has memory of its own: whoever keeps one
-    /// does not keep the others.
+    /// Decodes exactly `count` answers, or returns `None`. Values are copied, so that keeping one
+    /// does not keep the whole buffer alive.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
         let (mut rest, mut refusals) = (&self.answers[..], self.refusals.into_iter());
         let mut answers = Vec::with_capacity(count);
@@ -182,7 +182,7 @@ impl FoundMany {
     }
 }
 
-/// What is said in place of an answer that is about no record.
+/// The refusal to encode for an answer that a batch cannot represent.
 fn refusal(answer: &Answer) -> Refusal {
     match answer {
         Answer::Refused(refusal) => refusal.clone(),
@@ -270,17 +270,17 @@ fn take<const BYTES: usize>(rest: &mut &[u8]) -> Option<[u8; BYTES]> {
 /// The shape of a request's operations before unfolding, used to fold the answers.
 #[derive(Clone, Debug, Default)]
 pub struct Folds {
-    /// Of each; empty where all stayed as they were.
+    /// One per operation. Empty if the request has no batch.
     each: Vec<Fold>,
 }
 
-/// What became of one operation.
+/// How one operation was unfolded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fold {
     Kept,
-    /// So many reads.
+    /// Into this many reads.
     Reads(usize),
-    /// So many writes.
+    /// Into this many writes.
     Writes(usize),
 }
 
@@ -294,7 +294,7 @@ impl Fold {
     }
 }
 
-/// Puts an operation for each of its keys in the place of each [`ReadMany`] and [`WriteMany`].
+/// Replaces each [`ReadMany`] and [`WriteMany`] with one operation per key.
 pub fn unfold(operations: &mut Vec<Operation>) -> Folds {
     if operations.iter().all(|one| Fold::of(one) == Fold::Kept) {
         return Folds::default();
@@ -318,7 +318,7 @@ pub fn unfold(operations: &mut Vec<Operation>) -> Folds {
 }
 
 impl Folds {
-    /// Makes the answers to the unfolded operations, one for each, those to the request as it came.
+    /// Combines the answers to the unfolded operations into answers to the original ones.
     pub fn fold(&self, answers: Vec<Answer>) -> Vec<Answer> {
         if self.each.is_empty() {
             return answers;
@@ -335,7 +335,8 @@ impl Folds {
     }
 }
 
-/// Keys that are all refused for one reason are refused as one: that says how the server is.
+/// A batch whose keys are all refused with one kind gets a single refusal, which shows the client
+/// the node's state.
 fn fold(answers: &[Answer], as_one: impl FnOnce(&[Answer]) -> Answer) -> Answer {
     let kind = |answer: &Answer| match answer {
         Answer::Refused(refusal) => Some(refusal.kind),

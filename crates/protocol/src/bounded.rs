@@ -1,12 +1,12 @@
-//! Lists that are read up to a limit.
+//! Deserialization of lists with a length limit.
 
 use serde::de::{Deserialize, Deserializer, IgnoredAny, SeqAccess, Visitor};
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Reads a list, of which `MOST` entries and one more are kept at the most: that one shows that
-/// the list is too long, and what comes after it is skipped. An entry of three bytes may take a
-/// hundred times as many in memory, so a long list must not be there before it is refused.
+/// Deserializes at most `MOST + 1` entries and skips the rest. The extra entry shows the caller
+/// that the list is too long. A three-byte entry can take a hundred times that in memory, so an
+/// oversized list must never be built.
 pub(crate) fn list<'de, const MOST: usize, T, D>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
@@ -37,5 +37,5 @@ impl<'de, const MOST: usize, T: Deserialize<'de>> Visitor<'de> for List<MOST, T>
     }
 }
 
-/// Most entries that room is made for before they are there.
+/// Most entries to preallocate on the basis of an untrusted length.
 const AT_ONCE_MAX: usize = 64;

@@ -7,7 +7,7 @@ use crate::siblings::merges::Merge;
 use serde::{Deserialize, Serialize};
 
 named! {
-    /// What happens when two clients write one key at the same time. Never changes.
+    /// How a bucket handles concurrent writes to a key. It is fixed when the bucket is created.
     ///
     /// ```
     /// # use annulet_protocol::bucket::Mode;
@@ -15,17 +15,17 @@ named! {
     /// assert_eq!(Mode::ALL, [Mode::Lww, Mode::Siblings, Mode::Strong]);
     /// ```
     pub enum Mode {
-        /// The newest stamp wins, the other write is gone.
+        /// Last write wins: the write with the newest timestamp replaces the others.
         Lww = "lww",
-        /// Both values are kept until a client merges them.
+        /// Concurrent values are kept as siblings until a client merges them.
         Siblings = "siblings",
-        /// Operations on a key have one order that all clients see.
+        /// Operations on a key are linearizable.
         Strong = "strong",
     }
 }
 
 named! {
-    /// When a server acknowledges a write. Never changes.
+    /// When a replica acknowledges a write. It is fixed when the bucket is created.
     ///
     /// ```
     /// # use annulet_protocol::bucket::Durability;
@@ -33,38 +33,39 @@ named! {
     /// assert_eq!(Durability::Group.to_string(), "group");
     /// ```
     pub enum Durability {
-        /// After the write is on disk, many writes to one sync.
+        /// After the fsync of the write-ahead log. Concurrent writes share one fsync (group
+        /// commit).
         Group = "group",
-        /// After the write is in the log, which is synced every 10 milliseconds.
+        /// Before the fsync of the write-ahead log, which happens every 10 milliseconds. A power
+        /// loss can lose the latest writes.
         Async = "async",
     }
 }
 
-/// A namespace and its policy.
+/// A bucket's name and policy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// Minted once by the cluster and never used again, even when a bucket is made anew under an
-    /// old name.
+    /// The number that the cluster assigned. It is never reused, even for a bucket that is
+    /// recreated under the same name.
     pub number: u32,
-    /// What users call it, 1 to 64 characters.
+    /// The name, 1 to 64 characters.
     pub name: String,
-    /// How concurrent writes are settled.
+    /// How concurrent writes are handled.
     pub mode: Mode,
-    /// Owners of each key in each region, 1 to 7.
+    /// The replication factor: the number of replicas of each key in each region, 1 to 7.
     pub replicas: u8,
     /// When a write is acknowledged.
     pub durability: Durability,
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     #[serde(default = "default_level")]
     pub read_level: Level,
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     #[serde(default = "default_level")]
     pub write_level: Level,
-    /// How long a value lives if its writer does not say, in milliseconds.
+    /// The default TTL of values, in milliseconds. With `None`, they do not expire by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// What readers make of concurrent values by themselves, in a bucket of mode `siblings`. Never
-    /// changes.
+    /// The built-in merge that reads apply in a `siblings` bucket. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merge: Option<Merge>,
 }
@@ -73,10 +74,10 @@ fn default_level() -> Level {
     Level::Quorum
 }
 
-/// Checks whether a bucket can have this name.
+/// Checks that a bucket name is valid.
 ///
 /// # Errors
-/// Says how long it is, and how long it may be.
+/// If the name is empty or too long.
 pub fn check_name(name: &str) -> Result<(), String> {
     let length = name.chars().count();
     match (1..=BUCKET_NAME_LENGTH_MAX).contains(&length) {
@@ -104,8 +105,10 @@ impl Bucket {
         }
     }
 
+    /// Checks that the name and the policy are valid.
+    ///
     /// # Errors
-    /// Says which field is out of bounds, and the bounds.
+    /// If a field is out of range, or is incompatible with the mode.
     pub fn validate(&self) -> Result<(), String> {
         let Self { name, replicas, .. } = self;
         check_name(name)?;

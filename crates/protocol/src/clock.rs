@@ -1,4 +1,4 @@
-//! Hybrid logical time: the wall clock's milliseconds, made strictly rising.
+//! Hybrid logical clocks: strictly increasing timestamps that follow the wall clock.
 //!
 //! Source: Kulkarni et al., "Logical Physical Clocks", 2014, packed into one word as 48 bits of
 //! milliseconds and 16 bits of counter; a full counter carries into the milliseconds. Clients start
@@ -7,7 +7,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A point in hybrid time.
+/// A hybrid logical timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Stamp(pub u64);
@@ -46,14 +46,14 @@ impl fmt::Debug for Stamp {
     }
 }
 
-/// Mints strictly rising stamps.
+/// Issues strictly increasing timestamps.
 #[derive(Clone, Debug, Default)]
 pub struct HybridClock {
     last: Stamp,
 }
 
 impl HybridClock {
-    /// A stamp above all that this clock gave or observed, at or after `now_ms`.
+    /// Issues a timestamp at or after `now_ms`, above all that this clock has issued or observed.
     pub fn tick(&mut self, now_ms: u64) -> Stamp {
         self.tick_at(Stamp::at(now_ms))
     }
@@ -64,17 +64,17 @@ impl HybridClock {
         self.last
     }
 
-    /// The first of so many stamps, one after the other, all above those that this clock gave or
-    /// observed.
+    /// Reserves `count` consecutive timestamps as if by [`HybridClock::tick`]. Returns the first.
     pub fn reserve(&mut self, now_ms: u64, count: u64) -> Stamp {
         let first = self.tick(now_ms);
         self.last = Stamp(first.0.saturating_add(count.saturating_sub(1)));
         first
     }
 
-    /// Moves past a stamp that was seen, so that what is minted next comes after it. A stamp more
-    /// than `ahead_ms_max` ahead of `now_ms` is left alone and `false` returned: one far-off
-    /// record must not push every later stamp of this clock beyond what servers take.
+    /// Advances the clock so that later timestamps exceed `seen`.
+    ///
+    /// Ignores a timestamp more than `ahead_ms_max` ahead of `now_ms`, and returns `false`.
+    /// Otherwise one record from the far future would make nodes refuse all later writes.
     pub fn observe(&mut self, seen: Stamp, now_ms: u64, ahead_ms_max: u64) -> bool {
         if seen.millis() > now_ms.saturating_add(ahead_ms_max) {
             return false;
@@ -83,9 +83,8 @@ impl HybridClock {
         true
     }
 
-    /// Goes back to `now_ms` if it is more than `ahead_ms_max` ahead of that, as when the wall
-    /// clock was far off and has been set right. What is minted next may then come before what was
-    /// minted last.
+    /// Resets the clock to `now_ms` if it is more than `ahead_ms_max` ahead, as after a correction
+    /// of the wall clock. The next timestamp may then be lower than the previous one.
     pub fn rewind(&mut self, now_ms: u64, ahead_ms_max: u64) {
         if self.last.millis() > now_ms.saturating_add(ahead_ms_max) {
             self.last = Stamp::at(now_ms);

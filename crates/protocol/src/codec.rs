@@ -1,4 +1,4 @@
-//! Bytes of messages: MessagePack maps, decoded with limits.
+//! Encodes messages as MessagePack maps, and decodes them within limits.
 
 pub(crate) mod large;
 
@@ -21,14 +21,14 @@ use serde::{Deserialize, Serialize};
 /// Media type of every message.
 pub const CONTENT_TYPE: &str = "application/vnd.msgpack";
 
-/// Header that comes with the view: what the server's clock shows, in milliseconds since the Unix
-/// epoch, unless its peers say that it is wrong.
+/// The response header that accompanies a view. It carries cluster time in milliseconds since the
+/// Unix epoch, once the node's peers have confirmed it.
 pub const TIME_HEADER: &str = "annulet-time-ms";
 
-/// Why bytes are not a message.
+/// The reason why a message could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Not MessagePack, not such a message, or a field of the wrong kind.
+    /// Invalid MessagePack, another type of message, or a field of the wrong type.
     #[error("malformed message: {0}")]
     Malformed(String),
     /// Well-formed, but over a limit.
@@ -36,12 +36,12 @@ pub enum DecodeError {
     Limit(String),
 }
 
-/// The bytes of a message.
+/// Encodes a message.
 pub fn encode<M: Serialize>(message: &M) -> Vec<u8> {
     encode_about(message, 0)
 }
 
-/// The same of a message that is known to have about so many: it need not be moved while it grows.
+/// Encodes a message of about `length` bytes, which are reserved to avoid reallocation.
 pub fn encode_about<M: Serialize>(message: &M, length: usize) -> Vec<u8> {
     // Most messages fit into this.
     let mut bytes = Vec::with_capacity(length.max(1_024));
@@ -49,17 +49,17 @@ pub fn encode_about<M: Serialize>(message: &M, length: usize) -> Vec<u8> {
     bytes
 }
 
-/// Puts the bytes of a message behind those that are there.
+/// Appends an encoded message to `bytes`.
 pub(crate) fn encode_behind<M: Serialize>(bytes: &mut Vec<u8>, message: &M) {
     rmp_serde::encode::write_named(bytes, message)
         .expect("a message of plain data into memory cannot fail");
 }
 
-/// Reads a request of at most [`request_bytes_max`] bytes.
+/// Decodes a request of at most [`request_bytes_max`] bytes.
 ///
 /// # Errors
-/// If it is malformed, too long, or has too many operations. Keys and single values are checked
-/// per operation by the replica, so that one bad key does not refuse its neighbours.
+/// If it is malformed, too long, or has too many operations. The replica checks keys and values per
+/// operation, so that one bad key does not fail the whole request.
 pub fn decode_request(bytes: &[u8], value_bytes_max: usize) -> Result<Request, DecodeError> {
     limit("bytes", bytes.len(), request_bytes_max(value_bytes_max))?;
     let request: Request = decode(bytes)?;
@@ -68,18 +68,17 @@ pub fn decode_request(bytes: &[u8], value_bytes_max: usize) -> Result<Request, D
     Ok(request)
 }
 
-/// Longest request in bytes where values may have `value_bytes_max`: it brings one record.
+/// The size limit of a request, in bytes. It fits the largest siblings record.
 pub fn request_bytes_max(value_bytes_max: usize) -> usize {
     merged_bytes_max(value_bytes_max) + REQUEST_OVERHEAD_BYTES + KEY_BYTES_MAX
 }
 
-/// Most bytes that the values of one record of concurrent values have together, where each of them
-/// may have `value_bytes_max`.
+/// The limit on the total size of the values in one siblings record, in bytes.
 pub const fn merged_bytes_max(value_bytes_max: usize) -> usize {
     SIBLINGS_LONGEST_MAX * value_bytes_max
 }
 
-/// Reads a reply.
+/// Decodes a reply.
 ///
 /// # Errors
 /// If it is malformed or has too many results.
@@ -89,7 +88,7 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, DecodeError> {
     Ok(reply)
 }
 
-/// Reads a failure.
+/// Decodes a failure.
 ///
 /// # Errors
 /// If it is malformed.
@@ -98,7 +97,7 @@ pub fn decode_failure(bytes: &[u8]) -> Result<Failure, DecodeError> {
     decode(bytes)
 }
 
-/// Reads a report about hints.
+/// Decodes a report on hints.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -107,13 +106,13 @@ pub fn decode_hints(bytes: &[u8]) -> Result<HintsReport, DecodeError> {
     decode(bytes)
 }
 
-/// Longest report about hints in bytes: each of those listed has a key of any length.
+/// Longest report on hints in bytes. Every listed hint can have a key of maximum length.
 const HINTS_REPORT_BYTES_MAX: usize = 16 << 20;
 
-/// Reads how a server is.
+/// Decodes a node's status.
 ///
 /// # Errors
-/// If it is malformed, too long, or tells of too many copies or owners.
+/// If it is malformed, too long, or lists too many partitions or nodes.
 pub fn decode_status(bytes: &[u8]) -> Result<StatusReport, DecodeError> {
     limit("bytes", bytes.len(), REQUEST_OVERHEAD_BYTES)?;
     let report: StatusReport = decode(bytes)?;
@@ -122,7 +121,7 @@ pub fn decode_status(bytes: &[u8]) -> Result<StatusReport, DecodeError> {
     Ok(report)
 }
 
-/// Reads whether a server can be stopped.
+/// Decodes the result of a safe-to-stop check.
 ///
 /// # Errors
 /// If it is malformed, too long, or has too many reasons.
@@ -141,7 +140,7 @@ pub fn decode_bytes(bytes: &[u8]) -> Result<Bytes, DecodeError> {
     decode(bytes)
 }
 
-/// Reads a peer's greeting.
+/// Decodes a heartbeat.
 ///
 /// # Errors
 /// If it is malformed.
@@ -150,7 +149,7 @@ pub fn decode_hello(bytes: &[u8]) -> Result<Hello, DecodeError> {
     decode(bytes)
 }
 
-/// Reads a server's question about the chain.
+/// Decodes a request about the metadata log.
 ///
 /// # Errors
 /// If it is malformed, too long, or has too many records.
@@ -163,7 +162,7 @@ pub fn decode_chain_request(bytes: &[u8]) -> Result<ChainRequest, DecodeError> {
     Ok(request)
 }
 
-/// Reads a server's answer about the chain.
+/// Decodes a reply about the metadata log.
 ///
 /// # Errors
 /// If it is malformed, too long, or has too many records.
@@ -176,7 +175,7 @@ pub fn decode_chain_reply(bytes: &[u8]) -> Result<ChainReply, DecodeError> {
     Ok(reply)
 }
 
-/// Reads the records that follow an epoch.
+/// Decodes the records that follow an epoch.
 ///
 /// # Errors
 /// If they are malformed, too long or too many.
@@ -187,10 +186,10 @@ pub fn decode_deltas(bytes: &[u8]) -> Result<Deltas, DecodeError> {
     Ok(deltas)
 }
 
-/// Longest message about the chain in bytes: some records, or one of any length.
+/// Longest message about the metadata log in bytes. It fits at least one record of any size.
 pub const CHAIN_BYTES_MAX: usize = 2 << 20;
 
-/// Reads who asks for a recovery.
+/// Decodes a request for a forced reconfiguration.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -199,10 +198,10 @@ pub fn decode_recover_request(bytes: &[u8]) -> Result<RecoverRequest, DecodeErro
     decode(bytes)
 }
 
-/// Reads what became of a recovery.
+/// Decodes the report of a forced reconfiguration.
 ///
 /// # Errors
-/// If it is malformed, too long, or names too many servers.
+/// If it is malformed, too long, or lists too many nodes.
 pub fn decode_recover_reply(bytes: &[u8]) -> Result<RecoverReply, DecodeError> {
     limit("bytes", bytes.len(), RECOVER_BYTES_MAX)?;
     let reply: RecoverReply = decode(bytes)?;
@@ -217,10 +216,10 @@ pub fn decode_recover_reply(bytes: &[u8]) -> Result<RecoverReply, DecodeError> {
     Ok(reply)
 }
 
-/// Longest reply about a recovery in bytes: every member, and what it said.
+/// Longest report of a forced reconfiguration in bytes. It has an entry for every node.
 pub const RECOVER_BYTES_MAX: usize = 32 << 20;
 
-/// Reads what is to be changed of a bucket.
+/// Decodes a bucket command.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -229,7 +228,7 @@ pub fn decode_bucket_request(bytes: &[u8]) -> Result<BucketRequest, DecodeError>
     decode(bytes)
 }
 
-/// Reads what was changed of a bucket.
+/// Decodes the reply to a bucket command.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -238,7 +237,7 @@ pub fn decode_bucket_reply(bytes: &[u8]) -> Result<BucketReply, DecodeError> {
     decode(bytes)
 }
 
-/// Reads what is to be changed of a member.
+/// Decodes a membership command.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -247,7 +246,7 @@ pub fn decode_member_request(bytes: &[u8]) -> Result<MemberRequest, DecodeError>
     decode(bytes)
 }
 
-/// Reads what was changed of a member.
+/// Decodes the reply to a membership command.
 ///
 /// # Errors
 /// If it is malformed or too long.
@@ -261,7 +260,7 @@ pub fn view_tag(encoded: &[u8]) -> String {
     format!("\"{:016x}\"", xxhash_rust::xxh3::xxh3_64(encoded))
 }
 
-/// Reads a view, and checks that it is a sound one.
+/// Decodes and validates a view.
 ///
 /// # Errors
 /// If it is malformed, too long, or breaks a rule of [`View::validate`].
@@ -279,7 +278,7 @@ pub(crate) fn limit(what: &str, is: usize, most: usize) -> Result<(), DecodeErro
     Ok(())
 }
 
-/// Like [`limit`], for a list that is not kept beyond its limit: nobody knows how long it was.
+/// Like [`limit`], for a list that was truncated while decoding, so its real length is unknown.
 pub(crate) fn no_more(what: &str, kept: usize, most: usize) -> Result<(), DecodeError> {
     if kept > most {
         return Err(DecodeError::Limit(format!("more than {most} {what}")));
@@ -287,14 +286,14 @@ pub(crate) fn no_more(what: &str, kept: usize, most: usize) -> Result<(), Decode
     Ok(())
 }
 
-/// Reads one message and nothing after it. From the slice itself: a reader would copy each string,
-/// names of fields too, through a buffer of its own.
+/// Decodes one message and rejects trailing bytes. It borrows from the slice, because a reader
+/// would copy every string, including field names, through its buffer.
 pub(crate) fn decode<'a, M: Deserialize<'a>>(bytes: &'a [u8]) -> Result<M, DecodeError> {
     let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     decoder.set_max_depth(DEPTH_MAX);
     let message =
         M::deserialize(&mut decoder).map_err(|e| DecodeError::Malformed(e.to_string()))?;
-    // The decoder does not say how far it is, but at the end there is no further marker.
+    // The decoder does not expose its position, but reading a marker fails at the end.
     match <()>::deserialize(&mut decoder) {
         Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => {}
         _ => {

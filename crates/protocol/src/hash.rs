@@ -1,4 +1,4 @@
-//! Where a key lies on the ring of 2^64 hashes, and in a store.
+//! A key's position on the ring of 2^64 hashes, and its storage key.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ impl KeyHash {
         Self(xxh3_64_with_seed(&long, seed))
     }
 
-    /// The partition this position lies in, of `partitions` equal arcs (a power of two).
+    /// The partition that contains this position. `partitions` must be a power of two.
     pub fn partition(self, partitions: u32) -> u32 {
         debug_assert!(partitions.is_power_of_two());
         let bits = partitions.trailing_zeros();
@@ -38,7 +38,7 @@ impl KeyHash {
         }
     }
 
-    /// First and last position of one of `partitions` equal arcs (a power of two).
+    /// The first and last position of a partition. `partitions` must be a power of two.
     pub fn arc(partition: u32, partitions: u32) -> (Self, Self) {
         debug_assert!(partitions.is_power_of_two() && partition < partitions);
         let bits = partitions.trailing_zeros();
@@ -50,8 +50,8 @@ impl KeyHash {
     }
 }
 
-/// The key under which a store holds a key: its hash (8 bytes, big-endian), the bucket's number (4
-/// bytes, big-endian) and the key, so that any arc of the ring is one contiguous range.
+/// Builds a storage key: the hash (8 bytes, big-endian), the bucket's number (4 bytes, big-endian)
+/// and the key. Every token range is therefore contiguous in the store.
 pub fn storage_key(hash: KeyHash, bucket: u32, key: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(12 + key.len());
     bytes.put_u64(hash.0);
@@ -60,7 +60,7 @@ pub fn storage_key(hash: KeyHash, bucket: u32, key: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Takes a storage key apart. `None` if it is too short to be one.
+/// Splits a storage key into hash, bucket and key. Returns `None` if it is too short.
 pub fn parse_storage_key(bytes: &[u8]) -> Option<(KeyHash, u32, &[u8])> {
     let (hash, rest) = bytes.split_first_chunk::<8>()?;
     let (bucket, key) = rest.split_first_chunk::<4>()?;

@@ -1,4 +1,4 @@
-//! What a server keeps for owners that could not be reached, as it tells people.
+//! A node's report on its hints.
 
 pub mod quarantine;
 
@@ -7,7 +7,7 @@ use crate::record::Version;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Most hints set aside that a report lists one by one.
+/// Most quarantined hints that a report lists.
 pub const ASIDE_LISTED_MAX: usize = 1_000;
 
 /// The hints stored on one node: the reply to `GET /v1/hints`.

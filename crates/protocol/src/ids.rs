@@ -1,4 +1,4 @@
-//! Names of clusters, nodes, clients and operations.
+//! Ids of clusters, nodes, clients and operations.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -48,7 +48,7 @@ macro_rules! wide_id {
 }
 
 wide_id!(
-    /// A cluster, random at its birth. It is in every message; a foreign one is refused.
+    /// A cluster's random id. Nodes refuse messages that carry another cluster's id.
     ClusterId
 );
 wide_id!(
@@ -57,16 +57,16 @@ wide_id!(
     Incarnation
 );
 wide_id!(
-    /// What an epoch is: the hash of its record, which names the hash of the one before; of the
-    /// first, for which there is no record, that of its view.
+    /// The hash of an epoch's record, which includes the previous epoch's hash. The first epoch has
+    /// no record, and uses the hash of its view.
     EpochHash
 );
 wide_id!(
-    /// One change that somebody asks for, 128 random bits: asked for again, it is not made twice.
+    /// The random 128-bit id of a metadata change, which makes retries idempotent.
     ChangeId
 );
 
-/// Whether a text is so many hexadecimal digits: numbers are also read with a sign before them.
+/// Whether `text` is exactly `count` hexadecimal digits. `from_str_radix` also accepts a sign.
 fn are_digits(text: &str, count: usize) -> bool {
     text.len() == count && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -122,14 +122,14 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// One operation, for life: every attempt and every replica sees the same.
+/// An operation's id, which is the same in every retry and on every replica.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize,
 )]
 pub struct OpId {
-    /// The client core that began it.
+    /// The client instance that started it.
     pub client: Incarnation,
-    /// Its number there, from 1.
+    /// The sequence number within that client, from 1.
     pub sequence: u64,
     /// When it was first sent, in milliseconds since the Unix epoch by the client's clock.
     pub first_sent_ms: u64,

@@ -1,11 +1,13 @@
-//! How many replicas must answer before an operation counts as done.
+//! Consistency levels.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// A consistency level. Only distinct current owners of the key count, in every level but
-/// `available`. Its text is what profiles, bucket options and the command line take.
+/// A consistency level: how many replicas must answer before an operation succeeds.
+///
+/// Only distinct, current replicas of the key count, except at [`Level::Available`]. Profiles,
+/// bucket options and the CLI take the text form.
 ///
 /// ```
 /// # use annulet_protocol::level::Level;
@@ -15,27 +17,28 @@ use std::str::FromStr;
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
-    /// One owner.
+    /// One replica.
     One,
-    /// A majority of all owners, of all regions.
+    /// A majority of all replicas, across all regions.
     Quorum,
-    /// Every owner.
+    /// Every replica.
     All,
-    /// A majority of the owners in the client's region.
+    /// A majority of the replicas in the client's region.
     LocalQuorum,
-    /// A majority of the owners in every region.
+    /// A majority of the replicas in every region.
     EachQuorum,
-    /// Any one server: an owner, or where none can be reached one that keeps the record for it and
-    /// hands it over later. A write is taken while a single server is reachable.
+    /// Any one node (a sloppy quorum). If no replica is reachable, a fallback node stores the write
+    /// as a hint and delivers it later, so writes succeed while any node is reachable.
     Available,
-    /// So many owners for reads and so many for writes. A read sees every write acknowledged
-    /// before it began only where `read + write` exceeds the owners. When the owners of a key
-    /// change, a write that fewer than a majority took may be missed all the same, until a former
-    /// owner that alone has it hands it over.
+    /// Explicit replica counts for reads and writes.
+    ///
+    /// A read sees every earlier acknowledged write only if `read + write` exceeds the number of
+    /// replicas. Even then, after a rebalance it can miss a write that reached only a minority,
+    /// until the former replica that has the write hands it off.
     Explicit {
-        /// Owners that must answer a read, at least 1.
+        /// The number of replicas that must answer a read, at least 1.
         read: u8,
-        /// Owners that must take a write, at least 1.
+        /// The number of replicas that must acknowledge a write, at least 1.
         write: u8,
     },
 }
@@ -74,7 +77,7 @@ impl FromStr for Level {
     }
 }
 
-/// Reads `r=2,w=2`.
+/// Parses `r=2,w=2`.
 fn explicit(text: &str) -> Option<Level> {
     let (read, write) = text.strip_prefix("r=")?.split_once(",w=")?;
     let (read, write) = (read.parse().ok()?, write.parse().ok()?);

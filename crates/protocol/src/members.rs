@@ -1,4 +1,4 @@
-//! What those who may change members ask for.
+//! Commands that change the cluster's membership and related settings.
 
 use crate::auto_remove::{SetAutoRemove, SetMaintenance};
 use crate::ids::{ChangeId, ClusterId, NodeId};
@@ -8,30 +8,29 @@ use crate::revocation::Revoke;
 use crate::view::Member;
 use serde::{Deserialize, Serialize};
 
-/// What somebody asks to be changed.
+/// The body of `POST /v1/members`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberRequest {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Names the change, also when it is asked for again.
+    /// Identifies the change, so that retries are idempotent.
     pub change: ChangeId,
-    /// What is to be done.
+    /// The command.
     pub command: MemberCommand,
 }
 
 tagged! {
-    /// A change of a member.
+    /// A membership command.
     pub enum MemberCommand {
-        /// It is to be one of the cluster. It owns its share once it has shown that it holds the
-        /// view.
+        /// Admits a node. It is assigned partitions once it has shown that it has the view.
         Join(Member) = "join",
-        /// Change what may change of it.
+        /// Changes a node's settings.
         Set(SetMember) = "set",
-        /// It is to own nothing any more; when it does not, it is gone.
+        /// Decommissions a node. It is removed once it holds no partitions.
         Leave(LeaveMember) = "leave",
-        /// It is lost for good, with all that only it had.
+        /// Marks a node as permanently lost, with any data that only it had.
         AcceptLoss(LeaveMember) = "accept_loss",
-        /// It is no single member that changes, but how many of them own each partition.
+        /// Sets the maximum replication factor.
         ListLength(SetListLength) = "list_length",
         /// Revokes a certificate. Requires feature level
         /// [`REVOCATION`](crate::features::REVOCATION).
@@ -47,7 +46,7 @@ tagged! {
     }
 }
 
-/// Changes a member; what is left out stays.
+/// Changes a node's settings. Omitted fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetMember {
     /// The member.
@@ -58,35 +57,34 @@ pub struct SetMember {
     /// Its share of the data, relative to the others', at least 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
-    /// What fails together with it.
+    /// Its failure domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 
-/// A member that is to be none any more.
+/// The node to decommission or to mark as lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveMember {
     /// The member.
     pub id: NodeId,
 }
 
-/// How many owners each list is to have where there are so many members: no bucket can have more
-/// replicas.
+/// Sets the maximum replication factor: the length of the preference lists, given enough nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetListLength {
-    /// From 1 to [`REPLICAS_MAX`](crate::limits::REPLICAS_MAX), and no fewer than any bucket has
-    /// replicas.
+    /// From 1 to [`REPLICAS_MAX`](crate::limits::REPLICAS_MAX), and at least the replication factor
+    /// of every bucket.
     pub length: u8,
 }
 
-/// A change is done: every majority of the keepers knows of it.
+/// Confirms a change: every majority of the metadata voters includes one that has it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct MemberReply {
     /// The cluster.
     pub cluster: ClusterId,
     /// The ordinal of the epoch that made the change.
     pub epoch: u64,
-    /// The member as it is now, if it is one that was changed and is still one.
+    /// The member's new state, if the command changed a node that is still a member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<Member>,
 }

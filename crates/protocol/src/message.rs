@@ -1,7 +1,7 @@
-//! What clients ask of servers, and what servers answer.
+//! Requests to nodes, their replies, and heartbeats.
 //!
-//! Messages are MessagePack maps with names as keys. A field that is not known is ignored, an
-//! operation that is not known is refused by itself, so old and new versions serve together.
+//! Messages are MessagePack maps keyed by field name. Unknown fields are ignored and unknown
+//! operations are refused individually, so that different versions can work together.
 
 use crate::batch::{FoundMany, ReadMany, WriteMany, WrittenMany};
 use crate::bounded;
@@ -23,37 +23,36 @@ use crate::view::View;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// One request: operations on any keys, answered in one reply in the same order.
+/// A list of operations on any keys. The [`Reply`] answers them in order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// The cluster that the sender means; a server of another one refuses.
+    /// The intended cluster. A node of another cluster refuses.
     pub cluster: ClusterId,
-    /// The ordinal of the epoch that the sender chose the owners by.
+    /// The ordinal of the epoch by which the sender chose the replicas.
     pub epoch: u64,
-    /// How long the sender still waits, in milliseconds from arrival. What is older is dropped.
+    /// The sender's remaining timeout, in milliseconds from arrival. Expired work is dropped.
     pub budget_ms: u32,
     /// At most [`OPERATIONS_MAX`], as [`Operation::count`] counts them.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub operations: Vec<Operation>,
 }
 
-/// A request of operations that lie elsewhere. Its bytes are those of a [`Request`] of the same.
+/// A [`Request`] that borrows its operations. Both have the same encoding.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct RequestOf<'a> {
-    /// As there.
+    /// See [`Request::cluster`].
     pub cluster: ClusterId,
-    /// As there.
+    /// See [`Request::epoch`].
     pub epoch: u64,
-    /// As there.
+    /// See [`Request::budget_ms`].
     pub budget_ms: u32,
-    /// As there.
+    /// See [`Request::operations`].
     pub operations: &'a [&'a Operation],
 }
 
 impl Request {
-    /// Whether it is about an epoch, or about a bucket, of which a server with this view has not
-    /// heard yet. Numbers of buckets count within one generation only: a recovery may have given up
-    /// those of an earlier one.
+    /// Whether the request names an epoch or a bucket that is newer than `view`. Bucket numbers
+    /// from an earlier generation do not count: a forced reconfiguration may have discarded them.
     pub fn is_ahead_of(&self, view: &View) -> bool {
         let mut buckets = self.operations.iter().filter_map(Operation::bucket);
         let is_outdated = generation_of(self.epoch) < view.tip.generation;
@@ -63,53 +62,53 @@ impl Request {
 }
 
 tagged! {
-    /// One question, mostly about one key.
+    /// One operation of a [`Request`], usually on one key.
     pub enum Operation {
-        /// What is stored.
+        /// Reads a key.
         Read(Read) = "read",
-        /// The same of many keys.
+        /// Reads a batch of keys.
         ReadMany(ReadMany) = "read_many",
-        /// Merge this record into what is stored.
+        /// Merges a record into the stored one.
         Write(Write) = "write",
-        /// The same of many keys.
+        /// Writes a batch of records.
         WriteMany(WriteMany) = "write_many",
-        /// Keep this record for owners that could not be reached.
+        /// Stores a hint for unreachable replicas.
         Hint(Hint) = "hint",
-        /// Set when what is stored expires.
+        /// Sets a record's expiry.
         Touch(Touch) = "touch",
-        /// What is stored in an arc.
+        /// Reads a page of a token range.
         Scan(Scan) = "scan",
-        /// Store one of possibly many concurrent values.
+        /// Stores a sibling under a new dot.
         Mint(Mint) = "mint",
-        /// Merge concurrent values, or what was seen of them.
+        /// Merges siblings or a context.
         Merge(Merge) = "merge",
-        /// Whether concurrent values are the same.
+        /// Compares the fingerprint of a siblings record.
         Compare(Compare) = "compare",
-        /// Every owner has what was minted.
+        /// Confirms that every replica has a sibling.
         Spread(Spread) = "spread",
-        /// What was promised and accepted.
+        /// Reads the Paxos state of a strong key.
         ReadRegister(ReadRegister) = "read_register",
-        /// Promise this ballot.
+        /// Phase 1 of a Paxos round.
         Prepare(Prepare) = "prepare",
-        /// Accept this register.
+        /// Phase 2 of a Paxos round.
         Accept(Box<Accept>) = "accept",
-        /// Take what another owner accepted.
+        /// Delivers a register that another replica accepted.
         Learn(Box<Learn>) = "learn",
-        /// All that is held in an arc, for one who is to own it: between servers only.
+        /// Streams a token range to a future replica. Only nodes may send it.
         CopyArc(CopyArc) = "copy_arc",
-        /// An anti-entropy question: between servers only.
+        /// An anti-entropy question. Only nodes may send it.
         Repair(RepairQuestion) = "repair",
         /// Read repair for a read-only client.
         Pull(Pull) = "pull",
         /// A strong read for a read-only client.
         Settle(Settle) = "settle",
-        /// Wait for a turn on a hot strong key, or end one.
+        /// Waits for a turn on a hot strong key, or ends one.
         Queue(Queue) = "queue",
     }
 }
 
 impl Operation {
-    /// For how many operations it stands: one, or one for each of its keys.
+    /// Its weight towards [`OPERATIONS_MAX`]: the number of keys in a batch, otherwise 1.
     pub fn count(&self) -> usize {
         match self {
             Self::ReadMany(many) => many.keys.count(),
@@ -129,7 +128,7 @@ impl Operation {
         }
     }
 
-    /// The number of the bucket that it is about, if it is about one.
+    /// The bucket's number, if the operation addresses a bucket.
     pub fn bucket(&self) -> Option<u32> {
         match self {
             Self::Read(Read { bucket, .. })
@@ -155,22 +154,20 @@ impl Operation {
     }
 }
 
-/// Asks what is stored under a key.
+/// Reads the record stored under a key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Read {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// Answer with the head only.
+    /// Return only the record header.
     #[serde(default, skip_serializing_if = "is_false")]
     pub head_only: bool,
-    /// Answer with the head only where the value has more bytes than this: another server is asked
-    /// for the whole of it.
+    /// Return only the header if the value is longer. Another replica is asked for the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_bytes_max: Option<u32>,
-    /// Answer from what is kept for owners that could not be reached, too, be the server an owner
-    /// or not.
+    /// Also look in the node's hints, whether or not it is a replica of the key.
     #[serde(default, skip_serializing_if = "is_false")]
     pub hinted: bool,
 }
@@ -188,19 +185,19 @@ impl Read {
     }
 }
 
-/// Merges a record into what is stored.
+/// Merges a record into the stored one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// First hand, or brought again.
+    /// Whether this is a client write, a repair or a handoff.
     pub source: Source,
     /// The record.
     pub record: Record,
-    /// The record has expired so long ago that nobody has its value any more: its head stands for
-    /// it, and is brought again only.
+    /// The record has expired or was evicted, so only its header is sent, without the value. Not
+    /// valid in a client write.
     #[serde(default, skip_serializing_if = "is_false")]
     pub gone: bool,
     /// Store a forwarding hint with it. The node then sends the key's record to the other replicas
@@ -210,31 +207,31 @@ pub struct Write {
     pub forward: bool,
 }
 
-/// Keeps a record until owners that could not be reached are back; the server that keeps it owns no
-/// such key itself, or owns it and keeps the record beside its own.
+/// Stores a record until its unreachable replicas return. The node may be a replica of the key
+/// itself, in which case it stores the hint beside its own record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hint {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// Owners that are to get the record, each once, at least one.
+    /// The target replicas: at least one, without duplicates.
     #[serde(deserialize_with = "bounded::list::<OWNERS_MAX, _, _>")]
     pub owners: Vec<NodeId>,
-    /// First hand while no owner has taken the record.
+    /// [`Source::FirstHand`] while no replica has accepted the record.
     pub source: Source,
     /// The record.
     pub record: Record,
 }
 
-/// Sets when a record expires, if it still is of this version.
+/// Sets a record's expiry, if its version is unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Touch {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// What the expiry was made for.
+    /// The version to which the expiry applies.
     pub version: Version,
     /// The expiry.
     pub expiry: Expiry,
@@ -244,11 +241,11 @@ pub struct Touch {
 }
 
 named! {
-    /// Where a write comes from; only first-hand stamps are checked against the server's clock.
+    /// The origin of a write. Only client writes are checked against the node's clock.
     pub enum Source {
-        /// From the client that made the record.
+        /// A client write: it comes from the client that created the record.
         FirstHand = "first_hand",
-        /// Brought by a reader that saw it elsewhere.
+        /// A repair write: the sender read the record from another node.
         Repair = "repair",
         /// From a hint or a former replica. If it is too late, the refusal is
         /// [`RefusalKind::Closed`]. Only sent from feature level [`features::PURGE`] on.
@@ -266,18 +263,18 @@ impl Source {
     }
 }
 
-/// The answer to a [`Request`].
+/// The reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reply {
     /// The cluster.
     pub cluster: ClusterId,
-    /// The server that answers.
+    /// The replying node.
     pub node: NodeId,
-    /// The ordinal of the server's epoch; a sender with an older one should fetch the view.
+    /// The ordinal of the node's epoch. A sender with an older one should fetch the view.
     pub epoch: u64,
-    /// The server's cluster time, in milliseconds since the Unix epoch.
+    /// The node's cluster time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How busy the server is.
+    /// The node's load.
     pub load: Load,
     /// One for each operation, in order.
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
@@ -291,46 +288,46 @@ pub struct Reply {
     pub read_only: Vec<u32>,
 }
 
-/// How busy a server is, for the choice of replicas.
+/// A node's load, which clients use to choose replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Operations that it is working on or has queued.
+    /// The number of running and queued operations.
     pub in_flight: u32,
-    /// Its recent mean time from arrival to answer, in microseconds.
+    /// The recent mean time from arrival to answer, in microseconds.
     pub service_us: u32,
 }
 
 tagged! {
     /// The answer to one operation.
     pub enum Answer {
-        /// This is stored: a value, or a tombstone.
+        /// The stored value or tombstone.
         Found(Record) = "found",
-        /// This is stored; the value was not asked for.
+        /// The stored record's header, without the value.
         FoundHead(Head) = "found_head",
         /// Nothing is stored.
         Absent(Absent) = "absent",
-        /// One of these three, or a refusal, for each of many keys.
+        /// `Found`, `FoundHead`, `Absent` or a refusal for each key of a batch.
         FoundMany(FoundMany) = "found_many",
-        /// Concurrent values are stored.
+        /// The stored siblings.
         Siblings(SiblingsFound) = "siblings",
-        /// The record is stored, or something newer is.
+        /// The record, or a newer one, is stored.
         Written(Written) = "written",
-        /// That, or a refusal, for each of many records.
+        /// `Written` or a refusal for each record of a batch.
         WrittenMany(WrittenMany) = "written_many",
-        /// The value is stored beside or in place of others.
+        /// The sibling is stored.
         Minted(Minted) = "minted",
-        /// The version that was to be touched, the record compared with, or the value that an
-        /// accept refers to is not stored.
+        /// The replica lacks the version to touch, the compared record, or an accept's `held`
+        /// value.
         Lacking(Lacking) = "lacking",
-        /// A part of an arc.
+        /// A page of a scan.
         Page(Page) = "page",
-        /// What was promised and accepted: the answer to a read, and a promise given.
+        /// The replica's Paxos state, in answer to a register read or a successful prepare.
         Promise(Box<Promise>) = "promise",
         /// The register is accepted.
         Accepted(Accepted) = "accepted",
-        /// A higher ballot was promised before.
+        /// The round was preempted by a higher ballot.
         Outbid(Outbid) = "outbid",
-        /// A part of an arc, as it is stored.
+        /// A page of a streamed token range.
         Copied(Copied) = "copied",
         /// The answer to an anti-entropy question.
         Repair(RepairAnswer) = "repair",
@@ -338,7 +335,7 @@ tagged! {
         Settled(Box<Settled>) = "settled",
         /// Whether a turn on a hot strong key has begun.
         Queued(Queued) = "queued",
-        /// Nothing was done.
+        /// The operation was not performed.
         Refused(Refusal) = "refused",
     }
 }
@@ -346,31 +343,31 @@ tagged! {
 /// Nothing is stored under the key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absent {
-    /// What was at or below this stamp may have been deleted and forgotten.
+    /// Tombstones at or below this timestamp may have been purged.
     #[serde(default)]
     pub floor: crate::clock::Stamp,
 }
 
-/// A touch found nothing to set, or a comparison a difference: the record must come first.
+/// The replica does not have the record that the operation refers to, and must be sent it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lacking {}
 
-/// The record is merged, and durable as the bucket asks.
+/// The record is merged, with the bucket's durability.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The newer version that was stored already, if there was one.
+    /// The newer version that was already stored, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub superseded: Option<Version>,
 }
 
-/// Why nothing was done.
+/// The reason why an operation was not performed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// What the sender should do about it.
+    /// The kind, which determines how the sender reacts.
     pub kind: RefusalKind,
-    /// For people.
+    /// A human-readable explanation.
     pub message: String,
-    /// When to come back, in milliseconds.
+    /// The time to wait before retrying, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u32>,
     /// The range's `closed` mark, if that is in the future. A write stamped above it is accepted.
@@ -382,7 +379,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal without a time to come back.
+    /// A refusal without a retry delay.
     pub fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
         Self {
             kind,
@@ -405,42 +402,42 @@ impl Refusal {
 }
 
 named! {
-    /// Kinds of refusal. What a newer server says and this version does not know is `Other`.
+    /// The kinds of [`Refusal`]. Unknown kinds decode as `Other`.
     pub enum RefusalKind {
-        /// The key's owners changed after the request's epoch: fetch the view, start again.
+        /// The key's replicas changed after the request's epoch: fetch the view and retry.
         StaleEpoch = "stale_epoch",
-        /// The server has not yet learned of the request's epoch, or of the bucket, or is not yet
-        /// ready to own what it is to own: ask another, or again.
+        /// The node does not know the request's epoch or bucket yet, or is not ready to serve the
+        /// range: try another replica, or retry.
         Behind = "behind",
-        /// The server does not own the key: fetch the view.
+        /// The node is not a replica of the key: fetch the view.
         NotOwner = "not_owner",
         /// The bucket was deleted.
         UnknownBucket = "unknown_bucket",
-        /// The bucket's mode does not take such an operation.
+        /// The bucket's mode does not support the operation.
         WrongMode = "wrong_mode",
-        /// The stamp or ballot is too far ahead of the server's clock, or that clock is off.
+        /// The timestamp or ballot is too far ahead of the node's clock, or that clock is skewed.
         SkewedClock = "skewed_clock",
         /// The key is empty or too long, or the value too long.
         TooLarge = "too_large",
         /// The record does not match its checksum.
         BadChecksum = "bad_checksum",
-        /// What is stored under the key does not allow it: read it, then write with what was read.
+        /// The key's state does not allow the write: read it, then write with the returned context.
         Conflict = "conflict",
-        /// What is stored under the key is damaged; ask another owner.
+        /// The stored record is corrupt: try another replica.
         Damaged = "damaged",
-        /// Another register was accepted under this very ballot: a fault of its proposer.
+        /// A different register was accepted under the same ballot, which is a bug in the proposer.
         Contradiction = "contradiction",
         /// A hint or a drained record is older than the replica's `closed` mark: quarantine it.
         Closed = "closed",
-        /// Too much to do: come back after the time given.
+        /// The node is overloaded: retry after the given delay.
         Overloaded = "overloaded",
-        /// No room on disk: deletes are taken, and nothing else until an operator makes room.
+        /// The disk is full: only deletes are accepted until an operator frees space.
         Full = "full",
-        /// The sender had stopped waiting before the work began.
+        /// The request's budget ran out before the work began.
         TooLate = "too_late",
-        /// The server stops.
+        /// The node is shutting down.
         Stopping = "stopping",
-        /// The server does not know such an operation: it is older.
+        /// The node's version is too old for the operation.
         Unsupported = "unsupported",
         /// The scope of the sender's certificate does not permit the operation.
         Forbidden = "forbidden",
@@ -455,76 +452,75 @@ named! {
 }
 
 named! {
-    /// Kinds of error that answer a whole request, in the body of an HTTP status other than 200.
+    /// The kinds of [`Failure`], each with its HTTP status.
     pub enum FailureKind {
         /// The request is malformed (400) or over a limit (413).
         InvalidInput = "InvalidInput",
         /// No certificate (401), or one whose role does not allow it (403).
         Unauthorized = "Unauthorized",
-        /// Too much to do (503).
+        /// The node is overloaded (503).
         Overloaded = "Overloaded",
-        /// Another cluster is meant (421).
+        /// The request is for another cluster (421).
         WrongCluster = "WrongCluster",
-        /// What is to be changed is there already, or is not as the sender thinks (409).
+        /// The object already exists, or is not in the expected state (409).
         Conflict = "Conflict",
-        /// Too few servers answer that have to agree (503). It may be done later all the same.
+        /// No quorum is reachable (503). The change may still be applied later.
         Unavailable = "Unavailable",
         /// No such path (404) or method (405).
         NotFound = "NotFound",
-        /// The server's own fault (500).
+        /// An internal error on the node (500).
         Internal = "Internal",
     }
     else Internal
 }
 
-/// The body of an answer that refuses a whole request.
+/// The body of an HTTP error response, which fails the whole request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// What the sender should do about it.
+    /// The kind, which determines how the sender reacts.
     pub kind: FailureKind,
-    /// For people: what was wrong and what to do.
+    /// A human-readable explanation, with what to do.
     pub message: String,
-    /// When to come back, in milliseconds.
+    /// The time to wait before retrying, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u32>,
 }
 
-/// What one server tells another when they meet, and at times after: both ask and answer.
+/// A heartbeat between two nodes. The request and the reply have the same form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Who speaks.
+    /// The sender.
     pub node: NodeId,
-    /// The number of its epoch.
+    /// The number of the sender's epoch.
     pub epoch: u64,
-    /// xxh3 of its encoded view. Servers with the same epoch may differ in where they know others
-    /// to be.
+    /// The xxh3 of the sender's encoded view. Views of one epoch can differ in node addresses.
     pub view_digest: u64,
-    /// Its own wall clock, in milliseconds since the Unix epoch.
+    /// The sender's own wall clock, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How much room it has on disk.
+    /// The state of the sender's disk.
     #[serde(default = "disk_ok")]
     pub disk: DiskState,
-    /// Whether its clock is so far off its peers' that it takes no new writes.
+    /// Whether the sender's clock is so skewed that it accepts no new writes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub clock_off: bool,
-    /// The hash of its epoch.
+    /// The hash of the sender's epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hash: EpochHash,
-    /// The number of the epoch that its chain begins with: what follows was decided.
+    /// The number of the epoch at which the sender's metadata log starts. Later ones were decided.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: u64,
-    /// The generation of its epoch.
+    /// The generation of the sender's epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub generation: u64,
-    /// The data that it has.
+    /// The sender's store incarnation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<StoreMark>,
-    /// The data that it knows the one to have had whom it speaks to.
+    /// The store incarnation that the sender has recorded for the recipient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known: Option<KnownStore>,
-    /// Where it would look for the one whom it speaks to.
+    /// The recipient's address in the sender's view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_address: Option<String>,
     /// The highest feature level that the sender supports.
@@ -533,39 +529,38 @@ pub struct Hello {
         skip_serializing_if = "crate::features::is_base"
     )]
     pub feature_level: u32,
-    /// Its repair lag behind the node that it speaks to.
+    /// The sender's repair lag behind the recipient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair_lag: Option<RepairLag>,
-    /// Whether it is recovering ranges after a crash, and so counts in fewer quorums.
+    /// Whether the sender is recovering ranges after a crash, and so counts in fewer quorums.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recovering: bool,
-    /// Its safe time, in milliseconds since the Unix epoch.
+    /// The sender's safe time, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub safe_ms: Option<u64>,
 }
 
-/// What tells the data of a member from any other that it may have had: an empty disk, or a copy
-/// of earlier.
+/// A store incarnation, by which peers detect a wiped disk or a rollback to an old copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreMark {
-    /// Drawn when the store was made.
+    /// A random id, chosen when the store was created.
     pub store: Incarnation,
-    /// Grows after a start once all others have spoken, and every few seconds while the store is in
-    /// use and somebody hears of it. 0: it has answered nobody yet.
+    /// Increases after a start once all peers have replied, and then every few seconds while the
+    /// store is in use and a peer can record it. 0 means that the store has never served.
     pub age: u64,
 }
 
-/// What somebody knows of a member's data.
+/// A peer's record of a node's store incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownStore {
-    /// The member.
+    /// The node.
     pub node: NodeId,
-    /// The first store that it was seen with, at its greatest age.
+    /// The first store that the node was seen with, at its greatest age.
     pub mark: StoreMark,
 }
 
 impl Hello {
-    /// The epoch that it acts under.
+    /// The id of the epoch in effect on the sender.
     pub fn point(&self) -> EpochId {
         EpochId {
             generation: self.generation,
@@ -576,13 +571,13 @@ impl Hello {
 }
 
 named! {
-    /// How much room a server has on disk.
+    /// How full a node's disk is.
     pub enum DiskState {
-        /// Enough.
+        /// There is enough free space.
         Ok = "ok",
-        /// Little: it should be given no more data than it has.
+        /// Space is low, so the node should not be assigned more data.
         Filling = "filling",
-        /// None: it takes no new values.
+        /// The node accepts no new values.
         Full = "full",
         /// A state that this version does not know.
         Other = "other",

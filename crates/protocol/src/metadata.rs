@@ -51,12 +51,12 @@ impl EpochId {
     }
 }
 
-/// Bits of an ordinal that are the epoch's number.
+/// The number of low bits of an ordinal that hold the epoch number.
 const NUMBER_BITS: u32 = EPOCH_NUMBER_MAX.count_ones();
 
-/// Where an epoch stands in the order of all: by its generation, then by its number. A chain that
-/// was begun anew goes on from the newest epoch that was found, so its epochs may have numbers
-/// that others had which were lost. Without a recovery it is the number.
+/// Orders epochs by generation, then by number. A forced reconfiguration continues from the newest
+/// surviving epoch, so it may reuse the numbers of lost ones. In generation 0, the ordinal equals
+/// the number.
 pub fn ordinal(generation: u64, number: u64) -> u64 {
     let generation = generation.min(GENERATION_MAX);
     generation << NUMBER_BITS | number.min(EPOCH_NUMBER_MAX)
@@ -75,22 +75,21 @@ pub fn number_of(ordinal: u64) -> u64 {
 /// One entry of the metadata log: the changes since the previous epoch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EpochRecord {
-    /// Counts how often the chain was begun anew after its keepers were lost.
+    /// The number of forced reconfigurations up to this epoch.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
-    /// One above that of the epoch before.
+    /// One more than the previous epoch's number.
     pub number: u64,
-    /// The epoch before.
+    /// The hash of the previous epoch.
     pub before: EpochHash,
-    /// The servers among which the next one is decided: one, three or five. None: the same as among
-    /// which this one was.
+    /// The one, three or five metadata voters that decide the next epoch. Empty if unchanged.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>"
     )]
     pub keepers: Vec<NodeId>,
-    /// Who asked for it can tell by this that it was done.
+    /// Lets the requester recognize that its change was applied.
     pub change: ChangeId,
     /// Changes of buckets, in order.
     #[serde(
@@ -106,13 +105,13 @@ pub struct EpochRecord {
         deserialize_with = "bounded::list::<MEMBER_CHANGES_MAX, _, _>"
     )]
     pub members: Vec<MemberChange>,
-    /// Changes of who owns what, in order; after those of members.
+    /// Changes of preference lists, in order. They apply after the changes of members.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "lists")]
     pub lists: Vec<ListChange>,
-    /// The ring is cut into twice as many partitions, before anything else is changed.
+    /// Doubles the number of partitions, before the other changes to the table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub doubles: bool,
-    /// How many owners each list is to have from now on, if that changes.
+    /// The new maximum replication factor, if it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub list_length: Option<u8>,
     /// The cluster's feature level from this epoch on, if it rises. Above the base level, a record
@@ -131,18 +130,18 @@ pub struct EpochRecord {
 }
 
 tagged! {
-    /// What becomes of one server.
+    /// A change to one node, in an epoch record.
     pub enum MemberChange {
-        /// It is one of the cluster from now on, and owns nothing yet.
+        /// The node becomes a member, without any partitions yet.
         Joined(Member) = "joined",
-        /// What may change of it changes.
+        /// The node's settings change.
         Set(MemberSettings) = "set",
-        /// It owns nothing any more, and is gone.
+        /// The node, which no longer holds any partitions, is removed.
         Left(MemberGone) = "left",
     }
 }
 
-/// What may change of a member, all of it as it is from now on.
+/// The new values of all of a member's mutable settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberSettings {
     /// The member.
@@ -151,38 +150,37 @@ pub struct MemberSettings {
     pub address: String,
     /// Its share of the data, relative to the others', at least 1.
     pub capacity: u32,
-    /// What fails together with it.
+    /// Its failure domain.
     #[serde(default)]
     pub zone: String,
-    /// Where it stands. No member ever joins twice.
+    /// Its state. A member never returns to `Joining`.
     pub state: MemberState,
 }
 
-/// A member that is gone.
+/// A removed member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberGone {
     /// The member.
     pub id: NodeId,
 }
 
-/// A partition that is joint.
+/// Identifies one move: a partition in a particular joint configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListPlace {
     /// The partition.
     pub partition: u32,
-    /// The epoch that made it joint as it is: an order that was given before that means another
-    /// move.
+    /// The epoch that set the joint configuration, which distinguishes it from earlier moves.
     pub since: u64,
 }
 
 tagged! {
-    /// What becomes of one bucket.
+    /// A change to one bucket, in an epoch record.
     pub enum BucketChange {
-        /// It is there from now on.
+        /// The bucket is created.
         Created(Bucket) = "created",
-        /// Its policy changes where that may change.
+        /// Its settings change.
         Set(BucketSettings) = "set",
-        /// It is there no more, and its number is never used again.
+        /// It is deleted. Its number is never reused.
         Deleted(BucketGone) = "deleted",
         /// Its grace period changes. Requires feature level [`PURGE`](crate::features::PURGE).
         Grace(BucketGrace) = "grace",
@@ -202,21 +200,21 @@ pub struct BucketGrace {
     pub grace_ms: u64,
 }
 
-/// What may change of a bucket, all of it as it is from now on.
+/// The new values of a bucket's default levels and TTL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketSettings {
     /// The bucket.
     pub number: u32,
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     pub read_level: Level,
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     pub write_level: Level,
-    /// How long a value lives if its writer does not say, in milliseconds.
+    /// The default TTL, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
 
-/// A bucket that is deleted.
+/// A deleted bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketGone {
     /// The bucket.
@@ -224,15 +222,15 @@ pub struct BucketGone {
 }
 
 impl EpochRecord {
-    /// Its bytes, by which it is named.
+    /// Encodes the record. The hash of these bytes identifies it.
     pub fn encode(&self) -> Bytes {
         codec::encode(self).into()
     }
 
-    /// Reads a record.
+    /// Decodes a record.
     ///
     /// # Errors
-    /// If it is malformed, over a limit, or says anything that this version does not know.
+    /// If it is malformed, exceeds a limit, or contains anything that this version does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::limit("bytes", bytes.len(), EPOCH_BYTES_MAX)?;
         let record: Self = codec::decode(bytes)?;
@@ -248,7 +246,7 @@ impl EpochRecord {
         Ok(record)
     }
 
-    /// The epoch that it makes.
+    /// The id of the epoch that the record creates.
     pub fn point(&self) -> EpochId {
         EpochId {
             generation: self.generation,
@@ -258,8 +256,8 @@ impl EpochRecord {
     }
 }
 
-/// What a record's bytes, or those of a first view, are named by. It tells records of one cluster
-/// apart, whose servers trust each other; it is no proof against forgery.
+/// Hashes an encoded record or first view. The hash distinguishes records among nodes that trust
+/// each other, and does not protect against forgery.
 pub fn hash(bytes: &[u8]) -> EpochHash {
     EpochHash(xxh3_128(bytes).to_be_bytes())
 }
@@ -269,49 +267,48 @@ pub fn hash(bytes: &[u8]) -> EpochHash {
 pub struct ChainRequest {
     /// The cluster.
     pub cluster: ClusterId,
-    /// What it asks.
+    /// The question.
     pub question: ChainQuestion,
 }
 
 tagged! {
-    /// A question of a server that proposes an epoch, or has one to tell.
+    /// The question in a [`ChainRequest`].
     pub enum ChainQuestion {
-        /// Take these records if they go on from what you hold.
+        /// Delivers decided records, which the node appends if they continue its log.
         Offer(Offer) = "offer",
-        /// Promise to accept nothing under a lower ballot.
+        /// Asks for a promise to reject lower ballots.
         Prepare(Prepare) = "prepare",
-        /// Accept this record.
+        /// Proposes a record.
         Accept(Accept) = "accept",
-        /// Say which partitions you are to own and have copied.
+        /// Asks for rebalance progress.
         Copies(Copies) = "copies",
-        /// Say where you stand, and let nothing change that below a generation.
+        /// Fences the node for a forced reconfiguration, and asks for its log head.
         Seal(Seal) = "seal",
     }
 }
 
-/// Asks a server which of the partitions that it is to own it has copied.
+/// Asks a node which of its incoming partitions it has finished streaming.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copies {}
 
-/// Decided records, each of which follows the one before it.
+/// Consecutive decided records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// The records; none: only what is held is asked.
+    /// The records. An empty list only asks for the log head.
     #[serde(deserialize_with = "bounded::list::<EPOCHS_MAX, _, _>")]
     pub records: Vec<Bytes>,
-    /// The last epoch of this chain that a majority of its own keepers holds, so that it may be
-    /// acted under.
+    /// The last epoch that a majority of its own voters has, and that may therefore take effect.
     pub settled: u64,
     /// The hash of that epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hash: EpochHash,
-    /// The generation of the newest epoch that whoever offers holds, to which the records lead.
+    /// The generation of the sender's log head, to which the records lead.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub generation: u64,
 }
 
 impl Offer {
-    /// Records, by one who holds `newest` and knows that `settled` may be acted under.
+    /// An offer from a node whose log head is `newest`, and that knows `settled` may take effect.
     pub fn new(records: Vec<Bytes>, settled: EpochId, newest: EpochId) -> Self {
         Self {
             records,
@@ -321,7 +318,7 @@ impl Offer {
         }
     }
 
-    /// Asks only what is held.
+    /// An offer that only asks for the log head.
     pub fn question() -> Self {
         Self::new(Vec::new(), EpochId::default(), EpochId::default())
     }
@@ -343,7 +340,7 @@ pub struct Accept {
     pub of: EpochId,
     /// The round.
     pub ballot: Ballot,
-    /// The successor.
+    /// The proposed record.
     pub record: Bytes,
 }
 
@@ -352,86 +349,83 @@ pub struct Accept {
 pub struct ChainReply {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Who answers.
+    /// The replying node.
     pub node: NodeId,
-    /// What it answers.
+    /// The answer.
     pub answer: ChainAnswer,
 }
 
 tagged! {
-    /// The answer of one server, which rests on what it holds durably.
+    /// A node's answer, which is based only on durable state.
     pub enum ChainAnswer {
-        /// This is the newest epoch that it holds.
+        /// The node's log head.
         Holds(EpochId) = "holds",
-        /// It promises.
+        /// The node promises the ballot.
         Promised(Promised) = "promised",
-        /// It accepted the record.
+        /// The node accepted the record.
         Accepted(Granted) = "accepted",
-        /// It has copied these partitions.
+        /// The node's rebalance progress.
         Copied(CopiesOver) = "copied",
-        /// It promised a higher ballot before.
+        /// The node has promised this higher ballot.
         Rejected(Ballot) = "rejected",
-        /// The successor has been decided already.
+        /// The next epoch is already decided.
         Decided(Decided) = "decided",
-        /// It does not hold that epoch, but only this one.
+        /// The node does not have the requested epoch. This is its log head.
         Lacks(EpochId) = "lacks",
-        /// It stands here, and is sealed if that was asked.
+        /// The node's position in the log. It is fenced if that was requested.
         Stands(Box<Stands>) = "stands",
-        /// It is not sealed: it is sealed already for this generation, or holds an epoch of it.
+        /// The node refuses the fence, because it is already fenced for or in this generation.
         SealedAbove(u64) = "sealed_above",
-        /// It will not, for this reason.
+        /// The node refuses, for this reason.
         Refused(String) = "refused",
     }
 }
 
-/// Partitions of which a server has all that it is to own, and whether it is done with what it
-/// owns no more.
+/// A node's rebalance progress: its streamed partitions, and whether it still has data to hand off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiesOver {
-    /// Each under the epoch that made it joint as it is.
+    /// The moves for which the node has finished streaming.
     #[serde(deserialize_with = "bounded::list::<JOINT_MAX, _, _>")]
     pub over: Vec<ListPlace>,
-    /// The ordinal of the epoch that it acts under; 0: it is of a version that does not say so.
+    /// The ordinal of the epoch in effect on the node, or 0 from versions that do not report it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub epoch: u64,
-    /// How many partitions that epoch has: those before a doubling have the same numbers as others
-    /// after it.
+    /// That epoch's partition count. Partition numbers change their meaning when it doubles.
     #[serde(default, skip_serializing_if = "is_none_at_all")]
     pub partitions: u32,
-    /// Something that it owns no more, or keeps for others, is still to be handed over.
+    /// The node has yet to hand off hints, or data that it no longer replicates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub hands_over: bool,
-    /// Its disk is filling up: it should be given no more than it has.
+    /// The node's disk is filling up, so it should not be assigned more data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fills_up: bool,
 }
 
 impl CopiesOver {
-    /// Whether the partitions that it names are those of this view: not of before they were cut in
-    /// halves, and of no epoch that was given up.
+    /// Whether the report's partitions are those of `view`, with the same count and generation.
     pub fn is_of(&self, view: &View) -> bool {
         let generation = generation_of(self.epoch);
         self.partitions == view.table.partitions && generation == view.tip.generation
     }
 
-    /// Whether a server that stands in no list of the epoch of this ordinal has handed over all
-    /// that it had. What it says under an older one is out of date: it may have lost more since.
+    /// Whether a node that is in no preference list at ordinal `epoch` has handed off all its data.
+    /// A report from an older epoch does not count: the node may have lost more ranges since.
     pub fn has_handed_over(&self, epoch: u64) -> bool {
         !self.hands_over && (self.epoch == 0 || self.epoch >= epoch)
     }
 }
 
-/// A promise, and what was accepted before it.
+/// A promise, with the record that the node last accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promised {
-    /// The round of what was accepted.
+    /// The ballot of the accepted record.
     pub ballot: Ballot,
     /// The record; `None`: nothing was accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<Bytes>,
 }
 
-/// It is done.
+/// Confirms an accept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {}
 
@@ -447,15 +441,15 @@ pub struct Decided {
 pub struct Deltas {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Who answers.
+    /// The replying node.
     pub node: NodeId,
-    /// The newest epoch that it acts under.
+    /// The newest epoch in effect on the node.
     pub newest: EpochId,
-    /// The number of the epoch that its chain begins with: what follows was decided.
+    /// The number of the epoch at which the node's log starts. Later ones were decided.
     pub first: u64,
-    /// Its chain is as long, and does not hold the epoch that it was asked about.
+    /// The logs have diverged: the node's log covers the requested position, with another epoch.
     pub fork: bool,
-    /// The records that follow that epoch; not all, if they are too many for one message.
+    /// The records after the requested epoch, as many as fit in one message.
     #[serde(deserialize_with = "bounded::list::<EPOCHS_MAX, _, _>")]
     pub records: Vec<Bytes>,
     /// The highest feature level that the answering node supports.
@@ -471,20 +465,20 @@ pub struct Deltas {
 pub struct BucketRequest {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Names the change, also when it is asked for again.
+    /// Identifies the change, so that retries are idempotent.
     pub change: ChangeId,
-    /// What is to be done.
+    /// The command.
     pub command: BucketCommand,
 }
 
 tagged! {
-    /// A change of a bucket.
+    /// A bucket command.
     pub enum BucketCommand {
-        /// Make it. Its number is minted, whatever is said here.
+        /// Creates a bucket. The cluster assigns its number, and ignores the one given.
         Create(Bucket) = "create",
-        /// Change what may change of it.
+        /// Changes a bucket's settings.
         Set(SetBucket) = "set",
-        /// Delete it, with all that is in it.
+        /// Deletes a bucket and all its data.
         Delete(DeleteBucket) = "delete",
         /// Like `Create`, with a grace period. An older node refuses an unknown command, whereas it
         /// would ignore an unknown field.
@@ -520,21 +514,21 @@ pub struct SetWithGrace {
     pub grace_ms: u64,
 }
 
-/// Changes a bucket's policy; what is left out stays.
+/// Changes a bucket's policy. Omitted fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetBucket {
     /// Its name.
     pub name: String,
-    /// Its number, if no other of that name is meant.
+    /// The expected number, so that a bucket that was recreated meanwhile is not affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u32>,
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_level: Option<Level>,
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_level: Option<Level>,
-    /// How long a value lives if its writer does not say, in milliseconds; 0: for good.
+    /// The default TTL, in milliseconds. 0 removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
@@ -544,7 +538,7 @@ pub struct SetBucket {
 pub struct DeleteBucket {
     /// Its name.
     pub name: String,
-    /// Its number, if no other of that name is meant.
+    /// The expected number, so that a bucket that was recreated meanwhile is not affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u32>,
 }
@@ -556,7 +550,7 @@ pub struct BucketReply {
     pub cluster: ClusterId,
     /// The ordinal of the epoch that made the change.
     pub epoch: u64,
-    /// The bucket as it is in that epoch, or as it was before.
+    /// The bucket as of that epoch, or its last state if it was deleted.
     pub bucket: Bucket,
 }
 

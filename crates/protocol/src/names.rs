@@ -1,8 +1,8 @@
-//! Enums that are plain names on the wire, and enums that are a map of one name to a body. Both
-//! tolerate names they do not know, since the other side may be newer.
+//! Macros for enums that are encoded as a string, or as a map of one name to a body. Both can
+//! tolerate unknown names, because the sender may be newer.
 
-/// Declares an enum whose variants are strings on the wire and in text. With `else Variant`, a
-/// name that is not known becomes that variant; without, it is an error.
+/// Declares an enum whose variants are strings on the wire and in text. An unknown name is an
+/// error, unless `else Variant` provides a fallback.
 macro_rules! named {
     (
         $(#[$meta:meta])*
@@ -59,8 +59,8 @@ macro_rules! named {
     };
 }
 
-/// Declares an enum that is a map of one entry on the wire: its name, then its body. A name that
-/// is not known becomes `Unknown`, whose body is skipped.
+/// Declares an enum that is encoded as a one-entry map from its name to its body. An unknown name
+/// becomes `Unknown`, and its body is skipped.
 macro_rules! tagged {
     (
         $(#[$meta:meta])*
@@ -72,7 +72,7 @@ macro_rules! tagged {
         #[derive(Clone, Debug, PartialEq)]
         pub enum $name {
             $( $(#[$vmeta])* $variant($body), )+
-            /// Something that a newer version says and this one does not know.
+            /// A variant from a newer version, which this one does not recognize.
             Unknown,
         }
         impl $name {

@@ -1,30 +1,29 @@
-//! Operations one after another, as bytes.
+//! Delta encoding of lists of operation ids.
 //!
-//! Registers remember operations that were applied, records of concurrent values those that were
-//! overwritten: up to 32 of a key, mostly by a few clients and close together, and they go along
-//! with every write of the key. So each is written as what sets it apart from the one before: one
-//! byte of flags, the client (16) unless it is the same, and how far sequence and first-sent time
-//! moved. That takes some five bytes where an operation has 32.
+//! Registers remember applied operations, and siblings records remember overwritten ones. Such a
+//! list has up to 32 entries, usually from a few clients and close in time, and travels with every
+//! write of the key. Each entry is therefore encoded relative to the previous one: a flags byte,
+//! the client (16 bytes) if it differs, and the differences in sequence number and first-sent time.
+//! That takes about five bytes instead of 32.
 //!
-//! Numbers are little-endian in groups of seven bits, each but the last with its eighth bit set, as
-//! few as can be (LEB128); what may move both ways has its sign in the lowest bit (zigzag).
+//! Numbers are minimal-length LEB128, and signed ones are zigzag-encoded.
 
 use crate::ids::{Incarnation, OpId};
 use bytes::{Buf, BufMut};
 
-/// The operation is of the same client as the one before. The other flags are the caller's.
+/// The client is the same as in the previous entry. The other bits are for the caller.
 const SAME_CLIENT: u8 = 1 << 7;
-/// Most bytes of a number.
+/// The longest LEB128 encoding of a `u64`.
 const NUMBER_BYTES_MAX: usize = 10;
 
-/// Writes or reads operations in order. The first is told apart from the default.
+/// Encodes or decodes operation ids in order. The first is relative to the default id.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OpList {
     last: OpId,
 }
 
 impl OpList {
-    /// Writes the next operation, behind flags of the caller's.
+    /// Encodes the next operation, with the caller's flags.
     pub(crate) fn put(&mut self, bytes: &mut impl BufMut, flags: u8, op: &OpId) {
         let last = std::mem::replace(&mut self.last, *op);
         if op.client == last.client {
@@ -38,10 +37,10 @@ impl OpList {
         put_number(bytes, zigzag(moved));
     }
 
-    /// Reads the next operation and its flags, of which only `known` may be set.
+    /// Decodes the next operation and its flags, of which only `known` may be set.
     ///
     /// # Errors
-    /// If the bytes are none that [`Self::put`] writes.
+    /// If [`Self::put`] could not have written these bytes.
     pub(crate) fn take(&mut self, bytes: &mut impl Buf, known: u8) -> Result<(u8, OpId), Unsound> {
         let flags = bytes.try_get_u8().map_err(|_| Unsound)?;
         let mut client = self.last.client;
@@ -69,12 +68,12 @@ impl OpList {
     }
 }
 
-/// Bytes that nobody writes: cut off, with unknown flags, or longer than they need be.
+/// The input is truncated, has unknown flags, or is not minimally encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the operation list is truncated or not canonically encoded")]
 pub(crate) struct Unsound;
 
-/// Writes a number in as few bytes as it takes.
+/// Writes a number as LEB128.
 pub(crate) fn put_number(bytes: &mut impl BufMut, mut number: u64) {
     while number >= 0x80 {
         bytes.put_u8(number as u8 | 0x80);
@@ -83,10 +82,10 @@ pub(crate) fn put_number(bytes: &mut impl BufMut, mut number: u64) {
     bytes.put_u8(number as u8);
 }
 
-/// Reads a number.
+/// Reads a LEB128 number.
 ///
 /// # Errors
-/// If it is cut off, too large, or has more bytes than it takes.
+/// If it is truncated, overflows, or is not minimally encoded.
 pub(crate) fn take_number(bytes: &mut impl Buf) -> Result<u64, Unsound> {
     let mut number = 0;
     for place in 0..NUMBER_BYTES_MAX {

@@ -24,24 +24,23 @@ pub type List = SmallVec<[u32; REPLICAS_MAX]>;
 /// The partition table: the preference lists of every partition in every region.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// Equal arcs that the ring is cut into, a power of two.
+    /// The number of partitions, a power of two.
     pub partitions: u32,
-    /// The epoch that set the lists of all partitions that are not in `changed`, or a later one.
+    /// An epoch at or after the last change of every partition that is not in `changed`.
     pub epoch: u64,
-    /// Owners that each list has where there are so many members; no bucket is made with more
-    /// replicas. 0: not known.
+    /// The maximum replication factor: the length of the lists, given enough nodes. 0 if unknown.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub list_length: u8,
-    /// The lists, region by region, in order of name.
+    /// The preference lists of each region, sorted by name.
     pub regions: Vec<RegionTable>,
-    /// Partitions whose lists were set by epochs of their own, in order.
+    /// The recently changed partitions, sorted by number.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
         deserialize_with = "bounded::list::<CHANGED_MAX, _, _>"
     )]
     pub changed: Vec<Changed>,
-    /// Partitions that are joint, in order.
+    /// The partitions in a joint configuration, sorted by number.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -55,7 +54,7 @@ pub struct Table {
 pub struct Changed {
     /// The partition.
     pub partition: u32,
-    /// The epoch that set its lists, be they current or next ones.
+    /// The epoch that last set its current or next lists.
     pub epoch: u64,
 }
 
@@ -74,7 +73,7 @@ pub struct Joint {
 }
 
 impl Table {
-    /// The epoch that set the lists of a partition: a request of an older one is refused.
+    /// The epoch that set a partition's lists. A request with an older epoch is refused.
     #[inline]
     pub fn lists_epoch(&self, partition: u32) -> u64 {
         let at = self
@@ -85,7 +84,7 @@ impl Table {
             .map_or(self.epoch, |changed| changed.epoch)
     }
 
-    /// What a partition is to become, if it is joint.
+    /// The partition's joint configuration, if it has one.
     #[inline]
     pub fn joint(&self, partition: u32) -> Option<&Joint> {
         let at = self.joint.binary_search_by_key(&partition, |j| j.partition);
@@ -97,7 +96,7 @@ impl Table {
         self.regions.iter_mut().find(|table| table.region == name)
     }
 
-    /// Makes a partition joint, or joint with another next list.
+    /// Starts or replaces a partition's joint configuration.
     pub fn open(&mut self, joint: Joint, epoch: u64) {
         self.note_changed(joint.partition, epoch);
         let at = self
@@ -109,8 +108,8 @@ impl Table {
         }
     }
 
-    /// Makes a joint partition stable: with its next list, or, unless `takes`, with the one that it
-    /// had. Gives what it was to become; `None`: it was not joint.
+    /// Ends a partition's joint configuration and returns it, or `None` if there was none. If
+    /// `takes_effect`, the next list replaces the current one.
     pub fn settle(&mut self, partition: u32, takes: bool, epoch: u64) -> Option<Joint> {
         let at = self.joint.binary_search_by_key(&partition, |j| j.partition);
         let joint = self.joint.remove(at.ok()?);
@@ -121,7 +120,7 @@ impl Table {
         Some(joint)
     }
 
-    /// Cuts every partition in two halves, which have all that the whole had.
+    /// Splits every partition into two halves, which inherit its lists and state.
     pub fn halve(&mut self) {
         self.partitions *= 2;
         self.regions.iter_mut().for_each(RegionTable::halve);
@@ -140,11 +139,11 @@ impl Table {
             })
         });
         self.joint = joint.collect();
-        // It looks at what is joint, so that has to be cut before.
+        // This reads `joint`, so that must be split first.
         self.forget_oldest();
     }
 
-    /// Gives members other indices; `members`: how many there are now.
+    /// Maps member indices through `index`. `members` is the new member count.
     pub fn renumber(&mut self, members: usize, index: impl Fn(u32) -> u32) {
         let tables = self.regions.iter_mut();
         tables.for_each(|table| table.renumber(members, &index));
@@ -164,8 +163,8 @@ impl Table {
         self.forget_oldest();
     }
 
-    /// Lets the epoch of all others rise over those that changed longest ago, until what is left is
-    /// within bounds. What a joint partition waits for names the epoch that made it so: that stays.
+    /// Keeps `changed` within its limit by raising the table's epoch over the oldest entries. Joint
+    /// partitions keep their entries, because that epoch identifies their move.
     fn forget_oldest(&mut self) {
         if self.changed.len() <= CHANGED_MAX {
             return;
@@ -175,7 +174,7 @@ impl Table {
         let others = self.changed.iter().filter(|changed| !stays(changed));
         let mut epochs: Vec<_> = others.map(|changed| changed.epoch).collect();
         epochs.sort_unstable();
-        // The excess, and as many more: not every change has to look for the oldest.
+        // Drop down to half of the limit, so that the sort is rarely needed.
         let over = self.changed.len() - CHANGED_MAX / 2;
         let newest = epochs.get(over.min(epochs.len()).saturating_sub(1));
         self.epoch = self.epoch.max(newest.copied().unwrap_or(0));
@@ -183,14 +182,14 @@ impl Table {
         self.changed.retain(|c| c.epoch > floor || stays(c));
     }
 
-    /// Checks every rule that the rest of the code relies on. `epoch`, `members`: the view's.
+    /// Checks every invariant that other code relies on, given the view's epoch and members.
     ///
     /// # Errors
-    /// Says which rule is broken, and where.
+    /// Describes the violated invariant and its location.
     pub fn validate(&self, epoch: u64, members: &[Member]) -> Result<(), String> {
         self.validate_frame(epoch, members)?;
         for table in &self.regions {
-            // A region's name is compared once for each member, not for each list.
+            // Compare the region's name once per member, not once per list.
             let here: Vec<_> = members.iter().map(|m| m.region == table.region).collect();
             let here = |index: u32| here.get(index as usize).copied().unwrap_or(false);
             for partition in 0..self.partitions {
@@ -201,11 +200,11 @@ impl Table {
         self.validate_joint(members)
     }
 
-    /// Checks the same of a table in which the lists of these partitions only are not those of a
-    /// sound one, but for the indices of members, who are of the same regions.
+    /// Like [`Table::validate`], for a table derived from a valid one in which only these
+    /// partitions' lists changed. Members may have been renumbered, but keep their regions.
     ///
     /// # Errors
-    /// Says which rule is broken, and where.
+    /// Describes the violated invariant and its location.
     pub fn validate_changes(
         &self,
         epoch: u64,
@@ -222,7 +221,7 @@ impl Table {
         self.validate_joint(members)
     }
 
-    /// Checks all but what the lists say.
+    /// Checks everything but the contents of the lists.
     fn validate_frame(&self, epoch: u64, members: &[Member]) -> Result<(), String> {
         let Self {
             partitions,
@@ -317,13 +316,13 @@ impl Table {
     }
 }
 
-/// Whether these are distinct, and each is where it should be.
+/// Whether the indices are distinct and all in the region.
 fn is_list(list: &[u32], here: impl Fn(u32) -> bool) -> bool {
     let twice = |(at, index): (usize, &u32)| list[..at].contains(index);
     list.iter().all(|index| here(*index)) && !list.iter().enumerate().any(twice)
 }
 
-/// Whether the member of this index is one of a region.
+/// Whether the member at `index` is in `region`.
 fn is_of(region: &str, index: u32, members: &[Member]) -> bool {
     let member = members.get(index as usize);
     member.is_some_and(|member| member.region == region)

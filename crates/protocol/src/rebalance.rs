@@ -13,34 +13,34 @@ use serde::{Deserialize, Serialize};
 /// Asks a replica for all its data in a token range that lies within one joint partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CopyArc {
-    /// Who asks: it gets what it is to own, and what the other owns.
+    /// The requester. It gets the keys that the source replicates now and it will replicate.
     pub node: NodeId,
-    /// The epoch that set the lists: whoever does not act under just these answers nothing.
+    /// The epoch that set the joint configuration. A source with other lists refuses.
     pub since: u64,
-    /// First position of the arc.
+    /// The first position of the token range.
     pub from: KeyHash,
-    /// Last position of the arc.
+    /// The last position of the token range.
     pub until: KeyHash,
-    /// Only what comes after this storage key; empty: all of the arc.
+    /// Start after this storage key. Empty: at the start of the range.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub after: Bytes,
-    /// Only up to this storage key; empty: to the end of the arc.
+    /// Stop at this storage key. Empty: at the end of the range.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub last: Bytes,
-    /// The digest of what the asker has there: where the other has the same, nothing is sent.
+    /// The digest of the requester's data in that span. If it matches, no entries are sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<u64>,
-    /// Most bytes to answer; the first entry may have more.
+    /// The page's size limit, in bytes. The first entry may exceed it.
     pub bytes_max: u32,
 }
 
 /// One page of a token range: all entries from the requested position to the page's end.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Copied {
-    /// In order of storage keys; none where both have the same.
+    /// In storage key order. Empty if the digest matched.
     #[serde(deserialize_with = "bounded::list::<{ PAGE_ENTRIES_MAX as usize }, _, _>")]
     pub entries: Vec<CopiedEntry>,
-    /// The storage key up to which the server has looked; `None`: to the end of the arc.
+    /// The storage key at which the page ends. `None`: at the end of the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Bytes>,
 }
@@ -50,22 +50,22 @@ pub struct Copied {
 pub struct CopiedEntry {
     /// The storage key.
     pub key: Bytes,
-    /// What is stored.
+    /// The stored bytes.
     pub entry: Bytes,
-    /// What is stored apart, where it is long.
+    /// A large value that is stored separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Bytes>,
 }
 
 impl Copied {
-    /// Bytes of all entries.
+    /// The total size of the entries, in bytes.
     pub fn bytes(&self) -> usize {
         self.entries.iter().map(CopiedEntry::bytes).sum()
     }
 }
 
 impl CopiedEntry {
-    /// Bytes of the key and of what is stored.
+    /// The size of the key and the stored data, in bytes.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.entry.len() + self.value.as_ref().map_or(0, Bytes::len)
     }

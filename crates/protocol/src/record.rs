@@ -1,5 +1,5 @@
-//! What is stored under a key: a value or a tombstone, its version, its expiry, and checksums made
-//! by the client that wrote it and checked by every server and reader after it.
+//! The records of `lww` buckets: a value or a tombstone, with its version and expiry. The writing
+//! client computes the checksums, and every node and reader verifies them.
 
 use crate::clock::Stamp;
 use crate::ids::{Incarnation, OpId};
@@ -10,30 +10,29 @@ use std::cmp::Ordering;
 use xxhash_rust::xxh3::xxh3_64;
 
 named! {
-    /// What a record says of its key.
+    /// Whether a record is a value or a tombstone.
     pub enum Kind {
-        /// The key has this value.
+        /// The key has a value.
         Value = "value",
         /// The key was deleted.
         Tombstone = "tombstone",
     }
 }
 
-/// The version of a last-write-wins record. Compared field by field in this order; two different
-/// writes never compare as equal, since a client core uses a stamp once.
+/// The version of an `lww` record, ordered by its fields in sequence. Different writes never
+/// compare equal, because a client uses each timestamp once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Version {
-    /// When it was written, by the writer's hybrid clock.
+    /// The timestamp, from the writer's hybrid clock.
     pub stamp: Stamp,
-    /// The client core that wrote it.
+    /// The client instance that wrote it.
     pub writer: Incarnation,
     /// The client's checksum over bucket, key, stamp, writer, op id, kind and value.
     pub checksum: u64,
 }
 
 impl Version {
-    /// It as users see it, in ASCII. Every read and write tells one: the formatter takes ten times
-    /// as long for it.
+    /// The text form, in ASCII. Every read and write returns it, and `format!` is ten times slower.
     pub fn text(&self) -> [u8; 66] {
         let mut text = [b'-'; 66];
         write_hexadecimal(&mut text[..16], &self.stamp.0.to_be_bytes());
@@ -71,7 +70,7 @@ fn write_hexadecimal(text: &mut [u8], bytes: &[u8]) {
     }
 }
 
-/// When a record stops being readable. It has a stamp of its own, so that renewing a session never
+/// The time at which a record expires. It has its own timestamp, so that renewing a TTL never
 /// overwrites a newer value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
@@ -79,36 +78,36 @@ pub struct Expiry {
     pub at_ms: u64,
     /// When this expiry was set, by its writer's hybrid clock.
     pub stamp: Stamp,
-    /// Over bucket, key, version, time and stamp.
+    /// Covers the bucket, key, version, expiry time and timestamp.
     pub checksum: u32,
 }
 
-/// What a replica keeps of a key, without the value.
+/// A record header: everything but the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// The version; decides which of two records is kept.
+    /// The version, which decides which of two records wins.
     pub version: Version,
     /// The operation that wrote it.
     pub op: OpId,
     /// Value or tombstone.
     pub kind: Kind,
-    /// When it stops being readable; `None`: never.
+    /// When it expires. `None`: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiry: Option<Expiry>,
 }
 
-/// What a replica keeps of a key.
+/// The stored state of an `lww` key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// All but the value.
+    /// The record header.
     pub head: Head,
     /// The value's bytes; empty in a tombstone.
     #[serde(default, deserialize_with = "crate::codec::large::value")]
     pub value: Bytes,
 }
 
-/// What a checksum found wrong. It says where, not why: a damaged record is never merged, compared
-/// or counted as absent.
+/// The part of a record that is corrupt. A corrupt record is never merged, compared or treated as
+/// absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// The record's checksum does not match its bucket, key, operation or value.
@@ -123,7 +122,7 @@ pub enum Damage {
 }
 
 impl Head {
-    /// Which of two records of one key is kept: the higher version, then the later set expiry.
+    /// Orders two records of one key by version, then by the expiry's timestamp. The greater wins.
     pub fn freshness(&self, other: &Self) -> Ordering {
         let expiry = |head: &Self| head.expiry.map(|e| (e.stamp, e.at_ms));
         self.version
@@ -142,7 +141,7 @@ impl Head {
         self.kind == Kind::Value && !self.is_expired(now_ms)
     }
 
-    /// Whether its time is over. An expired record is a tombstone of the same version.
+    /// Whether it has expired. An expired record acts as a tombstone of the same version.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expiry
             .is_some_and(|e| e.at_ms != 0 && e.at_ms <= now_ms)
@@ -161,7 +160,7 @@ impl Head {
 }
 
 impl Expiry {
-    /// An expiry of this version with its checksum. `at_ms`: 0 for never.
+    /// A checksummed expiry for `version`. An `at_ms` of 0 means never.
     pub fn seal(bucket: u32, key: &[u8], version: &Version, at_ms: u64, stamp: Stamp) -> Self {
         let bare = Self {
             at_ms,
@@ -184,7 +183,7 @@ impl Expiry {
     }
 }
 
-/// What a writer decides of a record; [`Record::seal`] adds the checksums.
+/// The identity of a write, from which [`Record::seal`] derives its version.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     /// The record's stamp, unique to this operation.
@@ -194,8 +193,7 @@ pub struct Origin {
 }
 
 impl Record {
-    /// A record with its checksums. `value`: `None` makes a tombstone. `expires_at_ms`: the time
-    /// from which it is no longer readable.
+    /// Creates a checksummed record. A `value` of `None` makes a tombstone.
     pub fn seal(
         bucket: u32,
         key: &[u8],
@@ -230,10 +228,10 @@ impl Record {
         record
     }
 
-    /// Checks both checksums against the content.
+    /// Verifies both checksums.
     ///
     /// # Errors
-    /// Where the content does not match.
+    /// If the record is corrupt.
     pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
         if self.head.kind == Kind::Tombstone && !self.value.is_empty() {
             return Err(Damage::Tombstone);
@@ -249,7 +247,7 @@ impl Record {
         let Head {
             version, op, kind, ..
         } = &self.head;
-        // Nearly every key fits: no allocation, and parts whose places are known.
+        // Nearly every key fits this buffer, which avoids an allocation and has constant offsets.
         const BYTES: usize = 256;
         let mut bytes = [0; BYTES];
         let mut rest = &mut bytes[..];

@@ -1,14 +1,14 @@
-//! What the owners of a key of a strong bucket agree on, round after round: a register.
+//! Registers: the state of a key in a strong bucket, on which its replicas agree.
 //!
-//! A register is a value or a tombstone, its version, and what became of the last operations. A
-//! round of CASPaxos reads it, applies one of the fixed changes of [`Change`], and has the result
-//! accepted. The **version** is the ballot of the round that made the value, and stays as it is
-//! when a later round only settles what is there. A key that nobody has written has the default
-//! register, a tombstone of version zero; a deleted key keeps a tombstone until it is purged.
+//! A register is a value or a tombstone, its version, and the outcomes of recent operations. A
+//! CASPaxos round reads it, applies a [`Change`], and has the result accepted. The **version** is
+//! the ballot of the round that wrote the value, and a later round that keeps the value keeps it
+//! too. An unwritten key is a tombstone of version zero. A deleted key keeps its tombstone until it
+//! is purged.
 //!
-//! Two checksums: the **client's**, over bucket, key, operation, kind, value and version, is made
-//! by the writer and lasts as long as the value; the **seal**, over all but the value, is made by
-//! whoever composes the register, which is the proposer of the round.
+//! There are two checksums. The writer computes the **client's checksum** over the bucket, key,
+//! operation, kind, version and value, and it lasts as long as the value. Each round's proposer
+//! computes the **seal**, which covers everything but the value.
 
 mod change;
 mod log;
@@ -31,33 +31,33 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct Head {
     /// Value or tombstone.
     pub kind: Kind,
-    /// The round that made it; zero: nobody has written the key.
+    /// The ballot of the round that wrote it, or zero if the key was never written.
     pub version: Ballot,
-    /// The operation that made it.
+    /// The operation that wrote it.
     pub op: OpId,
-    /// When it stops being readable, in milliseconds since the Unix epoch.
+    /// When it expires, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// Bytes of the value.
+    /// The value's length, in bytes.
     pub length: u32,
-    /// The client's, over bucket, key, operation, kind, version and value.
+    /// The client's checksum of the bucket, key, operation, kind, version and value.
     pub checksum: u64,
-    /// Over the bytes of the log.
+    /// The checksum of the encoded log.
     pub log_checksum: u64,
-    /// Over bucket, key and all of the above.
+    /// The checksum of the bucket, the key and all other fields.
     pub seal: u32,
 }
 
 /// A register without its value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Register {
-    /// All but value and log.
+    /// The register's header.
     pub head: Head,
-    /// What became of the last operations.
+    /// The outcomes of recent operations.
     pub log: Log,
 }
 
-/// What a checksum found wrong, or what no register can say.
+/// The part of a register that is corrupt or invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// The seal does not match the content, or the key.
@@ -69,7 +69,7 @@ pub enum Damage {
     /// The value does not match its checksum or length.
     #[error("the register's value does not match its checksum")]
     Value,
-    /// A tombstone with a value or a time to live.
+    /// A tombstone has a value or an expiry.
     #[error("a tombstone must not have a value or an expiry")]
     Tombstone,
 }
@@ -80,16 +80,16 @@ impl Head {
         self.kind == Kind::Value && !self.is_expired(now_ms)
     }
 
-    /// Whether it is a value whose time is over. It is not answered as absent before a round has
-    /// put a tombstone in its place.
+    /// Whether it is an expired value. A read reports it as absent only after a round has replaced
+    /// it with a tombstone.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.kind == Kind::Value && self.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
 
-    /// Checks all that can be checked without value and log.
+    /// Verifies the header alone.
     ///
     /// # Errors
-    /// Where the content does not match.
+    /// If it is corrupt or invalid.
     pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
         if self.seal != self.seal_over(bucket, key) {
             return Err(Damage::Seal);
@@ -113,8 +113,7 @@ impl Head {
         }
     }
 
-    /// Whether another register has the very same value: made by the same round, by the client's
-    /// checksum the same.
+    /// Whether both headers describe the same value, written by the same round.
     pub fn has_value_of(&self, other: &Self) -> bool {
         let of = |head: &Self| (head.kind, head.version, head.op, head.length, head.checksum);
         of(self) == of(other)
@@ -157,7 +156,7 @@ impl Head {
 }
 
 impl Register {
-    /// The register of a key that nobody has written.
+    /// The register of a key that was never written.
     pub fn unwritten(bucket: u32, key: &[u8]) -> Self {
         let mut register = Self::bare(Kind::Tombstone, Ballot::default(), OpId::default());
         register.head.checksum = register.head.checksum_over(bucket, key, &[]);
@@ -191,16 +190,16 @@ impl Register {
         }
     }
 
-    /// Makes the checksums anew that do not cover the value.
+    /// Recomputes the log's checksum and the seal.
     fn seal(&mut self, bucket: u32, key: &[u8]) {
         self.head.log_checksum = xxh3_64(self.log.bytes());
         self.head.seal = self.head.seal_over(bucket, key);
     }
 
-    /// Checks all but the value.
+    /// Verifies the header and the log.
     ///
     /// # Errors
-    /// Where the content does not match.
+    /// If either is corrupt or invalid.
     pub fn verify(&self, bucket: u32, key: &[u8]) -> Result<(), Damage> {
         self.head.verify(bucket, key)?;
         match self.head.log_checksum == xxh3_64(self.log.bytes()) {

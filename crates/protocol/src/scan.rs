@@ -1,4 +1,4 @@
-//! Reading an arc of the ring in pages, in order of storage keys.
+//! Paged scans of a token range, in storage key order.
 
 use crate::clock::Stamp;
 use crate::hash::KeyHash;
@@ -6,23 +6,23 @@ use crate::record::Head;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Asks what is stored of a bucket in an arc that lies within one partition.
+/// Requests a page of one bucket's keys in a token range that lies within one partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scan {
     /// Number of the bucket.
     pub bucket: u32,
-    /// First position of the arc.
+    /// The first position of the token range.
     pub from: KeyHash,
-    /// Last position of the arc.
+    /// The last position of the token range.
     pub until: KeyHash,
-    /// Only what comes after this storage key; empty: all of the arc.
+    /// Start after this storage key. Empty: at the start of the range.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub after: Bytes,
-    /// Most entries to answer, at least 1.
+    /// Most entries in the page, at least 1.
     pub entries_max: u32,
-    /// Most bytes of keys and values to answer; the first entry may have more.
+    /// Most bytes of keys and values in the page. The first entry may exceed it.
     pub bytes_max: u32,
-    /// Longest value to answer; of a longer one only the head comes. 0: heads only.
+    /// For a longer value, return only the header. 0 returns only headers.
     #[serde(default)]
     pub value_bytes_max: u32,
     /// Only keys that start with this. Nodes of 0.1.0 ignore it, so clients filter again.
@@ -30,17 +30,16 @@ pub struct Scan {
     pub prefix: Bytes,
 }
 
-/// A part of an arc: all there is from where it was asked up to where it ends.
+/// One page of a scan: everything from the requested position to `reached`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page {
-    /// Of a bucket of mode `lww`, in order of storage keys; tombstones and what has expired among
-    /// them.
+    /// The records of an `lww` bucket in storage key order, including tombstones and expired ones.
     pub entries: Vec<PageEntry>,
-    /// The storage key up to which the server has looked, which may be of another bucket; `None`:
-    /// to the end of the arc.
+    /// The storage key at which the page ends, which may belong to another bucket. `None`: at the
+    /// end of the range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<Bytes>,
-    /// Of a bucket of another mode, in order of storage keys.
+    /// The keys of a `siblings` or `strong` bucket, in storage key order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<PageKey>,
     /// Keys that were deleted at or below this timestamp may be missing from the page.
@@ -48,25 +47,25 @@ pub struct Page {
     pub floor: Stamp,
 }
 
-/// What is stored under one key.
+/// A record in a page.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PageEntry {
     /// The key.
     pub key: Bytes,
-    /// All but the value.
+    /// The record header.
     pub head: Head,
-    /// The value, where it is not too long and there is one.
+    /// The value, if there is one and it is short enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Bytes>,
 }
 
-/// A key of which more than one record of one owner decides what a reader is told.
+/// A `siblings` or `strong` key in a page. One replica's record does not determine its value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageKey {
     /// The key.
     pub key: Bytes,
-    /// The owner has no value for it: a number that owners tell that hold the same, and hardly any
-    /// others. `None`: it has one, or a round is under way, and the key is to be read by itself.
+    /// If the replica has no value, a digest of its state, to compare with other replicas. `None`
+    /// if it has a value or a round is in progress, so the key must be read individually.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absent: Option<u64>,
 }

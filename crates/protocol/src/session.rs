@@ -1,5 +1,5 @@
-//! What one reader or writer has seen, as bytes to hand to another process: so that nothing older
-//! is shown to whoever goes on from there.
+//! Session tokens, which carry the versions that a session has seen to another process, so that it
+//! never reads anything older.
 
 use crate::ballot::Ballot;
 use crate::bounded;
@@ -19,40 +19,40 @@ pub const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// First byte of a token.
 const FORMAT: u8 = 1;
 
-/// What was seen or written of a key.
+/// The newest state of a key that a session has read or written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {
-    /// This version of a last-write-wins record.
+    /// The version of an `lww` record.
     Version(Version),
     /// The version of a strong register.
     Register(Ballot),
-    /// Concurrent values, without the values themselves: what stands, and what is known to be
-    /// overwritten. A vector alone would not tell of a delete, which mints nothing.
+    /// A siblings record without its values. A version vector alone would not show a delete, which
+    /// creates no dot.
     Siblings(Siblings),
 }
 
-/// A key that was seen.
+/// A session's entry for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Where it lies.
+    /// The key's position on the ring.
     pub hash: KeyHash,
-    /// The number of its bucket; `None`: they do not say.
+    /// The bucket's number, if the token states it.
     pub bucket: Option<u32>,
-    /// What was seen of it.
+    /// The newest state seen.
     pub known: Known,
 }
 
-/// What a token says.
+/// A decoded session token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Token {
-    /// The cluster that it is of.
+    /// The session's cluster.
     pub cluster: ClusterId,
-    /// Keys were left out, which a majority of their owners has as they were seen.
+    /// Some keys are omitted. A majority of their replicas has the versions that were seen.
     pub overflowed: bool,
-    /// The time that the clock of who hands it on had reached: what they were told has expired,
-    /// had expired by then. Zero: they do not say.
+    /// The time that the exporting client's clock had reached. Every value that it saw as expired
+    /// had expired by then. Zero if the token does not state it.
     pub reached: Stamp,
-    /// The keys, the last used first.
+    /// The keys, most recently used first.
     pub entries: Vec<Seen>,
 }
 
@@ -85,7 +85,7 @@ fn is_zero(stamp: &Stamp) -> bool {
 }
 
 impl Token {
-    /// Its bytes.
+    /// Encodes the token.
     pub fn encode(&self) -> Bytes {
         let entry = |seen: &Seen| {
             let mut entry = WireEntry {
@@ -111,10 +111,10 @@ impl Token {
         [&[FORMAT], &body[..]].concat().into()
     }
 
-    /// Reads its bytes.
+    /// Decodes a token.
     ///
     /// # Errors
-    /// If they are malformed, over a limit, or of a newer version.
+    /// If it is malformed, exceeds a limit, or has a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let malformed = |why: String| DecodeError::Malformed(why);
         codec::no_more("bytes in a session token", bytes.len(), TOKEN_BYTES_MAX)?;

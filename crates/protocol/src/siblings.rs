@@ -1,23 +1,22 @@
-//! What is stored under a key of a bucket that keeps concurrent writes: all values that no later
-//! write has seen, and what is needed to tell.
+//! The records of `siblings` buckets: every value that no later write has seen, with the causal
+//! history to tell which those are.
 //!
-//! A record is a dotted version vector set after Preguiça, Baquero and others ("Dotted Version
-//! Vectors", 2010), with two additions. `past` holds the operations whose values were overwritten:
-//! a write that was sent again through another owner got two dots, and an overwriter may have seen
-//! one of them alone. And `base` stands for every entry of the vector at or below it, so that old
-//! entries can be dropped by proof.
+//! A record is a dotted version vector set (Preguiça, Baquero et al., "Dotted Version Vectors",
+//! 2010), with two additions. `past` lists overwritten operations, because a write that was retried
+//! on another replica has two dots, and the overwriter may have seen only one. `base` covers every
+//! vector entry at or below it, so that old entries can be dropped safely.
 //!
-//! | word | meaning |
+//! | term | meaning |
 //! |---|---|
-//! | dot | one minting of a value: by whom, and a stamp that rises for each minter |
-//! | known | a dot at or below `base`, or at or below its minter's entry in the vector |
-//! | sibling | one operation's value, with the dots that it was minted under, mostly one |
-//! | context | a record without values, which a reader hands back when it writes |
+//! | dot | an actor and a timestamp, which increases for each actor |
+//! | mint | to assign a dot to a value |
+//! | known | a dot at or below `base`, or at or below its actor's entry in the vector |
+//! | sibling | one operation's value with its dots, usually one |
+//! | context | a record without values, which a reader passes to its next write |
 //!
-//! Records are merged in any order, any number of times, and always whole: a dot without the vector
-//! that it came with would claim knowledge that its holder does not have. Only servers mint dots.
-//! [`wire`] has the bytes, [`message`] the requests, [`merges`] what a bucket makes of concurrent
-//! values by itself.
+//! Records merge in any order and any number of times, but always whole: a dot without its vector
+//! would claim history that its holder has not seen. Only nodes assign dots. See [`wire`] for the
+//! encoding, [`message`] for the requests, and [`merges`] for the built-in merges.
 
 #[cfg(feature = "faults")]
 mod faults;
@@ -35,41 +34,39 @@ use serde::{Deserialize, Serialize};
 use wire::ACTORS_MAX;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Who mints: one start of one store, during one ownership of an arc. A store that lost what it
-/// minted, or that lost the arc and gained it again, is another actor, so that nobody ever mints
-/// over a record that has lost something of the same actor.
+/// The issuer of dots: one run of one node, for as long as it holds a token range. A node that
+/// loses its data, or loses and regains the range, becomes a new actor. An actor therefore never
+/// issues a dot on a record that lacks one of its earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actor {
-    /// The store.
+    /// The node.
     pub node: NodeId,
-    /// Drawn at random at every start, and durable before the first answer.
+    /// Random at every start, and durable before the node's first answer.
     pub incarnation: Incarnation,
-    /// The epoch at which the store gained the arc; of a server that keeps a record for others, the
-    /// stamp at which it began to.
+    /// The epoch in which the node gained the range. On a fallback node, the timestamp at which it
+    /// started the hint.
     pub tenure: u64,
 }
 
-/// One minting.
+/// Identifies one write, as coordinated by one actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// By whom.
+    /// The issuer.
     pub actor: Actor,
-    /// When, by the actor's hybrid clock; above the record's base and all of the actor's earlier
-    /// ones.
+    /// From the actor's hybrid clock, above the record's base and the actor's earlier dots.
     pub stamp: Stamp,
 }
 
-/// A dot of a value, and how it came about.
+/// One of a sibling's dots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Minting {
     /// The dot.
     pub dot: Dot,
-    /// The operation had been, or may have been, sent to another owner before: there may be other
-    /// dots of it.
+    /// The operation may have been sent to another replica before, so it may have other dots.
     pub again: bool,
 }
 
-/// What a writer makes of a value; the same through whichever owner it goes.
+/// A client's write, which is the same whichever replica coordinates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
     /// The operation.
@@ -77,64 +74,64 @@ pub struct Write {
     /// The value.
     #[serde(default)]
     pub value: Bytes,
-    /// The time from which it is no longer readable, in milliseconds since the Unix epoch.
+    /// When it expires, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at_ms: Option<u64>,
-    /// The client's, over bucket, key, operation, expiry and value.
+    /// The client's checksum of the bucket, key, operation, expiry and value.
     pub checksum: u64,
 }
 
 /// One operation's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
-    /// What was written.
+    /// The write.
     pub write: Write,
-    /// What it was minted under, in order.
+    /// Its dots, sorted.
     pub minted: Vec<Minting>,
 }
 
 /// An operation whose value was overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Past {
-    /// A dot of it that was seen was minted again: there may be others that were not seen.
+    /// One of its dots came from a retry, so there may be others that were not seen.
     pub again: bool,
 }
 
-/// What is stored under a key. The default is what a key without anything has.
+/// The stored state of a key. The default is that of an unwritten key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Siblings {
     base: Stamp,
-    /// The highest stamp known of each actor; those at or below `base` are left out.
+    /// The highest known timestamp of each actor, without those at or below `base`.
     vector: LiteMap<Actor, Stamp>,
     siblings: LiteMap<OpId, Sibling>,
     past: LiteMap<OpId, Past>,
 }
 
-/// What became of a put at its minter.
+/// The outcome of a put on the replica that coordinates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Put {
     /// The value is a sibling under a new dot.
     Minted(Dot),
-    /// The operation was there already, and may be overwritten by now: nothing was minted.
+    /// The operation was already applied, and may have been overwritten. No dot was assigned.
     Known,
 }
 
 /// Why a put was refused. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
-    /// There would be too many siblings.
+    /// The key would have too many siblings.
     #[error(
         "the key has {SIBLINGS_MAX} concurrent values (siblings), which is the limit: read it, \
          then write with the returned context"
     )]
     TooMany,
-    /// The values would be too long together.
+    /// The total size of the values would exceed the limit.
     #[error(
         "the key's siblings would exceed the size limit: read it, then write with the returned \
          context"
     )]
     TooLong,
-    /// There would be too many actors.
+    /// The version vector would have too many actors.
     #[error(
         "the key's version vector is full: it has {ACTORS_MAX} node incarnations that not all \
          replicas are known to have seen"
@@ -145,9 +142,9 @@ pub enum PutError {
     TooOld,
 }
 
-/// Nothing is minted later than this after its operation was first sent, in milliseconds.
+/// An operation gets no dot later than this many milliseconds after it was first sent.
 pub const MINT_AGE_MS_MAX: u64 = 600_000;
-/// How long an overwritten operation is remembered, in milliseconds: longer than it may be minted.
+/// How long an overwritten operation is remembered, in milliseconds. Exceeds [`MINT_AGE_MS_MAX`].
 pub const PAST_AGE_MS: u64 = 900_000;
 /// Most overwritten operations that are remembered.
 pub const PAST_MAX: usize = 32;
@@ -171,12 +168,12 @@ impl Write {
         write
     }
 
-    /// Whether its time is over.
+    /// Whether the value has expired.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms)
     }
 
-    /// Whether the checksum fits the content.
+    /// Whether the checksum matches.
     pub fn is_sound(&self, bucket: u32, key: &[u8]) -> bool {
         self.checksum == self.sum(bucket, key)
     }
@@ -241,7 +238,7 @@ impl Siblings {
         self.past.iter().map(|(op, past)| (op, *past))
     }
 
-    /// Whether it says nothing: such a record need not be kept.
+    /// Whether the record is empty, and so need not be stored.
     pub fn is_nothing(&self) -> bool {
         self.siblings.is_empty() && self.vector.is_empty() && self.past.is_empty()
     }
@@ -251,19 +248,19 @@ impl Siblings {
         self.base
     }
 
-    /// The highest stamp in it.
+    /// The highest timestamp in the vector or the base.
     pub fn newest(&self) -> Stamp {
         let highest = self.vector.values().max().copied();
         highest.unwrap_or_default().max(self.base)
     }
 
-    /// Whether it knows this dot, be it a sibling's or overwritten.
+    /// Whether the record covers this dot, as a sibling or as overwritten.
     pub fn knows(&self, dot: &Dot) -> bool {
         let entry = self.vector.get(&dot.actor).copied().unwrap_or_default();
         dot.stamp <= self.base.max(entry)
     }
 
-    /// Bytes of all values together.
+    /// The total size of the values, in bytes.
     pub fn value_bytes(&self) -> usize {
         self.iter().map(|sibling| sibling.write.value.len()).sum()
     }
@@ -273,7 +270,7 @@ impl Siblings {
         self.siblings.get(op)
     }
 
-    /// It with every value left out: enough to compare and to merge, not to read or to keep.
+    /// A copy without values, which can be compared and merged, but not read or stored.
     #[must_use]
     pub fn bare(&self) -> Self {
         let mut bare = self.clone();
@@ -283,7 +280,7 @@ impl Siblings {
         bare
     }
 
-    /// It with this as the value of one operation, if that is a sibling.
+    /// Sets the value of an operation's sibling, if there is one.
     #[must_use]
     pub fn with_value(mut self, op: &OpId, value: Bytes) -> Self {
         if let Some(sibling) = self.siblings.get_mut(op) {
@@ -292,8 +289,8 @@ impl Siblings {
         self
     }
 
-    /// It without the siblings that no reader can see any more: those that had expired by then.
-    /// Each owner comes to the same, since a value's end never changes.
+    /// A copy without the siblings that have expired by `now_ms`. All replicas get the same result,
+    /// because a sibling's expiry never changes.
     #[must_use]
     pub fn without_expired(&self, now_ms: u64) -> Self {
         self.filtered(|sibling| !sibling.write.is_expired(now_ms))
@@ -307,8 +304,8 @@ impl Siblings {
         rest
     }
 
-    /// Whether both say the same of every write. What is remembered of overwritten operations is
-    /// not compared: it is forgotten at different times.
+    /// Whether both records have the same base, vector and siblings. `past` is ignored, because
+    /// replicas prune it at different times.
     pub fn agrees(&self, other: &Self) -> bool {
         let dots = |record: &Self| -> Vec<_> {
             let dot = |sibling: &Sibling| (sibling.write.op, sibling.minted.clone());
@@ -317,17 +314,17 @@ impl Siblings {
         self.base == other.base && self.vector == other.vector && dots(self) == dots(other)
     }
 
-    /// A number that is the same for records that agree, and for hardly any others.
+    /// A hash that is equal for records that [agree](Self::agrees).
     pub fn fingerprint(&self) -> u64 {
         xxh3_64(&self.encode_standing())
     }
 
-    /// Whether it was done here: its value stands, or was overwritten.
+    /// Whether the operation was applied: it is a sibling, or is remembered as overwritten.
     pub fn has_done(&self, op: &OpId) -> bool {
         self.siblings.contains_key(op) || self.past.contains_key(op)
     }
 
-    /// It without values, for a reader to hand back: to write under it is to have seen all of it.
+    /// The context that a read returns. A write with it replaces all of this record's siblings.
     #[must_use]
     pub fn context(&self) -> Self {
         let seen = |sibling: &Sibling| {
@@ -344,8 +341,7 @@ impl Siblings {
         }
     }
 
-    /// Both together. Commutative, associative and idempotent: whoever has merged the same records
-    /// has the same record.
+    /// Merges two records. The merge is commutative, associative and idempotent.
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         let mut merged = self.clone();
@@ -364,10 +360,10 @@ impl Siblings {
         let standing = both.filter(|sibling| !self.past.contains_key(&sibling.write.op));
         let met = standing.filter_map(|sibling| self.meet(other, sibling));
         let mut siblings: Vec<_> = met.map(|sibling| (sibling.write.op, sibling)).collect();
-        // At once: one by one, each would move all that come after it.
+        // Sort once, because inserting one by one is quadratic.
         siblings.sort_unstable_by_key(|(op, _)| *op);
         self.siblings = LiteMap::from_sorted_store_unchecked(siblings);
-        // Only now: what stays depends on what each side knew.
+        // Merge the vectors last: which siblings survive depends on what each side knew.
         let newer = other.vector.iter();
         let newer = newer.filter(|(actor, stamp)| self.vector.get(actor) < Some(stamp));
         let newer: Vec<_> = newer.map(|(actor, stamp)| (*actor, *stamp)).collect();
@@ -375,8 +371,8 @@ impl Siblings {
         self.raise(other.base);
     }
 
-    /// What is left of one side's sibling when both sides come together: a dot stays if each side
-    /// has it or does not know it.
+    /// The part of a sibling that survives a merge. A dot survives if each side either has it or
+    /// has not seen it.
     fn meet(&self, other: &Self, sibling: &Sibling) -> Option<Sibling> {
         let op = &sibling.write.op;
         let sides = [self, other].map(|side| (side, side.siblings.get(op)));
@@ -394,12 +390,12 @@ impl Siblings {
         })
     }
 
-    /// Writes a value that has seen `context`, as this actor. `stamp`: of the actor's clock;
-    /// `again`: it was, or may have been, sent to another owner before; `bytes_max`: longest that
-    /// all values may be together.
+    /// Adds a value under a new dot of `actor`, and replaces the siblings that `context` covers.
+    /// `stamp` is from the actor's clock, `again` is [`Minting::again`], and `bytes_max` limits the
+    /// total size of the values.
     ///
     /// # Errors
-    /// If it is refused; then this record may know of the context, and is to be given up.
+    /// If the put is refused. The context may have been merged already, so discard the record.
     pub fn put(
         &mut self,
         context: &Self,
@@ -439,16 +435,16 @@ impl Siblings {
         Ok(Put::Minted(dot))
     }
 
-    /// Lifts the base, once it is proved that every owner has all that is at or below it.
+    /// Raises the base. Every replica must provably have all writes at or below it.
     pub fn raise(&mut self, base: Stamp) {
         self.base = self.base.max(base);
         self.vector.retain(|_, stamp| *stamp > self.base);
     }
 
-    /// Forgets overwritten operations that can hardly come again: those first sent long before
-    /// `now_ms`; of those that were sent to several owners, those whose dots the base covers; and
-    /// the oldest over the bound. Nothing is lost by it: a value that was minted twice, overwritten
-    /// and forgotten could at worst be a sibling once more.
+    /// Prunes `past`. An operation is dropped [`PAST_AGE_MS`] after it was first sent, measured by
+    /// `now_ms`, or by the base if it was retried. The oldest beyond [`PAST_MAX`] are dropped too.
+    ///
+    /// This loses no data. At worst, an overwritten value with two dots reappears as a sibling.
     pub fn forget_past(&mut self, now_ms: u64) {
         let base_ms = self.base.millis();
         self.past.retain(|op, past| {
@@ -461,7 +457,7 @@ impl Siblings {
             let rank = |op: &OpId, past: &Past| (past.again, op.first_sent_ms, *op);
             let mut ranks: Vec<_> = self.past.iter().map(|(op, past)| rank(op, past)).collect();
             let (_, first_kept, _) = ranks.select_nth_unstable(over);
-            // At once, as in `absorb`.
+            // One pass, because removing one by one is quadratic.
             self.past.retain(|op, past| rank(op, past) >= *first_kept);
         }
     }

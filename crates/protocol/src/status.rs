@@ -1,5 +1,4 @@
-//! What a server tells people and their tools of how it is: how much it holds, how far it is with
-//! what it copies, and whether it can be stopped.
+//! A node's reports to operators: storage, rebalance progress, health, and whether it can stop.
 
 use crate::bounded;
 use crate::codec::{self, DecodeError};
@@ -8,7 +7,7 @@ use crate::limits::JOINT_MAX;
 use crate::names::named;
 use serde::{Deserialize, Serialize};
 
-/// Most damaged owners in one answer.
+/// Most nodes with corrupt data in one report.
 pub const DAMAGED_MAX: usize = 64;
 /// Most reasons in one answer.
 pub const STOP_REASONS_MAX: usize = 64;

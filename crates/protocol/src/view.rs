@@ -66,17 +66,17 @@ pub struct Member {
     pub state: MemberState,
 }
 
-/// Where a view stands in the chain of epochs, and what it takes to go on from it.
+/// A view's position in the metadata log, and the state needed to decide the next epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tip {
-    /// Counts how often the chain was begun anew after its keepers were lost.
+    /// The number of forced reconfigurations up to this epoch.
     pub generation: u64,
-    /// The epoch's own.
+    /// The epoch's hash.
     pub hash: EpochHash,
-    /// The servers among which the next epoch is decided.
+    /// The metadata voters that decide the next epoch.
     #[serde(deserialize_with = "bounded::list::<KEEPERS_MAX, _, _>")]
     pub keepers: Vec<NodeId>,
-    /// The number that the next new bucket gets: above all that any bucket ever had.
+    /// The next bucket number, which is higher than any used so far.
     pub next_bucket: u32,
     /// The feature level and its settings. They are here because the fields of [`View`] and
     /// [`Bucket`] are frozen in the client's API.

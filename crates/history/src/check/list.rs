@@ -1,33 +1,33 @@
-//! The calls and returns of the operations that are not placed yet, in the order of their times.
+//! A linked list of the calls and returns of unplaced operations, in time order.
 //!
-//! Taken out and put back in the reverse order, as in Knuth's dancing links.
+//! Entries are restored in the reverse order of their removal, as in Knuth's dancing links.
 
 use crate::register::Move;
 
-/// What a process did.
+/// An entry of the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// It called this move's operation.
+    /// The call of this move.
     Call(usize),
-    /// That operation returned.
+    /// The return of this move.
     Return(usize),
-    /// Nothing more.
+    /// The end of the list.
     End,
 }
 
 /// Calls and returns of required moves.
 pub(super) struct Calls {
-    /// What happened at each node; the first node is the list's end and beginning.
+    /// The event at each node. Node 0 is the sentinel.
     events: Vec<Event>,
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// The nodes of each move's call and return; the list's end for moves that are not required.
+    /// The nodes of each move's call and return, or the sentinel for optional moves.
     nodes: Vec<(usize, usize)>,
 }
 
 impl Calls {
-    /// The calls and returns of all required moves. At the same time, calls come first, so that
-    /// operations that only touch can have any order.
+    /// Lists all required moves. Calls sort before returns with the same time, so that operations
+    /// whose intervals only touch count as concurrent.
     pub(super) fn of(moves: &[Move]) -> Self {
         let mut timed = Vec::new();
         for (index, a_move) in moves.iter().enumerate().filter(|(_, m)| m.is_required) {
@@ -63,14 +63,14 @@ impl Calls {
         self.events[self.next[END]]
     }
 
-    /// The event after a move's call, also if that was just taken out.
+    /// The event after a move's call, even if that call was just removed.
     pub(super) fn after(&self, called: usize) -> Event {
         self.events[self.next[self.nodes[called].0]]
     }
 
-    /// Takes out a move's call and return.
+    /// Removes a move's call and return.
     pub(super) fn take_out(&mut self, index: usize) {
-        // The return first: what comes after the call must be something that stays.
+        // Unlink the return first, so that the call's `next` points to a node that stays.
         let (call, ret) = self.nodes[index];
         for node in [ret, call] {
             self.next[self.previous[node]] = self.next[node];
@@ -78,7 +78,7 @@ impl Calls {
         }
     }
 
-    /// Puts back the move that was taken out last.
+    /// Restores the move that was removed last.
     pub(super) fn put_back(&mut self, index: usize) {
         let (call, ret) = self.nodes[index];
         for node in [call, ret] {

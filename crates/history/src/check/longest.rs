@@ -5,20 +5,20 @@
 pub(super) struct Longest {
     pub(super) order: Vec<usize>,
     pub(super) stuck: Vec<usize>,
-    /// With how many of its moves the order of the search still begins. A long search finds longer
-    /// orders all the time that differ in their last few moves: nothing else is copied.
+    /// The length of the prefix that `order` shares with the search's current order. Successive
+    /// longest orders differ only in their last few moves, so only those are copied.
     shared: usize,
 }
 
 impl Longest {
-    /// Whether an order of so many moves is longer.
+    /// Whether an order of `length` moves should replace this one.
     pub(super) fn is_exceeded_by(&self, length: usize) -> bool {
-        // Where the search is stuck, something is left to come next.
+        // A recorded dead end always has at least one stuck move.
         let is_noted = !self.stuck.is_empty();
         !is_noted || length > self.order.len()
     }
 
-    /// Takes the order of the search.
+    /// Records the search's current order.
     pub(super) fn note(&mut self, order: &[usize], stuck: Vec<usize>) {
         self.order.truncate(self.shared);
         self.order.extend_from_slice(&order[self.shared..]);
@@ -26,7 +26,7 @@ impl Longest {
         self.stuck = stuck;
     }
 
-    /// The search goes back to its first so many moves.
+    /// Records that the search has backtracked to `length` moves.
     pub(super) fn go_back(&mut self, length: usize) {
         self.shared = self.shared.min(length);
     }

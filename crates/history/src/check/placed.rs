@@ -1,4 +1,4 @@
-//! Which moves are placed, and where the search has been.
+//! The set of placed moves, and the configurations already visited.
 
 use crate::register::{Move, State};
 use std::collections::HashMap;
@@ -6,21 +6,19 @@ use std::iter;
 
 /// A set of moves.
 pub(super) struct Placed {
-    /// Where each move is: whether among the required ones, and its place there in the order of
-    /// calls.
+    /// For each move, whether it is required, and its bit in the corresponding set, in call order.
     places: Vec<(bool, usize)>,
     required: Bits,
     optional: Bits,
 }
 
-/// The configurations that were gone on from: state and required moves, each with the smallest sets
-/// of other moves that were placed there.
+/// The visited configurations: for each state and set of required moves, the minimal sets of
+/// optional moves that were placed.
 #[derive(Default)]
 pub(super) struct Seen(HashMap<(State, Key), Vec<Box<[u64]>>>);
 
-/// Required moves as they are remembered: how many words of bits are full and how many follow up to
-/// the last that is not 0, and those. A long prefix of the moves and nothing far behind it is
-/// placed, so there are few.
+/// A compressed set of required moves: the number of leading full words, then the words up to the
+/// last nonzero one. It is short, because the placed moves are nearly a prefix.
 type Key = Box<[u64]>;
 
 #[derive(Default)]
@@ -33,7 +31,7 @@ struct Bits {
 }
 
 impl Placed {
-    /// None of these.
+    /// An empty set over `moves`.
     pub(super) fn none_of(moves: &[Move]) -> Self {
         let (mut required, mut optional) = (0, 0);
         let place = |a_move: &Move| {
@@ -80,7 +78,7 @@ impl Placed {
 }
 
 impl Seen {
-    /// Whether the configuration was not seen before; now it is.
+    /// Records a configuration. Returns `false` if a visited one already covers it.
     pub(super) fn insert(&mut self, state: State, placed: &Placed) -> bool {
         let others = self.0.entry((state, placed.key())).or_default();
         let optional = &placed.optional.words[..placed.optional.end];

@@ -30,7 +30,7 @@ const SUPERSEDED: u8 = 1;
 pub struct WriteMany {
     /// Number of the bucket.
     pub bucket: u32,
-    /// The records, from the client that made them.
+    /// The records, all of which are client writes.
     pub records: Records,
     /// Store a forwarding hint with it, as for [`Write::forward`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -38,7 +38,7 @@ pub struct WriteMany {
 }
 
 impl WriteMany {
-    /// The writes that it stands for, in order. They share their memory.
+    /// The individual writes in order. Their keys and values are slices of the shared buffer.
     pub fn writes(&self) -> impl Iterator<Item = Write> + '_ {
         let bytes = &self.records.bytes;
         let mut rest = &bytes[..];
@@ -66,7 +66,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// These records. `None` if there are none, or a key has more than 65,535 bytes.
+    /// Encodes records. Returns `None` if there are none, or a key is longer than 65,535 bytes.
     pub fn new<'a>(each: impl Iterator<Item = (&'a [u8], &'a Record)> + Clone) -> Option<Self> {
         let size = |(key, record): (&[u8], &Record)| 2 + key.len() + record.value.len();
         let sizes = each.clone().map(|one| ANSWER_BYTES_MAX + size(one));
@@ -81,12 +81,12 @@ impl Records {
         (count > 0).then_some(Self { bytes, count })
     }
 
-    /// How many there are.
+    /// The number of records.
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// How many bytes they take.
+    /// The encoded size, in bytes.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -111,7 +111,7 @@ impl From<Records> for Bytes {
     }
 }
 
-/// A key, and the head and the value of its record.
+/// Decodes a key, a record header and a value.
 fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Head, &'a [u8])> {
     let key = take_key(rest)?;
     let [flags] = take(rest).filter(|[flags]| flags & !(TOMBSTONE | HAS_EXPIRY) == RECORD)?;
@@ -121,16 +121,16 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], Head, &'a [u8])> {
 /// The answers to a [`WriteMany`], one per record.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WrittenMany {
-    /// One byte for each, and behind some a version.
+    /// A tag byte per record, followed by a version if the write was superseded.
     pub answers: Bytes,
-    /// Why, for each that is refused.
+    /// The refusals, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "bounded::list::<OPERATIONS_MAX, _, _>")]
     pub refusals: Vec<Refusal>,
 }
 
 impl WrittenMany {
-    /// These answers to writes.
+    /// Encodes the answers to writes.
     pub fn new(answers: &[Answer]) -> Self {
         let (mut bytes, mut refusals) = (Vec::with_capacity(answers.len()), Vec::new());
         for answer in answers {
@@ -152,7 +152,7 @@ impl WrittenMany {
         Self { answers, refusals }
     }
 
-    /// The answers, if it is exactly so many.
+    /// Decodes exactly `count` answers, or returns `None`.
     pub fn read(self, count: usize) -> Option<Vec<Answer>> {
         let (mut rest, mut refusals) = (&self.answers[..], self.refusals.into_iter());
         let mut answers = Vec::with_capacity(count);

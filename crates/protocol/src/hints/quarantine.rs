@@ -61,7 +61,7 @@ pub struct QuarantinedHint {
     /// The record, in an `lww` bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<Record>,
-    /// The sealed record, in a `siblings` bucket.
+    /// The checksummed record, in a `siblings` bucket.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub siblings: Bytes,
 }

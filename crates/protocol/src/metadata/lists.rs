@@ -11,12 +11,11 @@ use serde_bytes::ByteBuf;
 /// A change to the preference lists of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListChange {
-    /// One of its lists is to become another: the partition is joint, until that is over. What was
-    /// to become of the same list before is so no more.
+    /// Starts a joint configuration with this next list, replacing any earlier next list.
     Opened(NextList),
-    /// Every owner of the next list has all that it should: that is the list now.
+    /// Completes the move: every new replica has its data, and the next list becomes current.
     Closed(ListPlace),
-    /// The list stays as it is.
+    /// Abandons the move, and keeps the current list.
     Aborted(ListPlace),
 }
 
@@ -25,9 +24,9 @@ pub enum ListChange {
 pub struct NextList {
     /// The partition.
     pub partition: u32,
-    /// Name of the region whose list it is.
+    /// The region of the list.
     pub region: String,
-    /// How it differs from the list that there is.
+    /// The difference from the current list.
     pub step: Step,
 }
 
@@ -36,30 +35,30 @@ pub struct NextList {
 /// the previous view, which is unambiguous because a record follows exactly one view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Another owner comes in place of the one at a position.
+    /// Replaces the replica at a position.
     Replaced {
         /// The position, from 0.
         position: u8,
-        /// Who comes.
+        /// The new replica.
         owner: u32,
     },
-    /// An owner comes at a position; who stands there and behind moves on.
+    /// Inserts a replica at a position, and shifts the later ones back.
     Inserted {
         /// The position, from 0.
         position: u8,
-        /// Who comes.
+        /// The new replica.
         owner: u32,
     },
-    /// The owner at a position goes.
+    /// Removes the replica at a position.
     Removed {
         /// The position, from 0.
         position: u8,
     },
-    /// Two owners change places.
+    /// Swaps two replicas.
     Swapped {
-        /// The position of the one, from 0.
+        /// The first position, from 0.
         position: u8,
-        /// That of the other.
+        /// The second position.
         with: u8,
     },
 }
@@ -75,7 +74,7 @@ impl ListChange {
 }
 
 impl Step {
-    /// The step from one list to another. `None`: they are the same, or more than a step apart.
+    /// The step between two lists. Returns `None` if they are equal or more than one step apart.
     pub fn between(have: &[u32], next: &[u32]) -> Option<Self> {
         let differs = |(have, next): (&u32, &u32)| have != next;
         let first = have.iter().zip(next).position(differs);
@@ -100,7 +99,7 @@ impl Step {
         step.apply(have).filter(same).map(|_| step)
     }
 
-    /// The list that it makes of another. `None`: there is no such position, or no list is so long.
+    /// Applies the step. Returns `None` if a position is out of range or the list gets too long.
     pub fn apply(self, list: &[u32]) -> Option<List> {
         let mut next = List::from_slice(list);
         match self {
@@ -127,7 +126,7 @@ impl Step {
         Some(next)
     }
 
-    /// The owner whom it brings.
+    /// The replica that the step adds, if any.
     pub fn comes(self) -> Option<u32> {
         match self {
             Self::Replaced { owner, .. } | Self::Inserted { owner, .. } => Some(owner),
@@ -145,13 +144,12 @@ const REMOVED: u8 = 4;
 const SWAPPED: u8 = 5;
 const KIND: u8 = 0b0000_0111;
 const POSITION_BITS: u32 = 3;
-/// Who comes is whoever came in the change before that brought one.
+/// The new replica is omitted, because it is the same as in the last change that added one.
 const SAME_OWNER: u8 = 0b0100_0000;
-/// The list is of another region than that of the change before that named one; the first of all
-/// are of the region without a name.
+/// The region follows, because it differs from the last one. Initially that is the unnamed region.
 const OTHER_REGION: u8 = 0b1000_0000;
 
-/// What is not written again.
+/// The latest values, which the next change does not repeat.
 #[derive(Default)]
 struct Last {
     region: String,
@@ -170,7 +168,7 @@ pub(super) fn serialize<S: Serializer>(
     serializer.serialize_bytes(&bytes)
 }
 
-/// Reads changes; of more than may be, one more: what comes after it is skipped.
+/// Decodes at most one change more than the limit, so that the caller can detect the excess.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<ListChange>, D::Error> {
@@ -196,7 +194,7 @@ fn write(bytes: &mut Vec<u8>, change: &ListChange, last: &mut Last) {
         Step::Removed { position } => (REMOVED, position),
         Step::Swapped { position, .. } => (SWAPPED, position),
     };
-    // A longer list there is not.
+    // The position must fit in three bits.
     debug_assert!(usize::from(*position) <= REPLICAS_MAX);
     let mut head = kind | (position << POSITION_BITS & !SAME_OWNER & !OTHER_REGION);
     let owner = step.comes().filter(|owner| last.owner != Some(*owner));
@@ -279,7 +277,7 @@ fn read(bytes: &mut &[u8], last: &mut Last) -> Option<ListChange> {
     }))
 }
 
-/// Seven bits a byte, the lowest first; the highest bit of a byte: there are more.
+/// Writes a number as LEB128.
 fn write_number(bytes: &mut Vec<u8>, mut number: u64) {
     while number > 0x7f {
         bytes.push(number as u8 | 0x80);
@@ -292,7 +290,7 @@ fn read_number(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = read_byte(bytes)?;
-        // What does not fit is lost, so that it is not what would be written.
+        // Overflowing bits are dropped. The record then fails the check for canonical encoding.
         number |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Some(number);

@@ -10,35 +10,35 @@ use crate::names::tagged;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Longest time in seconds that a server takes for a recovery, also where ten thousand members are
-/// silent. Clients wait as long.
+/// The longest duration of a forced reconfiguration in seconds, even with ten thousand unreachable
+/// nodes. Clients wait as long.
 pub const RECOVERY_SECONDS_MAX: u64 = 120;
 
 /// Fences a node and asks for its log head. Before replying, the node durably promises not to vote
 /// on, propose or learn any epoch below the new generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {
-    /// The new generation; 0: only asks, and seals nothing.
+    /// The new generation. 0 only queries the node, without fencing it.
     pub generation: u64,
-    /// What follows this epoch is told, too.
+    /// The reply includes the records after this epoch.
     pub after: EpochId,
 }
 
 /// A node's durable position in the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stands {
-    /// The newest epoch that it holds, be it acted under or not.
+    /// The log head, whether or not it is in effect yet.
     pub newest: EpochId,
-    /// The generation that it is sealed for; 0: none.
+    /// The generation for which the node is fenced, or 0.
     pub sealed: u64,
-    /// Its chain holds the epoch that was asked about.
+    /// Whether the node's log contains the requested epoch.
     pub known: bool,
-    /// What follows that epoch here, as far as it fits into one message.
+    /// The records after that epoch, as many as fit in one message.
     #[serde(deserialize_with = "bounded::list::<EPOCHS_MAX, _, _>")]
     pub records: Vec<Bytes>,
-    /// The round in which it accepted a successor of its newest epoch.
+    /// The ballot of `accepted`.
     pub ballot: Ballot,
-    /// That successor; `None`: it has accepted none.
+    /// The record that the node has accepted as the successor of its log head, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Bytes>,
     /// It may have lost metadata with a torn write-ahead log, and counts in no quorum yet.
@@ -51,9 +51,9 @@ pub struct Stands {
 pub struct RecoverRequest {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Names the recovery: the record that begins the chain anew has it as its change.
+    /// The change id of the record that restarts the log.
     pub recovery: ChangeId,
-    /// Do it; else only what was found is told, and nothing is changed.
+    /// Whether to reconfigure. Otherwise this is a dry run.
     pub proceed: bool,
 }
 

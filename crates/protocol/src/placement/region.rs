@@ -4,28 +4,28 @@ use super::is_list;
 use crate::limits::REPLICAS_MAX;
 use serde::{Deserialize, Serialize};
 
-/// Stands in a list for nobody: behind its owners, where it is shorter than others.
+/// The padding after the last replica of a short list.
 pub const NOBODY: u32 = u32::MAX;
 
 /// The preference lists of one region. Lookups access it at random, so it is as small as possible
 /// without needing to be unpacked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RegionTable {
-    /// Name of the region, as its members give it.
+    /// The region's name.
     pub region: String,
-    /// Owners in the longest list.
+    /// The length of the longest list.
     pub length: u8,
-    /// Bytes of a place in `owners`: 2, or 3 if there are more members than two can name.
+    /// The size of an entry in `owners`: 2 bytes, or 3 with more than 65,535 members.
     place_bytes: u8,
-    /// One list after the other, partition by partition: each owner as its index among the view's
-    /// members, little-endian; all ones, for [`NOBODY`], behind the last owner of a shorter list.
+    /// The lists in partition order. Each entry is a little-endian index into the view's members,
+    /// or all ones for [`NOBODY`].
     #[serde(with = "serde_bytes")]
     owners: Vec<u8>,
 }
 
 impl RegionTable {
-    /// A table of these places in a view of so many members: the list of one partition after that
-    /// of the other, each of `length` places, [`NOBODY`] behind its last owner.
+    /// Packs a table for a view of `members` nodes. `entries` has the lists in partition order,
+    /// each padded to `length` with [`NOBODY`].
     pub fn new(
         region: &str,
         length: u8,
@@ -45,7 +45,7 @@ impl RegionTable {
         }
     }
 
-    /// A table without any owner, in a view of so many members.
+    /// A table without replicas, for a view of `members` nodes.
     pub fn empty(region: &str, length: u8, members: usize, partitions: u32) -> Self {
         let places = partitions as usize * usize::from(length);
         Self::new(region, length, members, std::iter::repeat_n(NOBODY, places))
@@ -57,8 +57,8 @@ impl RegionTable {
         usize::from(self.length) * usize::from(self.place_bytes)
     }
 
-    /// Member indices of the owners of a partition, the first is the first choice.
-    // Every operation looks up its owners, from another crate.
+    /// The member indices of a partition's replicas, in order of preference.
+    // Inlined because every operation calls it from another crate.
     #[inline]
     pub fn list(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
         let width = self.list_bytes();
@@ -69,12 +69,12 @@ impl RegionTable {
             .map(|index| index as usize)
     }
 
-    /// All places of all lists: indices of members, or [`NOBODY`].
+    /// The entries of all lists: member indices, or [`NOBODY`].
     pub fn places(&self) -> Places<'_> {
         self.read(&self.owners)
     }
 
-    /// The same all at once, which is several times as quick.
+    /// Collects [`Self::places`], several times faster than the iterator.
     pub fn unpacked(&self) -> Vec<u32> {
         if self.place_bytes != 2 {
             return self.places().collect();
@@ -83,8 +83,8 @@ impl RegionTable {
         places.map(|place| widened(*place)).collect()
     }
 
-    /// The owners of a partition, if there are `N` places of two bytes, as in nearly all clusters,
-    /// and none of them is empty.
+    /// A fast path for the usual table: returns a partition's replicas if lists have `N` two-byte
+    /// entries and this one has no padding.
     #[inline]
     pub fn whole_list<const N: usize>(&self, partition: u32) -> Option<[usize; N]> {
         if self.place_bytes != 2 || usize::from(self.length) != N {
@@ -92,7 +92,7 @@ impl RegionTable {
         }
         let lists = self.owners.as_chunks::<2>().0.as_chunks::<N>().0;
         let list = lists.get(partition as usize)?.map(u16::from_le_bytes);
-        // Empty places are the last ones.
+        // Padding is always at the end.
         (list.last() != Some(&u16::MAX)).then(|| list.map(usize::from))
     }
 
@@ -104,17 +104,17 @@ impl RegionTable {
         }
     }
 
-    /// Bytes that the lists take.
+    /// The size of the lists, in bytes.
     pub fn size(&self) -> usize {
         self.owners.len()
     }
 
-    /// Whether nobody owns anything here.
+    /// Whether the region has no replicas.
     pub fn is_empty(&self) -> bool {
         self.owners.iter().all(|byte| *byte == u8::MAX)
     }
 
-    /// Puts another list in place of a partition's.
+    /// Replaces a partition's list.
     pub fn set(&mut self, partition: u32, list: &[u32]) {
         if list.len() > usize::from(self.length) {
             self.widen(list.len());
@@ -133,7 +133,7 @@ impl RegionTable {
         }
     }
 
-    /// Makes room for longer lists.
+    /// Pads every list to `length` entries.
     fn widen(&mut self, length: usize) {
         let before = self.list_bytes();
         let after = length * usize::from(self.place_bytes);
@@ -143,18 +143,18 @@ impl RegionTable {
             owners.extend(std::iter::repeat_n(u8::MAX, after - before));
         }
         self.owners = owners;
-        // Lists have at most `REPLICAS_MAX` owners.
+        // Lists have at most `REPLICAS_MAX` entries.
         self.length = length as u8;
     }
 
-    /// Gives each half of every partition the list of the whole.
+    /// Splits every partition into two halves, which inherit its list.
     pub(super) fn halve(&mut self) {
         let lists = self.owners.chunks_exact(self.list_bytes().max(1));
         let halves = lists.flat_map(|list| [list, list]);
         self.owners = halves.flatten().copied().collect();
     }
 
-    /// Gives members other indices, of which there are so many.
+    /// Maps member indices through `index`. `members` is the new member count.
     pub(super) fn renumber(&mut self, members: usize, index: &impl Fn(u32) -> u32) {
         let other = |place| match place {
             NOBODY => NOBODY,
@@ -170,7 +170,7 @@ impl RegionTable {
         }
     }
 
-    /// Checks all but what the lists say, in a view of so many members.
+    /// Checks the table's dimensions for a view of `members` nodes.
     pub(super) fn validate_size(&self, partitions: u32, members: usize) -> Result<(), String> {
         let Self { region, length, .. } = self;
         if !(1..=REPLICAS_MAX).contains(&usize::from(*length)) {
@@ -196,8 +196,7 @@ impl RegionTable {
         Ok(())
     }
 
-    /// Checks the list of a partition of a table of the right size. `here`: whether the member of
-    /// an index is one of the region.
+    /// Checks one partition's list. The table must have passed [`Self::validate_size`].
     pub(super) fn validate_list(
         &self,
         partition: u32,
@@ -236,7 +235,7 @@ impl Iterator for Places<'_> {
 
     #[inline]
     fn next(&mut self) -> Option<u32> {
-        // A whole number of places by length, and no division to say so.
+        // Splitting by a constant length avoids a division.
         if self.place_bytes == 2 {
             let (place, rest) = self.bytes.split_first_chunk()?;
             self.bytes = rest;
@@ -257,12 +256,12 @@ impl Iterator for Places<'_> {
     }
 }
 
-/// Bytes of a place among so many members. All ones stand for nobody.
+/// The size of an entry in a view of `members` nodes. All ones is reserved for [`NOBODY`].
 fn place_bytes(members: usize) -> u8 {
     if members <= usize::from(u16::MAX) {
         2
     } else {
-        // Three name more members than there may be.
+        // Three bytes cover `MEMBERS_MAX`.
         3
     }
 }

@@ -1,5 +1,5 @@
-//! The changes that a round can make of a register. They are few and fixed, so that servers need no
-//! code of applications.
+//! The changes that a round can apply to a register. The set is fixed, so that nodes never run
+//! application code.
 
 use super::{Entry, Fate, Register};
 use crate::ballot::Ballot;
@@ -7,7 +7,7 @@ use crate::ids::OpId;
 use crate::record::Kind;
 use bytes::Bytes;
 
-/// When a change is made.
+/// The precondition of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// Always.
@@ -20,35 +20,35 @@ pub enum Condition {
     Absent,
 }
 
-/// What a round is to make of a register.
+/// The change that a round applies to a register.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Set a value.
     Set {
         /// The value.
         value: Bytes,
-        /// When it stops being readable, in milliseconds since the Unix epoch.
+        /// When it expires, in milliseconds since the Unix epoch.
         expires_at_ms: Option<u64>,
-        /// When.
+        /// The precondition.
         condition: Condition,
     },
-    /// Put a tombstone in place of the value.
+    /// Replace the value with a tombstone.
     Delete {
-        /// When.
+        /// The precondition.
         condition: Condition,
     },
-    /// Put a tombstone in place of the value. Fails if there is no value.
+    /// Replace the value with a tombstone. Fails if there is no value.
     Remove,
     /// A write that fails, unless an earlier round has applied it.
     Decline,
-    /// Set when the value stops being readable, if there is one. Its version stays.
+    /// Set the value's expiry and keep its version. Fails if there is no value.
     Touch {
         /// Milliseconds since the Unix epoch; `None`: never.
         expires_at_ms: Option<u64>,
     },
-    /// Leave it as it is: settles what is there.
+    /// Change nothing, and only commit the current state.
     Identity,
-    /// Enter the operation as refused, unless its fate is known.
+    /// Log the operation as refused, unless its outcome is already known.
     Resolve,
 }
 
@@ -57,37 +57,37 @@ pub enum Change {
 pub struct Turn {
     /// The round.
     pub ballot: Ballot,
-    /// The operation; of [`Change::Resolve`] the one that is asked about.
+    /// The operation. For [`Change::Resolve`], the one to resolve.
     pub op: OpId,
-    /// The round in which its change may have been accepted first; `None`: in none so far.
+    /// The first round in which the change may have been accepted, if any.
     pub since: Option<Ballot>,
     /// The time by which expiry is judged, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
-/// What the round found. It is true once the round has completed.
+/// The outcome of a round, which holds only once the round has completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The change was made, by this round or an earlier one. The version: that of the value which a
-    /// touch found, else the one made.
+    /// This round or an earlier one applied the change. The ballot is the version that it wrote, or
+    /// for a touch the version that it found.
     Applied(Ballot),
     /// The condition does not hold, and the change was not made.
     Failed,
-    /// The operation was refused for good.
+    /// The operation is permanently refused.
     Refused,
-    /// Whether the change was made is not known any more: too many others came after it. It was not
-    /// made again.
+    /// The outcome is unknown, because later operations have pushed it out of the log. The change
+    /// was not applied again.
     Forgotten,
-    /// Nothing was to be changed.
+    /// No change was requested.
     Settled,
 }
 
 /// Where the value of a changed register comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NewValue {
-    /// It is that of the register before.
+    /// The previous register's value.
     Kept,
-    /// It is this one, be it of a value or, empty, of a tombstone.
+    /// This value, which is empty for a tombstone.
     Is(Bytes),
 }
 
@@ -98,21 +98,20 @@ pub struct Changed {
     pub register: Register,
     /// Its value.
     pub value: NewValue,
-    /// What that says of the operation.
+    /// The operation's outcome.
     pub verdict: Verdict,
 }
 
 impl Change {
-    /// Whether it asks for something else than to settle what is there.
+    /// Whether this is anything but [`Change::Identity`].
     pub fn is_write(&self) -> bool {
         *self != Self::Identity
     }
 }
 
 impl Register {
-    /// What a round makes of this register. The operation is looked for **before** its condition
-    /// is judged: an earlier attempt may have been accepted, and a condition that held then does
-    /// not hold any more.
+    /// Applies a change at most once. The log is checked **before** the condition, because an
+    /// earlier attempt may have been accepted and so made the condition false.
     pub fn change(&self, (bucket, key): (u32, &[u8]), turn: &Turn, change: &Change) -> Changed {
         let known = self.log.find(&turn.op).filter(|_| change.is_write());
         let verdict = match known.map(|entry| (entry.fate, entry.at)) {
@@ -180,8 +179,8 @@ impl Register {
         }
     }
 
-    /// What is there stays, unless its time is over: then a tombstone takes its place, and nobody
-    /// ever sees the value again.
+    /// Keeps the current state, except that an expired value becomes a tombstone, so that no later
+    /// reader can see it.
     fn unchanged(&self, at: (u32, &[u8]), turn: &Turn, verdict: Verdict) -> Changed {
         let changed = match self.head.is_expired(turn.now_ms) {
             true => self.made(at, turn, None, false),
@@ -198,7 +197,7 @@ impl Register {
         }
     }
 
-    /// A new value, or a tombstone, in place of this one. `logged`: the operation asked for it.
+    /// Replaces the value, or writes a tombstone. `logged` is set if the operation asked for that.
     fn made(
         &self,
         (bucket, key): (u32, &[u8]),
@@ -230,7 +229,7 @@ impl Register {
         }
     }
 
-    /// Enters the operation into the log, and seals the register anew.
+    /// Appends the operation to the log, and recomputes the checksums.
     fn note(&mut self, ((bucket, key), turn): ((u32, &[u8]), &Turn), fate: Fate) {
         let (op, at) = (turn.op, turn.ballot);
         self.log.push(Entry { op, at, fate });

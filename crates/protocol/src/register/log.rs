@@ -6,46 +6,46 @@ use crate::op_list::{OpList, Unsound, put_number, take_number};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Operations that a register remembers; the oldest goes for one more.
+/// The capacity of the log. A new entry evicts the oldest.
 pub const LOG_MAX: usize = 32;
 
-/// What became of an operation for good.
+/// The final outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
     /// It took effect.
     Applied,
-    /// Somebody asked what had become of it when it had not been applied: it never will be.
+    /// It was resolved before it had been applied, so it never will be.
     Refused,
 }
 
-/// One operation and its fate.
+/// An operation and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// The operation.
     pub op: OpId,
-    /// The round that decided its fate; of one that was applied the version that it made.
+    /// The round that decided the outcome. For an applied write, this is its version.
     pub at: Ballot,
-    /// What became of it.
+    /// The outcome.
     pub fate: Fate,
 }
 
-/// The last operations of a register, in the order of their rounds.
+/// A register's latest operations, in ballot order.
 ///
-/// It is kept as its bytes, on the wire, on disk and in memory: it goes along with every write of
-/// the key, and only who proposes looks into it. Nothing for a log of nothing; else the ballot
-/// after which it is complete (8, 16, big-endian), and for each entry the flags and the operation
-/// as in `op_list.rs`, how far the ballot's number is above the one before, and, if flagged, its
-/// proposer (16, else the client).
+/// The log stays encoded in memory, because it travels with every write of the key and only
+/// proposers read it. An empty log has no bytes. Any other starts with the ballot after which it is
+/// complete (8 and 16 bytes, big-endian). Each entry has flags and an operation id as in
+/// `op_list.rs`, the increase in the ballot number, and the proposer (16 bytes) if that is not the
+/// operation's client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Log {
-    /// As [`Log::write`] wrote them, or as [`Log::decode`] found them sound.
+    /// Always valid: written by [`Log::write`], or checked by [`Log::decode`].
     bytes: Bytes,
 }
 
 const REFUSED: u8 = 1;
 const OTHER_PROPOSER: u8 = 1 << 1;
 const KNOWN_FLAGS: u8 = REFUSED | OTHER_PROPOSER;
-/// What an entry takes that is not like the one before.
+/// The typical size of an entry, for preallocation.
 const ENTRY_BYTES_USUAL: usize = 12;
 
 impl Log {
@@ -55,24 +55,24 @@ impl Log {
         Self { bytes }
     }
 
-    /// The fate of an operation, if it is remembered.
+    /// The entry of an operation, if it is in the log.
     pub fn find(&self, op: &OpId) -> Option<Entry> {
         self.iter().filter(|entry| entry.op == *op).last()
     }
 
-    /// Whether every operation is remembered whose fate was decided by a round from this one on.
-    /// Then one that began with it and is not there was not applied.
+    /// Whether the log has every outcome decided at or after `ballot`. If so, an operation that
+    /// started at that ballot and is missing was not applied.
     pub fn is_complete_since(&self, ballot: Ballot) -> bool {
         self.complete_since() < ballot
     }
 
     fn complete_since(&self) -> Ballot {
         let first = take_ballot(&mut &self.bytes[..]);
-        // There is none in a log of nothing.
+        // An empty log has no ballot.
         first.unwrap_or_default()
     }
 
-    /// Adds the fate of an operation. The round must be above all before it.
+    /// Appends an entry, whose ballot must be higher than all earlier ones.
     pub fn push(&mut self, entry: Entry) {
         let mut complete_since = self.complete_since();
         let mut entries: Vec<_> = self.iter().collect();
@@ -88,7 +88,7 @@ impl Log {
         let mut bytes = &self.bytes[..];
         let mut last = take_ballot(&mut bytes).unwrap_or_default().number;
         let mut operations = OpList::default();
-        // They are sound, so what cannot be read is the end.
+        // The bytes are valid, so a failure means the end.
         std::iter::from_fn(move || {
             let entry = take_entry(&mut bytes, &mut operations, last).ok()?;
             last = entry.at.number;
@@ -96,7 +96,7 @@ impl Log {
         })
     }
 
-    /// Its bytes.
+    /// The encoded log.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -110,7 +110,7 @@ impl Log {
             let refused = u8::from(*fate == Fate::Refused) * REFUSED;
             let other = u8::from(at.proposer != op.client) * OTHER_PROPOSER;
             operations.put(&mut bytes, refused | other, op);
-            // Rounds are in order.
+            // Ballots increase, so the difference needs no sign.
             put_number(&mut bytes, at.number.wrapping_sub(last));
             if other != 0 {
                 bytes.put_slice(&at.proposer.0);
@@ -120,10 +120,10 @@ impl Log {
         bytes.freeze()
     }
 
-    /// Takes bytes for a log.
+    /// Validates an encoded log.
     ///
     /// # Errors
-    /// If they are none: cut off, too long, not in order, or not as a log is written.
+    /// If it is truncated, too long, out of order, or not canonically encoded.
     pub fn decode(bytes: Bytes) -> Result<Self, String> {
         if bytes.is_empty() {
             return Ok(Self::default());

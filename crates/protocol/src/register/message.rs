@@ -1,27 +1,27 @@
-//! What proposers ask of the owners of a register, and what these answer.
+//! The CASPaxos messages between proposers and the replicas of a register.
 
 use super::{Head, Log, Register};
 use crate::ballot::Ballot;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Asks what an owner promised and accepted.
+/// Reads a replica's promise and accepted register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadRegister {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// Answer without the value where that has more bytes than this; `None`: with it in any case.
+    /// Omit the value if it is longer than this. `None`: always include it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_bytes_max: Option<u32>,
-    /// Answer with the log, too: for whoever brings the whole to another owner.
+    /// Include the log, which is needed to pass the register on to another replica.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub with_log: bool,
 }
 
-/// Asks for the promise to accept nothing below this ballot. It is given only if the ballot is
-/// above every earlier promise; answered by what was accepted, or by [`Outbid`].
+/// Asks a replica to promise to reject lower ballots. The answer is a [`Promise`] if the ballot is
+/// higher than every earlier promise, and otherwise [`Outbid`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prepare {
     /// Number of the bucket.
@@ -30,8 +30,8 @@ pub struct Prepare {
     pub key: Bytes,
     /// The round.
     pub ballot: Ballot,
-    /// Answer without the value where that has more bytes than this. A value over 4 KiB is never
-    /// sent: it is read from one owner, by the ballot that it was accepted under.
+    /// Omit the value if it is longer than this. A value over 4 KiB is always omitted: the proposer
+    /// reads it from one replica, by the ballot under which it was accepted.
     #[serde(default)]
     pub value_bytes_max: u32,
     /// The round will add a value if the key has none. A replica at its quota then stores no
@@ -40,7 +40,7 @@ pub struct Prepare {
     pub adds: bool,
 }
 
-/// Asks an owner to accept a register, unless it promised a higher ballot.
+/// Asks a replica to accept a register, unless it has promised a higher ballot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accept {
     /// Number of the bucket.
@@ -49,10 +49,10 @@ pub struct Accept {
     pub key: Bytes,
     /// The round.
     pub ballot: Ballot,
-    /// The proposer's next ballot, promised to it with this.
+    /// The proposer's next ballot, which the replica also promises.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Ballot>,
-    /// The register's head.
+    /// The register's header.
     pub head: Head,
     /// The register's log.
     #[serde(default)]
@@ -60,14 +60,14 @@ pub struct Accept {
     /// The value.
     #[serde(default, deserialize_with = "crate::codec::large::value")]
     pub value: Bytes,
-    /// In place of the value: it is the one that the owner accepted under this very ballot. An
-    /// owner that has accepted another one lacks it, and takes nothing.
+    /// Replaces `value` with a reference to the value accepted under exactly this ballot. A replica
+    /// that holds another ballot answers `Lacking`, and accepts nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Ballot>,
 }
 
-/// Brings an owner what another one accepted. It is taken if its ballot is higher than what the
-/// owner accepted; a higher promise stays.
+/// Delivers a register that another replica accepted. The recipient stores it if its ballot is
+/// higher than the accepted one, and keeps any higher promise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Learn {
     /// Number of the bucket.
@@ -76,7 +76,7 @@ pub struct Learn {
     pub key: Bytes,
     /// The round in which it was accepted.
     pub ballot: Ballot,
-    /// The register's head.
+    /// The register's header.
     pub head: Head,
     /// The register's log.
     #[serde(default)]
@@ -86,17 +86,17 @@ pub struct Learn {
     pub value: Bytes,
 }
 
-/// What an owner promised and accepted.
+/// A replica's Paxos state for one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
     /// The highest ballot that it promised.
     pub promised: Ballot,
-    /// What it accepted last; `None`: nothing so far.
+    /// The register that it last accepted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Shown>,
 }
 
-/// What an owner accepted.
+/// A register that a replica has accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shown {
     /// The round.
@@ -104,12 +104,12 @@ pub struct Shown {
     /// The ballot that its proposer reserved with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Ballot>,
-    /// The register's head.
+    /// The register's header.
     pub head: Head,
-    /// The register's log, where it was asked for.
+    /// The register's log, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<Log>,
-    /// The value, where it was asked for and is short enough.
+    /// The value, if requested and short enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Bytes>,
 }
@@ -123,10 +123,10 @@ impl Shown {
     }
 }
 
-/// Nothing was promised or accepted: a higher ballot, or the same one, was promised before.
+/// The round was preempted: the replica has already promised an equal or higher ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbid {
-    /// The promise.
+    /// The promised ballot.
     pub promised: Ballot,
 }
 

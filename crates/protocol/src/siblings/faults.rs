@@ -1,11 +1,11 @@
-//! What no rule of siblings allows, for rules that tests break on purpose.
+//! Invalid operations on siblings records, for tests that inject bugs.
 
 use super::Siblings;
 use crate::clock::Stamp;
 use crate::ids::OpId;
 
 impl Siblings {
-    /// It with the value of one operation alone, as if all others were overwritten.
+    /// A copy with only this operation's sibling, as if all others were overwritten.
     #[must_use]
     pub fn only(&self, op: &OpId) -> Self {
         let mut only = self.clone();
@@ -13,7 +13,7 @@ impl Siblings {
         only
     }
 
-    /// It as if this operation had never been overwritten.
+    /// A copy that has forgotten that this operation was overwritten.
     #[must_use]
     pub fn forgetting(&self, op: &OpId) -> Self {
         let mut forgetting = self.clone();
@@ -21,7 +21,7 @@ impl Siblings {
         forgetting
     }
 
-    /// It as if no base travelled with it: it knows its own dots and those in its vector.
+    /// A copy without a base, which knows only its own dots and its vector.
     #[must_use]
     pub fn without_base(&self) -> Self {
         let mut without = self.clone();

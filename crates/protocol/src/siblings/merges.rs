@@ -1,14 +1,14 @@
-//! Built-in merges: what a bucket makes of concurrent values by itself, the same in every language.
+//! The built-in merges of siblings, which behave the same in every client language.
 //!
-//! A merged value is what the next write stores, so merging must not depend on who does it, in
-//! which order or how often: each of these is commutative, associative and idempotent.
+//! The next write stores the merged value, so the result must not depend on which client merges, in
+//! which order or how often. Each merge is commutative, associative and idempotent.
 //!
-//! | name | a value is | merged |
+//! | name | value format | result |
 //! |---|---|---|
-//! | `union` | a MessagePack list of byte strings | all of them, each once, in order |
-//! | `max` | any bytes | the greatest, compared byte by byte |
-//! | `counter` | a MessagePack list of writers' ids, sequences, sums | the higher sequence |
-//! | `lww` | any bytes | the one minted last |
+//! | `union` | a MessagePack list of byte strings | the sorted union |
+//! | `max` | any bytes | the bytewise greatest |
+//! | `counter` | a MessagePack list of (writer, sequence, sum) | each writer's highest sequence |
+//! | `lww` | any bytes | the value with the newest dot |
 
 mod writers;
 
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 named! {
-    /// What a bucket makes of concurrent values.
+    /// A built-in merge, which reads apply to combine a key's siblings into one value.
     ///
     /// ```
     /// # use annulet_protocol::siblings::merges::Merge;
@@ -32,54 +32,55 @@ named! {
     /// assert_eq!(Merge::Counter.as_str(), "counter");
     /// ```
     pub enum Merge {
-        /// Sets grow together.
+        /// The union of the values, each of which is a [`Set`].
         Union = "union",
-        /// The greatest value stands.
+        /// The greatest value, compared byte by byte.
         Max = "max",
-        /// Every writer counts for itself.
+        /// Combines [`Counter`] values, and keeps every writer's increments.
         Counter = "counter",
-        /// The value minted last stands.
+        /// Last write wins: the value with the newest timestamp.
         Lww = "lww",
     }
 }
 
 /// Most elements of a set.
 pub const ELEMENTS_MAX: usize = 65_536;
-/// Most writers of a counter. More is refused, since a writer left out would be a count lost.
+/// Most writers of a counter. Further ones are refused, because dropping a writer loses its sum.
 pub const WRITERS_MAX: usize = 256;
-/// Most writers of a merged counter: several may have joined at the same time, and each counts.
+/// Most writers of a merged counter. It is higher because writers can join concurrently.
 pub const WRITERS_MERGED_MAX: usize = 4_096;
 
-/// Why values are not merged. They stand as they are, and the application may merge them.
+/// An error in merging, encoding, decoding or updating a set or counter. After a failed merge the
+/// siblings are unchanged, and the application can merge them itself.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
-    /// A value is not what the merge takes.
+    /// A value is not in the format that the merge requires.
     #[error("the value is not a valid {kind}: {why}")]
     Malformed {
         /// The merge.
         kind: Merge,
-        /// What is wrong.
+        /// The decoding error.
         why: String,
     },
-    /// The merged value would be over a limit.
+    /// The value would exceed a limit.
     #[error("the merged {kind} would have {count} {what}, at most {most}")]
     TooMany {
         /// The merge.
         kind: Merge,
-        /// Of what.
+        /// The counted items: `elements` or `writers`.
         what: &'static str,
-        /// How many there are.
+        /// Their number.
         count: usize,
-        /// How many there may be.
+        /// The limit.
         most: usize,
     },
 }
 
 impl Merge {
-    /// One value out of concurrent ones; `None` out of none.
+    /// Merges siblings into one value. Returns `None` if there are none.
     ///
     /// # Errors
-    /// If a value is not what the merge takes, or the result would be over a limit.
+    /// If a value is not in the merge's format, or the result would exceed a limit.
     pub fn apply<'a>(
         self,
         siblings: impl IntoIterator<Item = &'a Sibling>,
@@ -112,13 +113,13 @@ impl Merge {
     }
 }
 
-/// By what of two siblings the later one is known: the highest stamp, then what tells them apart.
+/// The sort key of the `lww` merge: the newest dot's timestamp, then tie-breakers.
 fn minted_last(sibling: &Sibling) -> (Option<(crate::clock::Stamp, Dot)>, OpId) {
     let dots = sibling.minted.iter().map(|m| (m.dot.stamp, m.dot));
     (dots.max(), sibling.write.op)
 }
 
-/// A value of a bucket with merge `union`, of up to 65,536 elements.
+/// A set of up to 65,536 byte strings: the value type of a bucket with merge `union`.
 ///
 /// ```
 /// # use annulet_protocol::siblings::merges::Set;
@@ -137,19 +138,19 @@ pub struct Set(pub BTreeSet<Bytes>);
 struct WireSet(#[serde(deserialize_with = "bounded::list::<ELEMENTS_MAX, _, _>")] Vec<Bytes>);
 
 impl Set {
-    /// Its bytes.
+    /// Encodes the set as a value.
     ///
     /// # Errors
-    /// If it has too many elements.
+    /// If it has more than 65,536 elements.
     pub fn encode(&self) -> Result<Bytes, MergeError> {
         no_more(Merge::Union, "elements", self.0.len(), ELEMENTS_MAX)?;
         Ok(codec::encode(&WireSet(self.0.iter().cloned().collect())).into())
     }
 
-    /// Reads its bytes.
+    /// Decodes a value as a set.
     ///
     /// # Errors
-    /// If they are not a list of byte strings, or it is too long.
+    /// If it is not a list of byte strings, or has more than 65,536 elements.
     pub fn decode(bytes: &[u8]) -> Result<Self, MergeError> {
         let WireSet(list) = codec::decode(bytes).map_err(|e| malformed(Merge::Union, &e))?;
         no_more(Merge::Union, "elements", list.len(), ELEMENTS_MAX)?;
@@ -157,9 +158,10 @@ impl Set {
     }
 }
 
-/// A value of a bucket with merge `counter`: how many times each writer has added something, and
-/// what that makes together. No more join once it has 256 writers; those that did at the same time
-/// all count.
+/// A counter that keeps one sum per writer: the value type of a bucket with merge `counter`.
+///
+/// A counter supports 256 writers over its lifetime, and their slots are never reclaimed.
+/// Concurrent writers may exceed that limit together, and a merge keeps up to 4,096 of them.
 ///
 /// ```
 /// # use annulet_protocol::{ids::Incarnation, siblings::merges::Counter};
@@ -184,17 +186,19 @@ struct WireCounter(
 );
 
 impl Counter {
-    /// What all writers have added. Over the range of 64 bits it stays at the end of it.
+    /// The sum over all writers. It saturates at the bounds of `i64`.
     pub fn total(&self) -> i64 {
         let sum: i128 = self.0.values().map(|(_, sum)| i128::from(*sum)).sum();
         i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// Adds as this writer, who must write its counts one after the other. Where tasks of a program
-    /// may count at the same time, [`Writers::add`] picks one that does.
+    /// Adds `amount` on behalf of `writer`.
+    ///
+    /// Each addition must build on the writer's previous one, or increments are lost. If tasks may
+    /// update a counter concurrently, use [`Writers::add`], which picks a safe writer.
     ///
     /// # Errors
-    /// If there would be too many writers; then nothing changes.
+    /// If the counter would have more than 256 writers. It is then unchanged.
     pub fn add(&mut self, writer: Incarnation, amount: i64) -> Result<(), MergeError> {
         let count = self.0.len() + usize::from(!self.0.contains_key(&writer));
         no_more(Merge::Counter, "writers", count, WRITERS_MAX)?;
@@ -210,10 +214,10 @@ impl Counter {
         }
     }
 
-    /// Its bytes.
+    /// Encodes the counter as a value.
     ///
     /// # Errors
-    /// If it has too many writers.
+    /// If it has more than 4,096 writers.
     pub fn encode(&self) -> Result<Bytes, MergeError> {
         no_more(Merge::Counter, "writers", self.0.len(), WRITERS_MERGED_MAX)?;
         let entry =
@@ -221,10 +225,10 @@ impl Counter {
         Ok(codec::encode(&WireCounter(self.0.iter().map(entry).collect())).into())
     }
 
-    /// Reads its bytes.
+    /// Decodes a value as a counter.
     ///
     /// # Errors
-    /// If they are not a counter, or it has too many writers.
+    /// If it is not a counter, or has more than 4,096 writers.
     pub fn decode(bytes: &[u8]) -> Result<Self, MergeError> {
         let WireCounter(list) = codec::decode(bytes).map_err(|e| malformed(Merge::Counter, &e))?;
         no_more(Merge::Counter, "writers", list.len(), WRITERS_MERGED_MAX)?;

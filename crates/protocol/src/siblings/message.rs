@@ -1,5 +1,5 @@
-//! What is asked and answered about keys of buckets that keep concurrent writes. Records and
-//! contexts are bytes sealed to their key, see [`wire`](super::wire).
+//! The messages of `siblings` buckets. Records and contexts travel as bytes with a checksum that
+//! covers their key; see [`wire`](super::wire).
 
 use super::Write;
 use crate::bounded;
@@ -10,22 +10,22 @@ use crate::message::Source;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Stores a value under a new dot. The answer is the whole record, which goes to the other owners.
+/// Stores a value under a new dot. The answer is the whole record, to send to the other replicas.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Mint {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// What its writer has seen; empty: nothing.
+    /// The writer's context. Empty for a blind write.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub context: Bytes,
     /// The value.
     pub write: Write,
-    /// It was, or may have been, sent to another server before.
+    /// The write may have been sent to another node before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub again: bool,
-    /// Owners that are to get it; the server keeps it for them. Empty: the server is an owner.
+    /// The replicas for which to store a hint. Empty if the node is a replica itself.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -34,18 +34,18 @@ pub struct Mint {
     pub owners: Vec<NodeId>,
 }
 
-/// Merges a record, or a context, which deletes what it has seen.
+/// Merges a record, or a context, which deletes the siblings that it covers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Merge {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// First hand, or brought again.
+    /// Whether this is a client write, a repair or a handoff.
     pub source: Source,
     /// The record.
     pub record: Bytes,
-    /// Owners that are to get it; the server keeps it for them. Empty: the server is an owner.
+    /// The replicas for which to store a hint. Empty if the node is a replica itself.
     #[serde(
         default,
         skip_serializing_if = "Vec::is_empty",
@@ -57,7 +57,7 @@ pub struct Merge {
     pub forward: bool,
 }
 
-/// Asks whether the server's record agrees with the sender's.
+/// Asks whether the node's record agrees with the sender's.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Compare {
     /// Number of the bucket.
@@ -68,32 +68,33 @@ pub struct Compare {
     pub fingerprint: u64,
 }
 
-/// Says that every owner has what the server minted under a key up to this stamp.
+/// Confirms that every replica has the node's dots on a key up to `stamp`, so that it can skip
+/// their background replication.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Spread {
     /// Number of the bucket.
     pub bucket: u32,
     /// The key.
     pub key: Bytes,
-    /// The start of the server in which it minted that.
+    /// The incarnation of the node that assigned the dots.
     pub incarnation: Incarnation,
     /// The stamp of the dot.
     pub stamp: Stamp,
 }
 
-/// A record of concurrent values.
+/// A siblings record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Found {
     /// The record.
     pub record: Bytes,
-    /// Its values were left out.
+    /// Whether the values are omitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bare: bool,
 }
 
-/// The value is stored, or was before.
+/// The value is stored, by this request or an earlier attempt.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Minted {
-    /// The record as it is now. The value that came with the request is left out.
+    /// The resulting record, without the value that came with the request.
     pub record: Bytes,
 }

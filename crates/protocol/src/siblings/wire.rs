@@ -1,7 +1,8 @@
-//! Records of concurrent values as bytes: on the wire, on disk, and as the opaque contexts that
-//! applications hold. A map, so that later versions may add fields, of lists that lie end to end:
-//! a key that is often written has dozens of dots and operations, and names for the parts of each
-//! would be most of the bytes. All numbers in the lists are big-endian.
+//! The encoding of siblings records on the wire, on disk and in contexts.
+//!
+//! A record is a map, so that later versions can add fields. Its lists are packed, because a busy
+//! key has dozens of dots and operations, whose field names would take most of the space. Sizes
+//! below are in bytes, and numbers are big-endian.
 //!
 //! | list | an entry |
 //! |---|---|
@@ -9,11 +10,11 @@
 //! | siblings | flags (1), operation, expiry (8) if flagged, checksum (8), value, dots |
 //! | past | flags and operation, as in `op_list.rs` |
 //!
-//! A sibling's operation is client (16), sequence (8) and when it was first sent (8); a value lies
-//! behind its length (4), the dots of a sibling behind their number (2), each behind its flags (1).
+//! A sibling's operation is the client (16), sequence number (8) and first-sent time (8). A value
+//! is prefixed with its length (4), the dots with their count (2), and each dot with flags (1).
 //!
-//! Sealed bytes begin with a format byte and a checksum over bucket, key and the rest: made anew by
-//! whoever puts a record together, after it checked what it was made from.
+//! A sealed record starts with a format byte and a checksum of the bucket, key and body. A node or
+//! client that assembles a record verifies its inputs, and then computes a new checksum.
 
 use super::{Actor, Dot, Minting, PAST_MAX, Past, Sibling, Siblings, Write};
 use crate::clock::Stamp;
@@ -26,28 +27,28 @@ use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Most actors of one record, until the base covers them: each start of each owner is one, and each
-/// time that another server begins to keep the key for owners.
+/// Most actors in a version vector. Every restart of a replica and every new hint for the key can
+/// add one, until the base covers it.
 pub const ACTORS_MAX: usize = 16_384;
-/// Most overwritten operations of one record on the wire: those that each owner remembers, and all
+/// Most overwritten operations in an encoded record: those that each replica remembers, plus the
 /// siblings, which a context adds.
 pub const PAST_WIRE_MAX: usize = SIBLINGS_MERGED_MAX + PAST_MAX * OWNERS_MAX;
-/// Most dots of one value: it is minted once by each server that an attempt comes to.
+/// Most dots of one value. Each node that an attempt reaches assigns one.
 pub const DOTS_MAX: usize = 256;
 
-/// First byte of sealed bytes.
+/// The first byte of a sealed record.
 const FORMAT: u8 = 2;
-/// Format and checksum before a sealed record.
+/// The size of the format byte and the checksum.
 const SEAL_BYTES: usize = 9;
 
-/// An entry was minted again, of a dot or of an operation.
+/// Marks a dot or an overwritten operation as retried.
 const AGAIN: u8 = 1;
-/// A sibling has an end.
+/// Marks a sibling that has an expiry.
 const EXPIRES: u8 = 1 << 1;
-/// Bytes of a dot, and of an operation.
+/// The encoded sizes of a dot and of an operation id.
 const DOT_BYTES: usize = 40;
 const OP_BYTES: usize = 32;
-/// About what the rest of a record's map takes.
+/// The approximate size of a record's map without its lists.
 const NAMES_BYTES: usize = 64;
 
 #[derive(Serialize, Deserialize)]
@@ -102,7 +103,7 @@ fn put_sibling(bytes: &mut Vec<u8>, sibling: &Sibling, value: &[u8]) {
         bytes.put_u64(*at_ms);
     }
     bytes.put_u64(*checksum);
-    // Values have at most some MiB, and a value at most `DOTS_MAX` dots.
+    // The casts are safe: values have at most 64 MiB and `DOTS_MAX` dots.
     bytes.put_u32(value.len() as u32);
     bytes.put_slice(value);
     bytes.put_u16(sibling.minted.len() as u16);
@@ -188,9 +189,9 @@ fn take_sibling(bytes: &mut &[u8]) -> Result<Sibling, DecodeError> {
     Ok(Sibling { write, minted })
 }
 
-/// A map of what was read, which is in order as it was written. Else it is put in order at once:
-/// tens of thousands that come the wrong way round would take seconds one by one. Of what is said
-/// twice the last one counts: the highest.
+/// Builds a map from decoded entries, which are normally sorted. Others are sorted first, because
+/// inserting tens of thousands in reverse would take seconds. For a duplicate key, the highest
+/// value wins.
 fn in_order<K: Ord, V: Ord>(mut read: Vec<(K, V)>) -> LiteMap<K, V> {
     if read.windows(2).all(|pair| pair[0].0 < pair[1].0) {
         return LiteMap::from_sorted_store_unchecked(read);
@@ -207,17 +208,17 @@ fn checksum(bucket: u32, key: &[u8], body: &[u8]) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// Which values are written.
+/// The values to encode.
 enum Values<'a> {
     All,
     None,
     AllBut(&'a OpId),
 }
 
-/// Checks that sealed bytes are whole, and of this key. Gives those of the record.
+/// Verifies a sealed record's format and checksum, and returns its body.
 ///
 /// # Errors
-/// If they are damaged, of another key, or of a newer version.
+/// If it is corrupt, belongs to another key, or has a newer format.
 pub fn check_seal<'a>(bucket: u32, key: &[u8], bytes: &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let malformed = |why: String| Err(DecodeError::Malformed(why));
     let Some((seal, body)) = bytes.split_at_checked(SEAL_BYTES) else {
@@ -238,12 +239,12 @@ pub fn check_seal<'a>(bucket: u32, key: &[u8], bytes: &'a [u8]) -> Result<&'a [u
 }
 
 impl Siblings {
-    /// Its bytes with the checksum that binds them to this key of this bucket.
+    /// Encodes the record with a checksum that binds it to this bucket and key.
     pub fn seal(&self, bucket: u32, key: &[u8]) -> Bytes {
         self.seal_values(bucket, key, &Values::All)
     }
 
-    /// The same with the value of one operation left out, which the other side has.
+    /// Like [`Siblings::seal`], without the value of `op`, which the recipient already has.
     pub fn seal_without(&self, bucket: u32, key: &[u8], op: &OpId) -> Bytes {
         self.seal_values(bucket, key, &Values::AllBut(op))
     }
@@ -256,19 +257,19 @@ impl Siblings {
         bytes.into()
     }
 
-    /// Whether it is within the limits of what [`Siblings::decode`] reads.
+    /// Whether the record is within the limits of [`Siblings::decode`].
     pub fn fits(&self) -> bool {
         let dots = self.iter().all(|sibling| sibling.minted.len() <= DOTS_MAX);
         let siblings = self.siblings.len() <= SIBLINGS_MERGED_MAX;
         self.vector.len() <= ACTORS_MAX && siblings && dots && self.past.len() <= PAST_WIRE_MAX
     }
 
-    /// About how many bytes it has, values and all.
+    /// The approximate encoded size, in bytes.
     pub fn wire_bytes(&self) -> usize {
         self.bare_bytes() + self.value_bytes()
     }
 
-    /// The same without values.
+    /// The approximate encoded size without values.
     fn bare_bytes(&self) -> usize {
         let dots: usize = self.iter().map(|sibling| sibling.minted.len()).sum();
         let dots = (self.vector.len() + dots) * DOT_BYTES;
@@ -276,40 +277,40 @@ impl Siblings {
         NAMES_BYTES + dots + operations * (1 + OP_BYTES)
     }
 
-    /// Reads what [`Siblings::seal`] made.
+    /// Verifies and decodes the output of [`Siblings::seal`].
     ///
     /// # Errors
-    /// As those of [`Siblings::decode`] and of [`check_seal`].
+    /// As for [`check_seal`] and [`Siblings::decode`].
     pub fn unseal(bucket: u32, key: &[u8], bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::decode(check_seal(bucket, key, bytes)?)
     }
 
-    /// Its bytes.
+    /// Encodes the record without a checksum.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_behind(&[])
     }
 
-    /// Its bytes behind others.
+    /// Encodes the record after the prefix `head`.
     pub fn encode_behind(&self, head: &[u8]) -> Vec<u8> {
         self.lay_out(head, &Values::All, true)
     }
 
-    /// Its bytes with every value left out.
+    /// Encodes the record without values.
     pub fn encode_bare(&self) -> Vec<u8> {
         self.encode_bare_behind(&[])
     }
 
-    /// The same behind others.
+    /// Encodes the record without values, after the prefix `head`.
     pub fn encode_bare_behind(&self, head: &[u8]) -> Vec<u8> {
         self.lay_out(head, &Values::None, true)
     }
 
-    /// The same without what is remembered of overwritten operations.
+    /// Encodes the record without values and without `past`.
     pub(super) fn encode_standing(&self) -> Vec<u8> {
         self.lay_out(&[], &Values::None, false)
     }
 
-    /// Its bytes behind a head, with room for a checksum behind them.
+    /// Encodes the record after `head`, with spare capacity for a trailing checksum.
     fn lay_out(&self, head: &[u8], values: &Values<'_>, past: bool) -> Vec<u8> {
         fn value<'a>(sibling: &'a Sibling, values: &Values<'_>) -> &'a [u8] {
             match values {
@@ -319,7 +320,7 @@ impl Siblings {
             }
         }
         let value_bytes: usize = self.iter().map(|one| value(one, values).len()).sum();
-        // One after the other, each up to where the next one begins.
+        // The three lists share one buffer.
         let mut lists = Vec::with_capacity(self.bare_bytes() + value_bytes);
         for (actor, stamp) in &self.vector {
             put_dot(&mut lists, actor, *stamp);
@@ -347,11 +348,11 @@ impl Siblings {
         bytes
     }
 
-    /// Reads its bytes. What is not in order, or says a thing twice, is put in order.
+    /// Decodes a record. Unsorted entries are sorted, and duplicate dots are dropped.
     ///
     /// # Errors
-    /// If they are malformed, over a limit, or say what no record can: a dot of a sibling that the
-    /// record does not know.
+    /// If it is malformed, exceeds a limit, lists a sibling twice or also as overwritten, or has a
+    /// sibling with a dot that the record does not cover.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let WireRecord {
             base,
@@ -373,7 +374,7 @@ impl Siblings {
         }
         record.vector = in_order(known);
         let mut operations = OpList::default();
-        // Most have some five bytes.
+        // A typical entry has about five bytes.
         let mut overwritten = Vec::with_capacity((past.len() / 4).min(PAST_MAX));
         while !past.is_empty() {
             let count = overwritten.len() + 1;
@@ -392,7 +393,7 @@ impl Siblings {
             record.check(&sibling)?;
             standing.push((sibling.write.op, sibling));
         }
-        // At once, as in `in_order`.
+        // Sort once, as in `in_order`.
         standing.sort_unstable_by_key(|(op, _)| *op);
         if standing.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return Err(twice());

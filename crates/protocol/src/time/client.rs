@@ -27,7 +27,7 @@ pub enum Confidence {
     Confirmed,
 }
 
-/// See the module.
+/// A client's estimate of cluster time, from the times in nodes' replies.
 #[derive(Clone, Debug, Default)]
 pub struct ClientTime {
     /// [`Now::base_ms`] when it was last read.

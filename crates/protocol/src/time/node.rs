@@ -64,7 +64,7 @@ impl NodeTime {
     }
 }
 
-/// See the module.
+/// Derives a node's [`NodeTime`] from its peers' clocks.
 #[derive(Clone, Debug)]
 pub struct NodeClock {
     time: NodeTime,

@@ -7,12 +7,11 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// The servers of a view, in order of id. A clone shares the list until one of both is changed:
-/// most epochs change no member.
+/// The nodes of a view, sorted by id. Clones are copy-on-write, since most epochs change no member.
 ///
-/// Beside the list there are the ids alone: a look-up of owners reads some at random, and these are
-/// few enough to stay in the processor's caches. So no id is changed in place: a view in which one
-/// was is refused by [`View::validate`](super::View::validate).
+/// The ids are also kept in their own array, which is small enough to stay in the CPU cache for
+/// replica lookups. Never change an id in place: [`View::validate`](super::View::validate) rejects
+/// such a view.
 #[derive(Clone, Default)]
 pub struct Members(Arc<Lists>);
 
@@ -29,33 +28,33 @@ impl Members {
         &self.0.ids
     }
 
-    /// Whether the ids are those of the members.
+    /// Whether the id array matches the members.
     pub(super) fn are_ids_right(&self) -> bool {
         let ids = self.iter().map(|member| member.id);
         ids.eq(self.ids().iter().copied())
     }
 
-    /// Puts a member before the one of this index.
+    /// Inserts a member at index `at`.
     ///
     /// # Panics
-    /// If there are not so many members.
+    /// If `at` is greater than the length.
     pub fn insert(&mut self, at: usize, member: Member) {
         let lists = Arc::make_mut(&mut self.0);
         lists.ids.insert(at, member.id);
         lists.members.insert(at, member);
     }
 
-    /// Takes the member of this index out.
+    /// Removes and returns the member at index `at`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If `at` is out of bounds.
     pub fn remove(&mut self, at: usize) -> Member {
         let lists = Arc::make_mut(&mut self.0);
         lists.ids.remove(at);
         lists.members.remove(at)
     }
 
-    /// The members alone.
+    /// Converts the list into a vector.
     #[must_use]
     pub fn into_vec(self) -> Vec<Member> {
         Arc::unwrap_or_clone(self.0).members

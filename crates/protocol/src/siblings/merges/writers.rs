@@ -1,19 +1,20 @@
-//! Who counts in one process. Counts of one writer must be written one after the other, and tasks
-//! of a program that count under one key at the same time know nothing of each other.
+//! Writer ids for counters. One writer's increments must be sequential, but the tasks of a process
+//! update a key without coordinating.
 
 use super::{Counter, MergeError, WRITERS_MAX, no_more};
 use crate::ids::Incarnation;
 use crate::siblings::merges::Merge;
 use std::collections::BTreeSet;
 
-/// Of how many writers the last count is known. One that was forgotten counts no more: whoever adds
-/// to what it has counted is another writer, so nothing is lost.
+/// Most writers whose latest increment is remembered. A forgotten writer is never used again: the
+/// next increment takes a new one, so no count is lost.
 const KNOWN_MAX: usize = 1 << 20;
 
-/// The writers of one process, as many as count under one key at the same time.
+/// Assigns writer ids, so that the tasks of one process can update a [`Counter`] concurrently.
 ///
-/// What a writer has counted so far is added to once. Whoever comes with the same again, since they
-/// read at the same time or since a write has failed, counts as another writer.
+/// A writer is reused only if the counter contains its latest increment. After a concurrent
+/// increment, a failed write or a stale read, a new writer takes another of the counter's 256
+/// slots.
 ///
 /// ```
 /// # use annulet_protocol::{ids::Incarnation, siblings::merges::{Counter, Writers}};
@@ -27,17 +28,17 @@ const KNOWN_MAX: usize = 1 << 20;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Writers {
-    /// What the ids of its writers begin with, and nobody else's.
+    /// The prefix of this process's writer ids.
     own: [u8; 8],
-    /// Counts so far. Each has a sequence of its own, whatever is counted.
+    /// The number of increments on all counters, which gives each a unique sequence number.
     counts: u64,
-    /// The sequence of the last count of each writer. Only that one may be added to: a stale read
-    /// shows an earlier one, and what was counted since would be lost.
+    /// The sequence number of each writer's latest increment. Building on an earlier one, as a
+    /// stale read shows it, would lose the later increments.
     last: BTreeSet<u64>,
 }
 
 impl Writers {
-    /// The writers of a process that has drawn this for them.
+    /// Creates the writers of a process. `process` must be random, and used by no other instance.
     pub fn new(process: Incarnation) -> Self {
         let [own @ .., _, _, _, _, _, _, _, _] = process.0;
         Self {
@@ -47,10 +48,10 @@ impl Writers {
         }
     }
 
-    /// Adds to what was read, as a writer that nobody else is.
+    /// Adds `amount` to a counter that was read, under a writer that no other task is using.
     ///
     /// # Errors
-    /// If there would be too many writers; then nothing changes.
+    /// If a new writer is needed and the counter already has 256. It is then unchanged.
     pub fn add(&mut self, counter: &mut Counter, amount: i64) -> Result<(), MergeError> {
         let free = counter.0.iter().find(|(writer, (sequence, _))| {
             writer.0.starts_with(&self.own) && self.last.contains(sequence)
@@ -76,7 +77,7 @@ impl Writers {
         Ok(())
     }
 
-    /// A new writer, named by its first count.
+    /// A new writer id: the prefix, then the sequence number of its first increment.
     fn another(&self) -> Incarnation {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.own);
