@@ -70,7 +70,7 @@ pub use faults::Fault;
 pub use mutation::{Demand, Mutation, Sent, Task};
 use mutation::{family_of, is_of_siblings};
 pub(crate) use pending::Rescued;
-use place::Place;
+use place::KeyLocation;
 pub use quota::FullQuota;
 pub(crate) use siblings::load as load_siblings;
 use std::cmp::Ordering;
@@ -182,17 +182,17 @@ impl Decided {
     /// Updates the fingerprints for the batch.
     pub fn index(&self, fingerprints: &Fingerprints) {
         fingerprints.apply(&self.replaced);
-        for cleared in self.ready.iter().filter(|holding| holding.is_whole()) {
+        for cleared in self.ready.iter().filter(|gained| gained.is_whole()) {
             fingerprints.forget(cleared.from, cleared.until);
         }
     }
 
     /// Registers the batch with the barrier, and returns the sync that its answers wait for. Call
     /// it before the batch is written.
-    pub fn enter(&self, gate: &mut DurabilityBarrier) -> SyncPoint {
+    pub fn enter(&self, barrier: &mut DurabilityBarrier) -> SyncPoint {
         match self.needs_sync {
-            true => gate.begin(self.touched.iter().copied()),
-            false => gate.rests_on(self.touched.iter().copied()),
+            true => barrier.begin(self.touched.iter().copied()),
+            false => barrier.rests_on(self.touched.iter().copied()),
         }
     }
 }
@@ -201,10 +201,10 @@ impl Decided {
 struct Admitted<'a> {
     storage_key: Bytes,
     /// The bucket and ring position. `None` for most tasks.
-    place: Option<Place<'a>>,
+    place: Option<KeyLocation<'a>>,
     mutation: &'a Mutation,
     /// The decoded siblings of a merge, or the context of a put.
-    brought: Option<Siblings>,
+    incoming: Option<Siblings>,
 }
 
 impl Admitted<'_> {
@@ -269,7 +269,7 @@ impl Replica {
         }
         let mut entries = store.read(Family::Records, &keys);
         let mut damaged = Vec::new();
-        let mut answer = |(read, place, owned, at): (&Read, Place<'_>, bool, usize)| {
+        let mut answer = |(read, place, owned, at): (&Read, KeyLocation<'_>, bool, usize)| {
             let entry = std::mem::replace(&mut entries[at], Ok(None));
             let entry = if owned { entry } else { Ok(None) };
             let answer = answer_read(store, (read, place), &keys[at], entry);
@@ -360,7 +360,7 @@ impl Replica {
             let answer = match admitted {
                 Err(refusal) => Answer::Refused(refusal),
                 Ok(admitted) if family_of(admitted.mutation) == Family::Hints => {
-                    self.decide_kept(store, moment, &admitted, &mut draft)?
+                    self.decide_hint(store, moment, &admitted, &mut draft)?
                 }
                 Ok(admitted) => {
                     let found = records.next().unwrap_or(Ok(None));
@@ -442,7 +442,7 @@ impl Replica {
         let lww = (epoch, &[Mode::Lww][..]);
         let siblings = (epoch, &[Mode::Siblings][..]);
         let strong = (epoch, &[Mode::Strong][..]);
-        let mut brought = None;
+        let mut incoming = None;
         let (place, bucket, key) = match mutation {
             Mutation::Write(write) => {
                 let place = self.place(moment, lww, write.bucket, &write.key)?;
@@ -471,13 +471,13 @@ impl Replica {
             Mutation::Mint(mint) => {
                 let place =
                     self.place_for(moment, siblings, (mint.bucket, &mint.key), &mint.owners)?;
-                brought = Some(self.admit_mint(moment, mint)?);
+                incoming = Some(self.admit_mint(moment, mint)?);
                 (place, mint.bucket, &mint.key)
             }
             Mutation::Merge(merge) => {
                 let place =
                     self.place_for(moment, siblings, (merge.bucket, &merge.key), &merge.owners)?;
-                brought = Some(self.admit_merge(moment, merge)?);
+                incoming = Some(self.admit_merge(moment, merge)?);
                 (place, merge.bucket, &merge.key)
             }
             Mutation::Compare(Compare { bucket, key, .. }) => {
@@ -500,7 +500,7 @@ impl Replica {
             storage_key: storage_key(place.hash, bucket, key),
             place: Some(place),
             mutation,
-            brought,
+            incoming,
         })
     }
 
@@ -520,12 +520,12 @@ impl Replica {
             storage_key: task.key().clone(),
             place,
             mutation,
-            brought: None,
+            incoming: None,
         })
     }
 
     /// Whether writes of a key are durable before they are acknowledged.
-    fn is_durable(&self, place: Place<'_>) -> bool {
+    fn is_durable(&self, place: KeyLocation<'_>) -> bool {
         place.bucket.durability == Durability::Group && !self.acks_before_sync()
     }
 
@@ -596,16 +596,16 @@ fn decode_stored(
 /// Answers one read from its entry, and from the key's hint if the read asks for hints.
 fn answer_read(
     store: &impl Store,
-    (read, place): (&Read, Place<'_>),
+    (read, place): (&Read, KeyLocation<'_>),
     storage_key: &Bytes,
     entry: Result<Option<Bytes>, StoreError>,
 ) -> Answer {
-    let kept = match read.hinted {
+    let hint = match read.hinted {
         true => {
-            let kept = store::read(store, std::slice::from_ref(storage_key)).pop();
-            match kept.unwrap_or(Ok(None)) {
+            let hint = store::read(store, std::slice::from_ref(storage_key)).pop();
+            match hint.unwrap_or(Ok(None)) {
                 // A quarantined hint may have been deleted and purged since.
-                Ok(kept) => kept.filter(|kept| !kept.aside),
+                Ok(hint) => hint.filter(|hint| !hint.aside),
                 Err(error) => return Answer::Refused(refusal(error)),
             }
         }
@@ -613,9 +613,9 @@ fn answer_read(
     };
     let floor = place.standing.floor();
     if place.bucket.mode == Mode::Siblings {
-        return siblings::answer_read(store, (read, floor), storage_key, (entry, kept));
+        return siblings::answer_read(store, (read, floor), storage_key, (entry, hint));
     }
-    let kept = kept.and_then(|kept| match kept.record {
+    let hint = hint.and_then(|hint| match hint.record {
         HintRecord::Lww(record) => Some(record),
         HintRecord::Siblings { .. } => None,
     });
@@ -623,16 +623,16 @@ fn answer_read(
         Ok(stored) => stored,
         Err(error) => return Answer::Refused(refusal(error)),
     };
-    let fresher = |kept: &Record| {
+    let fresher = |hint: &Record| {
         let head = stored.as_ref().map(|stored| &stored.head);
-        !place.standing.is_closed(kept.head.version.stamp)
-            && head.is_none_or(|head| kept.head.freshness(head) == Ordering::Greater)
+        !place.standing.is_closed(hint.head.version.stamp)
+            && head.is_none_or(|head| hint.head.freshness(head) == Ordering::Greater)
     };
     let heads_only = |bytes: u64| {
         let most = read.value_bytes_max.map(u64::from);
         read.head_only || most.is_some_and(|most| bytes > most)
     };
-    match (kept.filter(fresher), stored) {
+    match (hint.filter(fresher), stored) {
         (Some(record), _) if heads_only(record.value.len() as u64) => {
             Answer::FoundHead(record.head)
         }

@@ -53,17 +53,17 @@ impl QuarantineReview {
         let ends = notes.len() < ROUND_VALUES_MAX;
         let mut round = Round::default();
         for (note, key) in notes {
-            let kept = store::read(store, std::slice::from_ref(&key)).pop();
-            let kept = match kept.unwrap_or(Ok(None)) {
+            let hint = store::read(store, std::slice::from_ref(&key)).pop();
+            let hint = match hint.unwrap_or(Ok(None)) {
                 // Skip an unreadable hint.
                 Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => None,
-                kept => kept?,
+                hint => hint?,
             };
-            if let Some(kept) = kept {
-                if !round.has_room(kept.bytes(&key) as usize) {
+            if let Some(hint) = hint {
+                if !round.has_room(hint.bytes(&key) as usize) {
                     return Ok(round);
                 }
-                round.review(view, key, kept, safe_ms);
+                round.review(view, key, hint, safe_ms);
             }
             self.after = note;
         }
@@ -132,7 +132,7 @@ fn release(key: &Bytes, hint: &StoredHint) -> Vec<Task> {
 
 impl Round {
     /// Adds a quarantined hint, or discards it if its bucket was deleted.
-    fn review(&mut self, view: &View, key: Bytes, kept: StoredHint, safe_ms: u64) {
+    fn review(&mut self, view: &View, key: Bytes, hint: StoredHint, safe_ms: u64) {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
             return;
         };
@@ -148,9 +148,9 @@ impl Round {
         let (Ok(quorum), Ok(majority)) = (quorum(Level::All), quorum(Level::EachQuorum)) else {
             return;
         };
-        let done = release(&key, &kept);
-        let bytes = kept.bytes(&key) as usize;
-        let brought = match kept.record {
+        let done = release(&key, &hint);
+        let bytes = hint.bytes(&key) as usize;
+        let streamed = match hint.record {
             HintRecord::Siblings { record, .. } => {
                 StreamedEntry::Siblings(record.without_expired(safe_ms))
             }
@@ -159,12 +159,12 @@ impl Round {
         self.add(Entry {
             bucket: number,
             name,
-            standing: RecordDigest::from(&brought),
-            known: matches!(brought, StreamedEntry::Siblings(_)),
+            record_digest: RecordDigest::from(&streamed),
+            known: matches!(streamed, StreamedEntry::Siblings(_)),
             unread: None,
-            brought: Some(brought),
+            streamed: Some(streamed),
             bytes,
-            passed_over: false,
+            skipped: false,
             quorum,
             owners: owners.all().collect(),
             has: Nodes::new(),

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Maximum hints per batch.
-const PARCEL_MAX: usize = 128;
+const BATCH_HINTS_MAX: usize = 128;
 /// The size of keys and values at which a batch is full.
-const PARCEL_BYTES: usize = 256 << 10;
+const BATCH_BYTES: usize = 256 << 10;
 /// The same limit for hints that this node applies to itself, which are also held in memory.
 const OWN_BYTES: usize = 4 << 20;
 /// The base of the retry backoff, and the delay between passes.
@@ -55,7 +55,7 @@ impl Default for Route {
         Self {
             after: Bytes::new(),
             before: Bytes::new(),
-            most: PARCEL_MAX,
+            most: BATCH_HINTS_MAX,
             busy: false,
             failures: 0,
             due_ms: 0,
@@ -142,9 +142,9 @@ impl Replayer {
         owner: NodeId,
     ) -> Result<HintBatch, StoreError> {
         let route = self.routes.entry(owner).or_default();
-        let waiting = store::waiting_for(store, owner, &route.after, PARCEL_MAX)?;
+        let waiting = store::waiting_for(store, owner, &route.after, BATCH_HINTS_MAX)?;
         route.before = route.after.clone();
-        let mut parcel = HintBatch {
+        let mut batch = HintBatch {
             owner,
             items: Vec::new(),
             tasks: Vec::new(),
@@ -152,39 +152,39 @@ impl Replayer {
             own_bytes: 0,
             damaged: 0,
         };
-        let ended = waiting.len() < PARCEL_MAX;
+        let ended = waiting.len() < BATCH_HINTS_MAX;
         let (mut bytes, mut full) = (0, false);
         let mut after = Bytes::new();
         for Waiting { key, .. } in waiting {
-            let laden = parcel.own_bytes >= OWN_BYTES;
-            full |= bytes >= PARCEL_BYTES || parcel.items.len() >= route.most || laden;
+            let is_own_full = batch.own_bytes >= OWN_BYTES;
+            full |= bytes >= BATCH_BYTES || batch.items.len() >= route.most || is_own_full;
             // Keep rerouting hints after the batch is full. They must not wait for this target,
             // which may never return.
-            if laden || full && is_owner(view, owner, &key) {
+            if is_own_full || full && is_owner(view, owner, &key) {
                 continue;
             }
             if !full {
                 after = key.clone();
             }
-            let kept = store::read(store, std::slice::from_ref(&key)).pop();
-            match kept.unwrap_or(Ok(None)) {
-                Ok(Some(kept)) => bytes += parcel.pack(view, own, key, kept),
+            let hint = store::read(store, std::slice::from_ref(&key)).pop();
+            match hint.unwrap_or(Ok(None)) {
+                Ok(Some(hint)) => bytes += batch.pack(view, own, key, hint),
                 Ok(None) => {}
-                Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => parcel.damaged += 1,
+                Err(StoreError::Damaged(_) | StoreError::Unreadable(_)) => batch.damaged += 1,
                 Err(error) => return Err(error),
             }
         }
         // After the last hint, start a new pass to retry those that were refused.
         route.after = if ended && !full { Bytes::new() } else { after };
         route.busy = true;
-        Ok(parcel)
+        Ok(batch)
     }
 
     /// Handles the answers to a batch, in order, or `None` if the request failed. Returns the tasks
     /// that record deliveries and quarantines. `random` adds jitter to the backoff.
     pub fn handle_answers(
         &mut self,
-        parcel: &HintBatch,
+        batch: &HintBatch,
         answers: Option<&[Answer]>,
         now_ms: u64,
         random: u64,
@@ -194,8 +194,8 @@ impl Replayer {
             answer => matches!(answer, Answer::Written(_)),
         };
         let answered = answers.unwrap_or_default();
-        let stuck = !parcel.items.is_empty() && !answered.iter().any(taken);
-        let route = self.routes.entry(parcel.owner).or_default();
+        let stuck = !batch.items.is_empty() && !answered.iter().any(taken);
+        let route = self.routes.entry(batch.owner).or_default();
         route.busy = false;
         route.failures = if stuck { route.failures + 1 } else { 0 };
         let over = route.after.is_empty();
@@ -206,8 +206,8 @@ impl Replayer {
             (false, false) => 0,
         };
         route.due_ms = now_ms + pause_ms / 2 + random % (pause_ms / 2 + 1);
-        match (answers, parcel.items.len()) {
-            (Some(_), _) => route.most = (2 * route.most).min(PARCEL_MAX),
+        match (answers, batch.items.len()) {
+            (Some(_), _) => route.most = (2 * route.most).min(BATCH_HINTS_MAX),
             // Retry the same hints in a smaller batch. A single hint that fails is skipped.
             (None, count) if count > 1 => {
                 route.most = count / 2;
@@ -218,7 +218,7 @@ impl Replayer {
         let delivered = |(item, answer): (&Item, &Answer)| match answer {
             Answer::Written(_) => Some(Task::Delivered {
                 key: item.key.clone(),
-                owner: parcel.owner,
+                owner: batch.owner,
                 sent: item.sent,
             }),
             _ if is_rejected_for_good(answer) => {
@@ -227,7 +227,7 @@ impl Replayer {
             }
             _ => None,
         };
-        let items = parcel.items.iter().zip(answered);
+        let items = batch.items.iter().zip(answered);
         items.filter_map(delivered).collect()
     }
 
@@ -242,7 +242,7 @@ impl Replayer {
 
 impl HintBatch {
     /// Adds a hint to the batch, or reroutes or discards it. Returns the bytes added to `items`.
-    fn pack(&mut self, view: &View, own: NodeId, key: Bytes, kept: StoredHint) -> usize {
+    fn pack(&mut self, view: &View, own: NodeId, key: Bytes, hint: StoredHint) -> usize {
         let Some((hash, number, name)) = parse_storage_key(&key) else {
             self.damaged += 1;
             return 0;
@@ -254,9 +254,9 @@ impl HintBatch {
             return 0;
         };
         let name = key.slice(key.len() - name.len()..);
-        let sent = kept.record.sent();
+        let sent = hint.record.sent();
         let operation =
-            StreamedEntry::from(kept.record).brings(number, name, Source::of_handoff(view));
+            StreamedEntry::from(hint.record).brings(number, name, Source::of_handoff(view));
         let owners = ReplicaSet::of(view, bucket, hash);
         let bytes = key.len() + value_bytes(&operation);
         if owners.contains(self.owner) {

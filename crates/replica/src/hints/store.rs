@@ -160,20 +160,20 @@ impl StoredHint {
         owners: &[NodeId],
         moment: Moment<'_>,
     ) -> Self {
-        let mut kept = Self {
-            since_ms: current.map_or(moment.now_ms, |kept| kept.since_ms),
-            epoch: current.map_or(moment.view.epoch, |kept| kept.epoch),
-            aside: current.is_some_and(|kept| kept.aside),
+        let mut hint = Self {
+            since_ms: current.map_or(moment.now_ms, |hint| hint.since_ms),
+            epoch: current.map_or(moment.view.epoch, |hint| hint.epoch),
+            aside: current.is_some_and(|hint| hint.aside),
             owners: Vec::new(),
             record,
         };
-        let waiting = current.iter().flat_map(|kept| &kept.owners);
+        let waiting = current.iter().flat_map(|hint| &hint.owners);
         for owner in waiting.chain(owners) {
-            if !kept.owners.contains(owner) {
-                kept.owners.push(*owner);
+            if !hint.owners.contains(owner) {
+                hint.owners.push(*owner);
             }
         }
-        kept
+        hint
     }
 
     /// Encodes the hint for storage.
@@ -325,12 +325,12 @@ impl Tally {
     }
 
     /// Adds a hint to the counts.
-    pub fn add(&mut self, storage_key: &[u8], kept: &StoredHint) {
-        self.bytes += kept.bytes(storage_key);
-        match kept.aside {
+    pub fn add(&mut self, storage_key: &[u8], hint: &StoredHint) {
+        self.bytes += hint.bytes(storage_key);
+        match hint.aside {
             true => self.aside += 1,
             false => {
-                for owner in &kept.owners {
+                for owner in &hint.owners {
                     *self.waiting.entry(*owner).or_default() += 1;
                 }
             }
@@ -338,13 +338,13 @@ impl Tally {
     }
 
     /// Removes a hint from the counts.
-    pub fn remove(&mut self, storage_key: &[u8], kept: &StoredHint) {
-        self.bytes = self.bytes.saturating_sub(kept.bytes(storage_key));
-        if kept.aside {
+    pub fn remove(&mut self, storage_key: &[u8], hint: &StoredHint) {
+        self.bytes = self.bytes.saturating_sub(hint.bytes(storage_key));
+        if hint.aside {
             self.aside = self.aside.saturating_sub(1);
             return;
         }
-        for owner in &kept.owners {
+        for owner in &hint.owners {
             if let Some(count) = self.waiting.get_mut(owner) {
                 *count = count.saturating_sub(1);
             }
@@ -414,13 +414,13 @@ const NOTE_BYTES: usize = 9;
 /// Reads hints by storage key. An undecodable hint is reported as corrupt.
 pub fn read(store: &impl Store, keys: &[Bytes]) -> Vec<Result<Option<StoredHint>, StoreError>> {
     let found = store.read(Family::Hints, keys).into_iter();
-    let kept = |entry: Result<Option<Bytes>, StoreError>| {
+    let hint = |entry: Result<Option<Bytes>, StoreError>| {
         let Some(bytes) = entry? else { return Ok(None) };
         StoredHint::decode(bytes)
             .map(Some)
             .map_err(StoreError::Damaged)
     };
-    found.map(kept).collect()
+    found.map(hint).collect()
 }
 
 #[cfg(test)]
@@ -433,7 +433,7 @@ mod tests {
     use annulet_protocol::record::Origin;
     use proptest::prelude::*;
 
-    fn kept(value: Vec<u8>, owners: &[u64], aside: bool) -> StoredHint {
+    fn hint(value: Vec<u8>, owners: &[u64], aside: bool) -> StoredHint {
         let op = OpId {
             client: Incarnation([5; 16]),
             sequence: 7,
@@ -454,7 +454,7 @@ mod tests {
 
     #[test]
     fn the_disk_format_never_changes() {
-        let bytes = kept(b"v".to_vec(), &[2, 3], false).encode();
+        let bytes = hint(b"v".to_vec(), &[2, 3], false).encode();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,
@@ -483,7 +483,7 @@ mod tests {
             (b"a", &[2, 3], false),
             (b"b", &[3, 4], true),
         ] {
-            for (note, since) in kept(Vec::new(), owners, aside).notes(key) {
+            for (note, since) in hint(Vec::new(), owners, aside).notes(key) {
                 batch.push(Change::Put(Family::Notes, note, since));
             }
         }
@@ -516,8 +516,8 @@ mod tests {
             owners in prop::collection::vec(any::<u64>(), 1..8),
             aside: bool,
         ) {
-            let kept = kept(value, &owners, aside);
-            prop_assert_eq!(StoredHint::decode(kept.encode()), Ok(kept));
+            let hint = hint(value, &owners, aside);
+            prop_assert_eq!(StoredHint::decode(hint.encode()), Ok(hint));
         }
 
         #[test]
@@ -526,7 +526,7 @@ mod tests {
         ) {
             let _ = StoredHint::decode(bytes.clone().into());
             let _ = Tally::decode(bytes.into());
-            let mut damaged = kept(b"v".to_vec(), &[2, 3], false).encode().to_vec();
+            let mut damaged = hint(b"v".to_vec(), &[2, 3], false).encode().to_vec();
             let bit = bit.index(damaged.len() * 8);
             damaged[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(StoredHint::decode(damaged.into()).is_err());
@@ -538,15 +538,15 @@ mod tests {
         ) {
             let all: Vec<_> = kinds
                 .iter()
-                .map(|(a, b, aside)| kept(vec![1; *a as usize], &[*a, 10 + *b], *aside))
+                .map(|(a, b, aside)| hint(vec![1; *a as usize], &[*a, 10 + *b], *aside))
                 .collect();
             let mut tally = Tally::default();
-            all.iter().for_each(|kept| tally.add(b"key", kept));
+            all.iter().for_each(|hint| tally.add(b"key", hint));
             prop_assert_eq!(Tally::decode(tally.encode()), Ok(tally.clone()));
-            let waiting = all.iter().filter(|kept| !kept.aside).count() as u64;
+            let waiting = all.iter().filter(|hint| !hint.aside).count() as u64;
             prop_assert_eq!(tally.waiting.values().sum::<u64>(), 2 * waiting);
             prop_assert_eq!(tally.aside, all.len() as u64 - waiting);
-            all.iter().for_each(|kept| tally.remove(b"key", kept));
+            all.iter().for_each(|hint| tally.remove(b"key", hint));
             prop_assert_eq!(tally, Tally::default());
         }
     }

@@ -60,7 +60,7 @@ const SILENT_MS: u64 = 10_000;
 #[derive(Clone, Debug, Default)]
 pub struct Drain {
     /// The position in each partly scanned range.
-    begun: BTreeMap<OwnershipChange, Look>,
+    begun: BTreeMap<OwnershipChange, RangeScan>,
     /// The range of the last round.
     last: Option<OwnershipChange>,
     /// The ranges in which an earlier scan hit a corrupt gap.
@@ -77,7 +77,7 @@ pub struct Drain {
 
 /// The progress of a scan of one range.
 #[derive(Clone, Debug, Default)]
-struct Look {
+struct RangeScan {
     /// The epoch that set the range's preference lists.
     since: u64,
     /// The last storage key scanned.
@@ -114,15 +114,15 @@ pub struct Round {
 pub(crate) struct Entry {
     pub(crate) bucket: u32,
     pub(crate) name: Bytes,
-    pub(crate) standing: RecordDigest,
+    pub(crate) record_digest: RecordDigest,
     /// The storage key of a record that is read only if it must be sent.
     pub(crate) unread: Option<Bytes>,
     /// The full record, once it has been read.
-    pub(crate) brought: Option<StreamedEntry>,
+    pub(crate) streamed: Option<StreamedEntry>,
     /// The record's size, including separately stored values.
     pub(crate) bytes: usize,
     /// The record is gone or corrupt, so it does not block the drain.
-    pub(crate) passed_over: bool,
+    pub(crate) skipped: bool,
     pub(crate) quorum: Quorum,
     pub(crate) owners: Nodes,
     pub(crate) has: Nodes,
@@ -165,7 +165,7 @@ impl Drain {
         store: &impl Store,
         view: &View,
         own: NodeId,
-        noted: &RangeOwnership,
+        ownership: &RangeOwnership,
         now_ms: u64,
     ) -> Result<Option<Round>, StoreError> {
         if self.busy || now_ms < self.due_ms && self.due_ms <= now_ms + PAUSE_MS {
@@ -173,20 +173,20 @@ impl Drain {
         }
         self.silent
             .retain(|_, until_ms| now_ms < *until_ms && *until_ms <= now_ms + SILENT_MS);
-        let Some(holding) = self.turn(noted) else {
+        let Some(holding) = self.turn(ownership) else {
             return Ok(None);
         };
         self.last = Some(holding);
         let since = holding.lists_epoch(view);
         // Restart the scan if the lists have changed: the range may have been regained meanwhile.
-        let look = self.begun.remove(&holding);
-        let look = look.filter(|look| look.since == since).unwrap_or_default();
-        let part = unreadable::read_on(store, holding, &look.after, (ROUND_MAX, ROUND_BYTES))?;
+        let scan = self.begun.remove(&holding);
+        let scan = scan.filter(|scan| scan.since == since).unwrap_or_default();
+        let part = unreadable::read_on(store, holding, &scan.after, (ROUND_MAX, ROUND_BYTES))?;
         let Part {
             entries,
             reached,
             gap,
-        } = with_few_values(view, part);
+        } = limit_sibling_records(view, part);
         let mut round = Round {
             holding: Some((holding, since)),
             ..Round::default()
@@ -199,19 +199,19 @@ impl Drain {
             round.unreadable = Some(Box::new(gap));
         }
         for (key, entry) in entries {
-            self.look((view, own), holding, (&key, entry), &mut round);
+            self.add_record((view, own), holding, (&key, entry), &mut round);
         }
         match reached {
             Some(after) => {
-                let look = Look {
+                let scan = RangeScan {
                     since,
                     after,
-                    ..look
+                    ..scan
                 };
-                self.begun.insert(holding, look);
+                self.begun.insert(holding, scan);
             }
             // Some records remain, so the range is scanned again.
-            None if look.stuck => {}
+            None if scan.stuck => {}
             // If the round fails, `handle_end` discards this task and the range is scanned again.
             None => round.tasks.push(Task::Handed {
                 holding,
@@ -225,21 +225,22 @@ impl Drain {
 
     /// Picks the range to scan next. A range is scanned to its end unless it is stuck, in which
     /// case it takes turns with the others.
-    fn turn(&mut self, noted: &RangeOwnership) -> Option<OwnershipChange> {
+    fn turn(&mut self, ownership: &RangeOwnership) -> Option<OwnershipChange> {
         let stays = |lost: &&OwnershipChange| {
-            let mut unready = noted.unready.iter();
+            let mut unready = ownership.unready.iter();
             !unready.any(|gained| gained.meets(lost.from, lost.until))
         };
-        let lost: BTreeSet<_> = noted.lost.iter().filter(stays).copied().collect();
+        let lost: BTreeSet<_> = ownership.lost.iter().filter(stays).copied().collect();
         self.begun.retain(|begun, _| lost.contains(begun));
-        let goes_on = |last: &OwnershipChange| self.begun.get(last).is_some_and(|look| !look.stuck);
+        let is_advancing =
+            |last: &OwnershipChange| self.begun.get(last).is_some_and(|scan| !scan.stuck);
         let after_last = |lost: &&OwnershipChange| self.last.is_none_or(|last| **lost > last);
         let next = lost.iter().find(after_last).or_else(|| lost.first());
-        self.last.filter(goes_on).or(next.copied())
+        self.last.filter(is_advancing).or(next.copied())
     }
 
     /// Adds a record to a round, if it needs draining.
-    fn look(
+    fn add_record(
         &self,
         (view, own): (&View, NodeId),
         holding: OwnershipChange,
@@ -264,8 +265,8 @@ impl Drain {
             return;
         }
         let apart = apart_bytes(bucket.mode, &entry);
-        let standing = RecordDigest::read(bucket.mode, entry.clone());
-        let (Ok(apart), Ok(standing)) = (apart, standing) else {
+        let record_digest = RecordDigest::read(bucket.mode, entry.clone());
+        let (Ok(apart), Ok(record_digest)) = (apart, record_digest) else {
             round.damaged.push(key);
             return;
         };
@@ -275,7 +276,7 @@ impl Drain {
             digest,
         };
         let is_given_up = is_lost(view, own) || view.member(own).is_none();
-        if matches!(standing, RecordDigest::Register(_)) && is_given_up {
+        if matches!(record_digest, RecordDigest::Register(_)) && is_given_up {
             // The other replicas have continued without this node's Paxos state, so it may hold an
             // older value under a higher ballot. A node that was down until its removal never sees
             // itself as lost, only as no longer a member.
@@ -286,18 +287,18 @@ impl Drain {
         let quorum = Quorum::of(Level::EachQuorum, Side::Write, &owners, None);
         let quorum = quorum.unwrap_or_else(|_| Quorum::none());
         let is_silent = |owner: &NodeId| self.silent.contains_key(owner);
-        let others_do = quorum.is_possible(|owner| is_silent(&owner));
+        let others_suffice = quorum.is_possible(|owner| is_silent(&owner));
         let asked = owners
             .all()
-            .filter(|owner| !(others_do && is_silent(owner)));
+            .filter(|owner| !(others_suffice && is_silent(owner)));
         round.add(Entry {
             bucket: number,
             name,
-            standing,
+            record_digest,
             bytes: key.len() + entry.len() + apart as usize,
             unread: Some(key),
-            brought: None,
-            passed_over: false,
+            streamed: None,
+            skipped: false,
             quorum,
             owners: asked.collect(),
             has: Nodes::new(),
@@ -326,9 +327,9 @@ impl Drain {
             self.due_ms = now_ms + PAUSE_MS;
             tasks.retain(|task| !matches!(task, Task::Handed { .. }));
             if let Some(last) = self.last
-                && let Some(look) = self.begun.get_mut(&last)
+                && let Some(scan) = self.begun.get_mut(&last)
             {
-                look.stuck = true;
+                scan.stuck = true;
             }
         }
         for task in &tasks {
@@ -388,9 +389,9 @@ impl Round {
     }
 
     pub(crate) fn add(&mut self, entry: Entry) {
-        let place = self.entries.len();
+        let index = self.entries.len();
         for owner in &entry.owners {
-            self.asked.entry(*owner).or_default().push(place);
+            self.asked.entry(*owner).or_default().push(index);
         }
         self.entries.push(entry);
     }
@@ -402,13 +403,13 @@ impl Round {
 
     /// The operations to send to each replica.
     pub fn questions(&self) -> impl Iterator<Item = (NodeId, Vec<Operation>)> {
-        self.asked.iter().map(|(owner, places)| {
-            let entries = places.iter().map(|place| &self.entries[*place]);
+        self.asked.iter().map(|(owner, indexes)| {
+            let entries = indexes.iter().map(|index| &self.entries[*index]);
             let operations = entries.map(|entry| {
                 let (bucket, key) = (entry.bucket, entry.name.clone());
-                match entry.brought.as_ref().zip(self.sends) {
-                    Some((brought, source)) => brought.brings(bucket, key, source),
-                    None => entry.standing.compares(bucket, key),
+                match entry.streamed.as_ref().zip(self.sends) {
+                    Some((streamed, source)) => streamed.brings(bucket, key, source),
+                    None => entry.record_digest.compares(bucket, key),
                 }
             });
             (*owner, operations.collect())
@@ -417,19 +418,25 @@ impl Round {
 
     /// Handles a replica's answers, in request order.
     pub fn take(&mut self, owner: NodeId, answers: &[Answer]) {
-        let places = self.asked.get(&owner).cloned().unwrap_or_default();
+        let indexes = self.asked.get(&owner).cloned().unwrap_or_default();
         let takes = self.answered.entry(owner).or_default();
-        for (place, answer) in places.into_iter().zip(answers) {
-            let entry = &mut self.entries[place];
-            *takes |= !entry.standing.says_full(answer);
-            if let (Answer::FoundHead(head), RecordDigest::Record(own)) = (answer, &entry.standing)
+        for (index, answer) in indexes.into_iter().zip(answers) {
+            let entry = &mut self.entries[index];
+            *takes |= !entry.record_digest.is_disk_full(answer);
+            if let (Answer::FoundHead(head), RecordDigest::Record(own)) =
+                (answer, &entry.record_digest)
             {
                 entry.known |= head.version == own.version;
             }
             entry.late |= matches!(answer, Answer::Refused(no) if no.kind == RefusalKind::Closed);
             let review = entry.review.as_mut();
-            let is_moot = review.is_some_and(|it| it.handle_answer(answer, owner, &entry.standing));
-            let list = match entry.standing.is_held(answer).map(|held| held || is_moot) {
+            let is_moot =
+                review.is_some_and(|it| it.handle_answer(answer, owner, &entry.record_digest));
+            let list = match entry
+                .record_digest
+                .is_held(answer)
+                .map(|held| held || is_moot)
+            {
                 Some(true) => &mut entry.has,
                 Some(false) if self.sends.is_none() => &mut entry.lacks,
                 Some(false) | None => continue,
@@ -447,7 +454,7 @@ impl Round {
     /// `Err` is not a failure: it carries the result when nothing is left to send.
     pub fn end(mut self, store: &impl Store, view: &View) -> Result<Self, Ended> {
         if self.sends.is_none() {
-            let held_back = self.entries.iter_mut().filter(|entry| !entry.may_go());
+            let held_back = self.entries.iter_mut().filter(|entry| !entry.may_send());
             held_back.for_each(|entry| entry.lacks.clear());
         }
         if self
@@ -460,7 +467,7 @@ impl Round {
                 .for_each(|entry| entry.lacks.clear());
             self.stuck = true;
         }
-        self.pass_over_who_takes_nothing();
+        self.skip_unavailable_replicas();
         self.asked = BTreeMap::new();
         // Smallest first: a full disk still accepts deletes, and small records batch well.
         self.entries.sort_by_key(|entry| entry.bytes);
@@ -474,7 +481,7 @@ impl Round {
         let note = self.damage_note();
         let mut tasks = Vec::new();
         let mut stuck = self.stuck;
-        for entry in self.entries.into_iter().filter(|e| !e.passed_over) {
+        for entry in self.entries.into_iter().filter(|e| !e.skipped) {
             let is_superseded = entry.review.as_ref().is_some_and(Evidence::is_superseded);
             match is_superseded || entry.quorum.is_met(|node| entry.has.contains(&node)) {
                 true => tasks.extend(entry.done),
@@ -496,7 +503,7 @@ impl Round {
     }
 
     /// Stops sending to replicas that are full or unresponsive, to avoid wasted reads and requests.
-    fn pass_over_who_takes_nothing(&mut self) {
+    fn skip_unavailable_replicas(&mut self) {
         let answered = std::mem::take(&mut self.answered);
         for owner in self.asked.keys() {
             let takes = answered.get(owner);
@@ -515,9 +522,9 @@ impl Round {
     /// them all. Frees the records that were sent before.
     fn fill(&mut self, store: &impl Store, view: &View) {
         let mut bytes = 0;
-        for (place, entry) in self.entries.iter_mut().enumerate() {
+        for (index, entry) in self.entries.iter_mut().enumerate() {
             if entry.unread.is_some() {
-                entry.brought = None;
+                entry.streamed = None;
             }
             let fits = bytes == 0 || bytes + entry.bytes <= ROUND_BYTES;
             if entry.lacks.is_empty() || !fits {
@@ -527,24 +534,24 @@ impl Round {
             let lacks = std::mem::take(&mut entry.lacks);
             if view.bucket(entry.bucket).is_none() {
                 // It is removed with its bucket.
-                entry.passed_over = true;
+                entry.skipped = true;
                 continue;
             }
             if let Some(key) = &entry.unread {
                 match read(store, view, key) {
-                    Ok(Some(brought)) => entry.brought = Some(brought),
-                    Ok(None) => entry.passed_over = true,
+                    Ok(Some(streamed)) => entry.streamed = Some(streamed),
+                    Ok(None) => entry.skipped = true,
                     Err(StoreError::Damaged(_)) => {
-                        entry.passed_over = true;
+                        entry.skipped = true;
                         self.damaged.push(key.clone());
                     }
                     // The failure may be transient. The record is retried unless a quorum has it.
                     Err(_) => {}
                 }
             }
-            if entry.brought.is_some() {
+            if entry.streamed.is_some() {
                 for owner in lacks {
-                    self.asked.entry(owner).or_default().push(place);
+                    self.asked.entry(owner).or_default().push(index);
                 }
             }
         }
@@ -552,10 +559,10 @@ impl Round {
 }
 
 /// Truncates a scan to [`ROUND_VALUES_MAX`] sibling records, leaving the rest for the next round.
-fn with_few_values(view: &View, mut part: Part) -> Part {
+fn limit_sibling_records(view: &View, mut part: Part) -> Part {
     let entries = part.entries.iter().enumerate();
     let mut read = entries.filter(|(_, (key, _))| mode_of(view, key) == Mode::Siblings);
-    let over = read.nth(ROUND_VALUES_MAX).map(|(place, _)| place);
+    let over = read.nth(ROUND_VALUES_MAX).map(|(index, _)| index);
     if let Some(over) = over {
         part.entries.truncate(over);
         part.reached = part.entries.last().map(|(key, _)| key.clone());
@@ -568,8 +575,8 @@ fn read(store: &impl Store, view: &View, key: &Bytes) -> Result<Option<StreamedE
     let Some(entry) = stored(store, view, key)? else {
         return Ok(None);
     };
-    let brought = StreamedEntry::read(mode_of(view, key), &entry);
-    brought.map(Some).map_err(StoreError::Damaged)
+    let streamed = StreamedEntry::read(mode_of(view, key), &entry);
+    streamed.map(Some).map_err(StoreError::Damaged)
 }
 
 impl Entry {
@@ -585,7 +592,7 @@ impl Entry {
     }
 
     /// Whether the record may be sent to the replicas that lack it.
-    fn may_go(&self) -> bool {
+    fn may_send(&self) -> bool {
         let answered = self.has.len() + self.lacks.len();
         self.review.is_none() || self.known && answered == self.owners.len()
     }

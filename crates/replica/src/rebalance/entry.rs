@@ -85,8 +85,8 @@ impl StreamedEntry {
 }
 
 impl From<HintRecord> for StreamedEntry {
-    fn from(kept: HintRecord) -> Self {
-        match kept {
+    fn from(hint: HintRecord) -> Self {
+        match hint {
             HintRecord::Lww(Record { head, value }) => Self::Record(head, Some(value)),
             HintRecord::Siblings { record, .. } => Self::Siblings(record),
         }

@@ -168,15 +168,15 @@ impl RangeOwnership {
             let now = first(&after.table, is, partition);
             let (from, until) = KeyHash::arc(partition, after.table.partitions);
             // Both fit in a `u8`, because `NEVER` is `u8::MAX + 1`.
-            let holding = |least: u16, beyond: u16| OwnershipChange {
+            let change = |least: u16, beyond: u16| OwnershipChange {
                 from,
                 until,
                 least: least as u8,
                 most: (beyond - 1) as u8,
             };
             match now.cmp(&then) {
-                std::cmp::Ordering::Less => changed.unready.push(holding(now, then)),
-                std::cmp::Ordering::Greater => changed.lost.push(holding(then, now)),
+                std::cmp::Ordering::Less => changed.unready.push(change(now, then)),
+                std::cmp::Ordering::Greater => changed.lost.push(change(then, now)),
                 std::cmp::Ordering::Equal => {}
             }
         };
@@ -214,9 +214,9 @@ impl RangeOwnership {
     /// Adds the ranges of `others`, without duplicates.
     pub fn join(&mut self, others: Self) {
         let add = |all: &mut Vec<OwnershipChange>, more: Vec<OwnershipChange>| {
-            for holding in more {
-                if !all.contains(&holding) {
-                    all.push(holding);
+            for change in more {
+                if !all.contains(&change) {
+                    all.push(change);
                 }
             }
         };
@@ -237,10 +237,8 @@ fn read(store: &impl Store, tag: [u8; 2]) -> Result<Vec<OwnershipChange>, StoreE
     let span = Span::prefix(&tag, usize::MAX, usize::MAX);
     let notes = store.range(Family::Notes, &span)?.entries;
     let damaged = || StoreError::Damaged("invalid range ownership entry".into());
-    let holdings = notes.iter().map(|(key, _)| OwnershipChange::read(key));
-    holdings
-        .map(|holding| holding.ok_or_else(damaged))
-        .collect()
+    let changes = notes.iter().map(|(key, _)| OwnershipChange::read(key));
+    changes.map(|change| change.ok_or_else(damaged)).collect()
 }
 
 /// The partitions whose preference lists the view's own epoch has set.

@@ -21,7 +21,7 @@ const EXAMINED_MAX: usize = 4_096;
 const STEP: usize = 256;
 /// The size of a page's first batch of entries. It doubles while the page has room, because the
 /// sizes of separately stored values are known only from their entries.
-const FIRST: usize = 16;
+const FIRST_BATCH: usize = 16;
 
 /// The result of reading one key.
 type Found = Result<Option<Bytes>, StoreError>;
@@ -160,14 +160,14 @@ impl Between<'_> {
             }
         }
         let mut copied = Copied::default();
-        let (mut bytes, mut at_once) = (0, FIRST);
+        let (mut bytes, mut at_once) = (0, FIRST_BATCH);
         let mut after = asked.after.clone();
         loop {
             let within = (&after, &asked.last);
             let most = (at_once, bytes_max - bytes);
             let Gathered { entries, reached } = self.gather(store, arc, within, most)?;
             let full = entries.len() == at_once;
-            let values = self.read_apart(store, &entries, bytes_max - bytes);
+            let values = self.read_separate_values(store, &entries, bytes_max - bytes);
             for ((key, entry), value) in entries.into_iter().zip(values) {
                 if bytes >= bytes_max {
                     let last = copied.entries.last();
@@ -199,7 +199,7 @@ impl Between<'_> {
 
     /// Reads the entries' separately stored values, up to `bytes_max`, in one batch to save
     /// lookups. The result has `None` for each entry whose value was not read.
-    fn read_apart(
+    fn read_separate_values(
         &self,
         store: &impl Store,
         entries: &[(Bytes, Bytes)],

@@ -53,7 +53,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Default for [`Streamer::under_way_max`].
 const UNDER_WAY_MAX: usize = 16;
 /// Maximum page requests in flight to one source.
-const OF_ONE_MAX: usize = 8;
+const PAGES_PER_SOURCE_MAX: usize = 8;
 /// Page size, unless a single record is larger. It is small enough not to delay client requests,
 /// and large enough to amortise the overhead per page.
 pub const PAGE_BYTES: usize = 256 << 10;
@@ -62,7 +62,7 @@ const PAUSE_MS: u64 = 500;
 /// Default for [`Streamer::failures_max`].
 const FAILURES_MAX: u32 = 3;
 /// After this long, a page that was corrupt is retried ahead of all others.
-const DAMAGED_AGAIN_MS: u64 = 60_000;
+const CORRUPT_RETRY_MS: u64 = 60_000;
 
 /// The state of the streams that this node receives, per token range and source.
 #[derive(Clone, Debug)]
@@ -150,16 +150,16 @@ impl Streamer {
     /// # Errors
     /// If the store cannot be read.
     pub fn load(store: &impl Store) -> Result<Self, StoreError> {
-        let mut copier = Self::default();
+        let mut streamer = Self::default();
         for (job, after, over) in progress::load(store)? {
             let progress = Progress {
                 after,
                 over,
                 ..Progress::default()
             };
-            copier.jobs.insert(job, progress);
+            streamer.jobs.insert(job, progress);
         }
-        Ok(copier)
+        Ok(streamer)
     }
 
     /// Updates the streams for a new view. Returns tasks that delete obsolete progress entries.
@@ -183,7 +183,7 @@ impl Streamer {
                     });
                     wholes
                         .map(|(_, progress)| part(&job, progress))
-                        .max_by(further)
+                        .max_by(cmp_progress)
                 };
                 let progress = known.or_else(inherited).unwrap_or_default();
                 self.jobs.insert(job, progress);
@@ -233,7 +233,7 @@ impl Streamer {
 
     /// Picks the stream to advance next. Each range is read from one source at a time, to the end,
     /// so later sources only need comparing. Different ranges start with different sources, and
-    /// other regions come last: see [`Self::comes_from_near`].
+    /// other regions come last: see [`Self::waits_for_local_source`].
     ///
     /// Failing sources come last too, except for a periodic retry of corrupt pages. Corruption may
     /// be repaired long before the other streams finish, and it is reported until a read succeeds.
@@ -248,18 +248,20 @@ impl Streamer {
             return None;
         }
         // A slow source must not take all the request slots.
-        let is_free = |source| asked.get(&source).is_none_or(|n| *n < OF_ONE_MAX);
+        let is_free = |source| asked.get(&source).is_none_or(|n| *n < PAGES_PER_SOURCE_MAX);
         let is_ready = |job: &Job| !unready.iter().any(|h| h.meets(job.from, job.until));
         let due = self.jobs.iter().filter(|(job, progress)| {
             let idle = !progress.over && !busy.contains(&(job.from, job.until));
-            let idle =
-                idle && is_free(job.source) && !self.comes_from_near(job) && self.is_needed(job);
+            let idle = idle
+                && is_free(job.source)
+                && !self.waits_for_local_source(job)
+                && self.is_needed(job);
             idle && progress.is_due(now_ms, self.pause_ms) && is_ready(job)
         });
         let turn = |(job, progress): &(&Job, &Progress)| {
             let bytes = [job.from.0.to_be_bytes(), job.source.0.to_be_bytes()].concat();
             (
-                !progress.may_be_well(now_ms),
+                !progress.may_be_repaired(now_ms),
                 progress.failures,
                 self.majorities.contains_key(&job.from) && self.failing.contains(&job.source),
                 self.rebuilds.priority(job.from),
@@ -290,7 +292,7 @@ impl Streamer {
 
     /// Whether a source in another region should wait, because one in this region is streaming the
     /// same range or is about to. A local source that fails does not block it.
-    fn comes_from_near(&self, job: &Job) -> bool {
+    fn waits_for_local_source(&self, job: &Job) -> bool {
         let is_near = |job: &Job| !self.far.contains(&job.source);
         let of = |source| Job {
             source: NodeId(source),
@@ -299,8 +301,9 @@ impl Streamer {
         let mut same_arc = self.jobs.range(of(0)..=of(u64::MAX));
         // In a local move, a source that is merely busy does not send values across regions.
         let is_local = self.majorities.contains_key(&job.from);
-        let goes_on = |p: &Progress| p.goes_on() || is_local && !p.over && p.failures == 0;
-        !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && goes_on(progress))
+        let is_advancing =
+            |p: &Progress| p.is_advancing() || is_local && !p.over && p.failures == 0;
+        !is_near(job) && same_arc.any(|(other, progress)| is_near(other) && is_advancing(progress))
     }
 
     /// Returns the next page request, if one is due. Call [`PageRequest::compare`] before sending
@@ -334,8 +337,8 @@ impl Streamer {
     /// Turns a page into tasks, to be applied as one batch and followed by
     /// [`Streamer::handle_done`]. The last task records the progress. It depends on all the others,
     /// so that a partly applied page is not skipped.
-    pub fn handle_answer(&self, errand: &PageRequest, page: Copied) -> Vec<Task> {
-        let asked = &errand.asked;
+    pub fn handle_answer(&self, request: &PageRequest, page: Copied) -> Vec<Task> {
+        let asked = &request.asked;
         let over = page.reached.is_none();
         let rests_on = page.entries.len();
         let copied = page.entries.into_iter().map(|entry| Task::Copied {
@@ -343,7 +346,7 @@ impl Streamer {
             entry,
         });
         let noted = Task::Note {
-            key: progress::key(&errand.job()),
+            key: progress::key(&request.job()),
             value: Some(progress::encode(&page.reached.unwrap_or_default(), over)),
             durable: over,
             rests_on,
@@ -352,19 +355,20 @@ impl Streamer {
     }
 
     /// Handles the answers to the tasks from [`Streamer::handle_answer`], in task order.
-    pub fn handle_done(&mut self, errand: &PageRequest, tasks: &[Task], answers: &[Answer]) {
+    pub fn handle_done(&mut self, request: &PageRequest, tasks: &[Task], answers: &[Answer]) {
         let taken = |answer: &Answer| matches!(answer, Answer::Written(_));
         if answers.len() != tasks.len() || !answers.iter().all(taken) {
             let damaged = answers.iter().any(is_damage);
-            self.fail(errand, damaged.then_some(errand.asked.node));
+            self.fail(request, damaged.then_some(request.asked.node));
             return;
         }
         let Some(Task::Note { value, .. }) = tasks.last() else {
             return;
         };
-        self.failing.remove(&errand.owner);
+        self.failing.remove(&request.owner);
         let noted = value.clone().map(progress::decode);
-        if let (Some(progress), Some(Ok((after, over)))) = (self.jobs.get_mut(&errand.job()), noted)
+        if let (Some(progress), Some(Ok((after, over)))) =
+            (self.jobs.get_mut(&request.job()), noted)
         {
             *progress = Progress {
                 after,
@@ -375,8 +379,8 @@ impl Streamer {
     }
 
     /// Postpones a request without counting a failure against its source.
-    pub fn put_off(&mut self, errand: &PageRequest, now_ms: u64) {
-        if let Some(progress) = self.jobs.get_mut(&errand.job()) {
+    pub fn put_off(&mut self, request: &PageRequest, now_ms: u64) {
+        if let Some(progress) = self.jobs.get_mut(&request.job()) {
             progress.busy = false;
             // The request may have been in flight for long, so let other streams go first.
             progress.due_ms = now_ms + self.pause_ms;
@@ -384,22 +388,22 @@ impl Streamer {
     }
 
     /// Records that the source did not answer, or that its page could not be applied.
-    pub fn handle_failure(&mut self, errand: &PageRequest) {
-        self.fail(errand, None);
+    pub fn handle_failure(&mut self, request: &PageRequest) {
+        self.fail(request, None);
     }
 
     /// Records that the source's data is corrupt. Returns whether that is newly detected.
-    pub fn handle_damage(&mut self, errand: &PageRequest) -> bool {
-        self.fail(errand, Some(errand.owner))
+    pub fn handle_damage(&mut self, request: &PageRequest) -> bool {
+        self.fail(request, Some(request.owner))
     }
 
-    fn fail(&mut self, errand: &PageRequest, damaged: Option<NodeId>) -> bool {
-        let Some(progress) = self.jobs.get_mut(&errand.job()) else {
+    fn fail(&mut self, request: &PageRequest, damaged: Option<NodeId>) -> bool {
+        let Some(progress) = self.jobs.get_mut(&request.job()) else {
             return false;
         };
         progress.busy = false;
         progress.failures += 1;
-        self.failing.insert(errand.owner);
+        self.failing.insert(request.owner);
         let before = std::mem::replace(&mut progress.damaged, damaged);
         damaged.is_some() && damaged != before
     }
@@ -416,8 +420,8 @@ impl Streamer {
             if damaged.remove(&own) && !self.is_over(view, own, joint) {
                 found.insert(own);
             }
-            let is_well = |node: NodeId| !damaged.contains(&node);
-            if !damaged.is_empty() && !self.are_enough(view, own, joint, is_well) {
+            let is_intact = |node: NodeId| !damaged.contains(&node);
+            if !damaged.is_empty() && !self.are_enough(view, own, joint, is_intact) {
                 found.extend(damaged);
             }
         }
@@ -541,13 +545,13 @@ impl Progress {
     }
 
     /// Whether the stream is unfinished, with no request in flight and no retry pending.
-    fn goes_on(&self) -> bool {
+    fn is_advancing(&self) -> bool {
         !self.over && self.due_ms == 0
     }
 
     /// Whether the last attempt hit corruption, long enough ago that it may have been repaired.
-    fn may_be_well(&self, now_ms: u64) -> bool {
-        self.damaged.is_some() && self.due_ms.saturating_add(DAMAGED_AGAIN_MS) <= now_ms
+    fn may_be_repaired(&self, now_ms: u64) -> bool {
+        self.damaged.is_some() && self.due_ms.saturating_add(CORRUPT_RETRY_MS) <= now_ms
     }
 
     /// The fraction of the range that is done, assuming that keys are spread evenly on the ring.
@@ -622,7 +626,7 @@ fn part(job: &Job, whole: &Progress) -> Progress {
     }
 }
 
-fn further(one: &Progress, other: &Progress) -> std::cmp::Ordering {
+fn cmp_progress(one: &Progress, other: &Progress) -> std::cmp::Ordering {
     (one.over, &one.after).cmp(&(other.over, &other.after))
 }
 

@@ -17,7 +17,7 @@
 mod tests;
 
 /// The initial rate, in bytes per second.
-const RATE_FIRST: f64 = 32e6;
+const INITIAL_RATE: f64 = 32e6;
 /// The default minimum rate.
 pub const BYTES_PER_SECOND_MIN: u64 = 4_000_000;
 /// The default minimum rate during a rebuild.
@@ -25,31 +25,31 @@ pub const REBUILD_BYTES_PER_SECOND_MIN: u64 = 16_000_000;
 /// A rebuild counts as running for this long after it last asked for a page.
 const REBUILD_LASTS_US: u64 = 3_000_000;
 /// The share of the rate that other pages may take during a rebuild.
-const BESIDE_REBUILD: f64 = 0.125;
-/// Replaces [`SLOWER`] during a rebuild.
-const SLOWER_REBUILDING: f64 = 2.5;
+const SHARE_DURING_REBUILD: f64 = 0.125;
+/// Replaces [`SLOWDOWN_MAX`] during a rebuild.
+const REBUILD_SLOWDOWN_MAX: f64 = 2.5;
 /// The multiple of the minimum rate at which streaming catches up after falling behind it.
-const CATCHING_UP: f64 = 2.0;
+const CATCH_UP_FACTOR: f64 = 2.0;
 /// Caps the backlog to catch up on, because there may have been nothing to stream.
-const BEHIND_MOST_US: f64 = 2e6;
+const BACKLOG_MAX_US: f64 = 2e6;
 /// A rate that no machine reaches.
 const RATE_MAX: f64 = 20e9;
 /// Pages are admitted this much early, so that timer granularity does not lower the rate.
 const AHEAD_US: u64 = 5_000;
 /// The longest that an oversized page can delay the following pages.
-const DEBT_MOST_US: f64 = 2e6;
+const DEBT_MAX_US: f64 = 2e6;
 /// A page costs at least its maximum size divided by this, because even a matching page was read.
-const COMPARED: usize = 8;
+const MIN_COST_DIVISOR: usize = 8;
 /// The minimum length of a measurement window.
 const WINDOW_US: u64 = 200_000;
 /// The maximum length of a window, reached when requests are few.
-const WINDOW_MOST_US: u64 = 2_000_000;
+const WINDOW_MAX_US: u64 = 2_000_000;
 /// The maximum length of a pause. Later pauses supply any missing samples.
-const PAUSE_MOST_US: u64 = 800_000;
+const PAUSE_MAX_US: u64 = 800_000;
 /// The retry delay for a page while a pause runs past its minimum length.
-const PAUSED_AGAIN_US: u64 = 50_000;
+const PAUSE_RETRY_US: u64 = 50_000;
 /// The minimum number of samples for a percentile.
-const ENOUGH: usize = 30;
+const SAMPLES_MIN: usize = 30;
 /// Maximum samples per window and request kind.
 const SAMPLES_MAX: usize = 8_192;
 /// Time between two pauses.
@@ -57,13 +57,13 @@ const BETWEEN_PAUSES_US: u64 = 6_000_000;
 /// The time at the start of a pause for pages in flight to finish.
 const SETTLING_US: u64 = 100_000;
 /// Measurements are discarded after this long without a page.
-const FORGOTTEN_US: u64 = 10_000_000;
+const IDLE_RESET_US: u64 = 10_000_000;
 /// The tail fraction: latencies are compared at the 95th percentile.
-const SLOWEST: f64 = 0.05;
+const TAIL_FRACTION: f64 = 0.05;
 /// The allowed latency, as a multiple of the baseline.
-const SLOWER: f64 = 1.5;
+const SLOWDOWN_MAX: f64 = 1.5;
 /// Additional allowed latency, too small to notice.
-const SLOWER_US: f64 = 1_000.0;
+const LATENCY_SLACK_US: f64 = 1_000.0;
 /// The largest factor by which the baseline rises per pause. The after-effects of streaming last
 /// into a pause, and must not inflate the baseline.
 const BASE_RISE: f64 = 1.5;
@@ -74,7 +74,7 @@ const GROWTH_FIRST: f64 = 1.25;
 /// The maximum growth factor after it.
 const GROWTH: f64 = 1.1;
 /// The minimum factor, which limits how fast the rate falls.
-const FALL: f64 = 0.7;
+const FACTOR_MIN: f64 = 0.7;
 /// The exponent that damps each adjustment. Windows are noisy, and one that is slow by chance must
 /// weigh no more than one that is fast by chance.
 const GAIN: f64 = 0.25;
@@ -101,7 +101,7 @@ pub enum Priority {
 }
 
 /// Request latencies in microseconds, indexed by [`Kind`].
-type Took = [Vec<u32>; 2];
+type Latencies = [Vec<u32>; 2];
 
 /// An adaptive limit on a node's streaming rate. All times are in microseconds on a monotonic
 /// clock.
@@ -126,13 +126,13 @@ pub struct Throttle {
     began_us: u64,
     bytes: f64,
     /// Samples taken while streaming. They carry over to the next window if there are too few.
-    moving: Took,
+    moving: Latencies,
     /// Samples taken during pauses, carried over likewise.
-    paused: Took,
+    paused: Latencies,
     /// The baseline latency of each request kind.
     base: [Option<f64>; 2],
     /// A window has been slow since the baseline last rose sharply.
-    met: bool,
+    was_slow: bool,
     /// Consecutive slow windows.
     slow: u32,
 }
@@ -147,9 +147,9 @@ enum Phase {
 
 /// The outcome of a measurement window.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Seen {
+enum WindowOutcome {
     /// There were no client requests.
-    Nobody,
+    Idle,
     /// Requests are in flight, but none finished.
     Stuck,
     /// The tail latency of each request kind that has enough samples.
@@ -170,7 +170,7 @@ impl Throttle {
     pub fn new(normal_min: u64, rebuild_min: u64) -> Self {
         let least = (normal_min as f64).clamp(1.0, RATE_MAX);
         Self {
-            rate: RATE_FIRST.max(least),
+            rate: INITIAL_RATE.max(least),
             least,
             behind: 0.0,
             normal_min,
@@ -182,17 +182,17 @@ impl Throttle {
             phase: Phase::Paused,
             began_us: 0,
             bytes: 0.0,
-            moving: Took::default(),
-            paused: Took::default(),
+            moving: Latencies::default(),
+            paused: Latencies::default(),
             base: [None; 2],
-            met: false,
+            was_slow: false,
             slow: 0,
         }
     }
 
     /// The time until which latencies need observing, if no more pages come.
     pub fn active_until_us(&self) -> u64 {
-        self.last_us.map_or(0, |last| last + FORGOTTEN_US)
+        self.last_us.map_or(0, |last| last + IDLE_RESET_US)
     }
 
     /// The current rate limit, in bytes per second.
@@ -233,11 +233,11 @@ impl Throttle {
         self.rate = self.rate.max(self.least);
         let last_us = self.last_us.replace(now_us).unwrap_or(now_us);
         let behind = self.behind + self.least * now_us.saturating_sub(last_us) as f64 / 1e6;
-        self.behind = behind.min(self.least * BEHIND_MOST_US / 1e6);
-        self.look(waiting, now_us);
+        self.behind = behind.min(self.least * BACKLOG_MAX_US / 1e6);
+        self.end_window_if_due(waiting, now_us);
         if self.phase == Phase::Paused {
-            let over_us = self.began_us + self.lasts_us().0;
-            return Permit::Wait(over_us.saturating_sub(now_us).max(PAUSED_AGAIN_US));
+            let over_us = self.began_us + self.window_bounds_us().0;
+            return Permit::Wait(over_us.saturating_sub(now_us).max(PAUSE_RETRY_US));
         }
         // Other pages have their own schedule, so that a rebuild cannot starve them.
         let yields = is_rebuilding && priority == Priority::Normal;
@@ -251,7 +251,7 @@ impl Throttle {
         }
         let cost_us = bytes as f64 / self.pace() * 1e6;
         if yields {
-            self.normal_free_us = free_us.max(now_us) + (cost_us / BESIDE_REBUILD) as u64;
+            self.normal_free_us = free_us.max(now_us) + (cost_us / SHARE_DURING_REBUILD) as u64;
         }
         self.free_us = self.free_us.max(now_us) + cost_us as u64;
         self.bytes += bytes as f64;
@@ -261,14 +261,14 @@ impl Throttle {
     /// Records the actual size of a page that was admitted for `most` bytes. It may be larger,
     /// because records are never split.
     pub fn moved(&mut self, priority: Priority, most: usize, bytes: usize, now_us: u64) {
-        let more = bytes.max(most / COMPARED) as f64 - most as f64;
+        let more = bytes.max(most / MIN_COST_DIVISOR) as f64 - most as f64;
         let more_us = more / self.pace() * 1e6;
         let settled = |free_us: u64, more_us: f64| {
-            (free_us as f64 + more_us).clamp(0.0, now_us as f64 + DEBT_MOST_US) as u64
+            (free_us as f64 + more_us).clamp(0.0, now_us as f64 + DEBT_MAX_US) as u64
         };
         self.free_us = settled(self.free_us, more_us);
         if priority == Priority::Normal && now_us < self.rebuild_until_us {
-            self.normal_free_us = settled(self.normal_free_us, more_us / BESIDE_REBUILD);
+            self.normal_free_us = settled(self.normal_free_us, more_us / SHARE_DURING_REBUILD);
         }
         self.bytes += more;
         self.behind = (self.behind - most as f64 - more).max(0.0);
@@ -282,34 +282,34 @@ impl Throttle {
     /// The effective rate, including any catching up.
     fn pace(&self) -> f64 {
         match self.is_behind() {
-            true => self.rate.max(CATCHING_UP * self.least),
+            true => self.rate.max(CATCH_UP_FACTOR * self.least),
             false => self.rate,
         }
     }
 
     /// The minimum and maximum length of the current window.
-    fn lasts_us(&self) -> (u64, u64) {
+    fn window_bounds_us(&self) -> (u64, u64) {
         match self.phase {
-            Phase::Moving { .. } => (WINDOW_US, WINDOW_MOST_US),
+            Phase::Moving { .. } => (WINDOW_US, WINDOW_MAX_US),
             Phase::Paused => {
                 // Long enough for most requests that begin in the pause to finish in it.
                 let base = self.base.iter().flatten().fold(0.0, |a: f64, b| a.max(*b));
                 let least_us = SETTLING_US + WINDOW_US.max(2 * base as u64);
-                (least_us.min(PAUSE_MOST_US), PAUSE_MOST_US)
+                (least_us.min(PAUSE_MAX_US), PAUSE_MAX_US)
             }
         }
     }
 
     /// Ends the current window if it is due, and updates the baseline or the rate.
-    fn look(&mut self, waiting: bool, now_us: u64) {
+    fn end_window_if_due(&mut self, waiting: bool, now_us: u64) {
         let lasted_us = now_us.saturating_sub(self.began_us);
         let took = match self.phase {
             Phase::Paused => &self.paused,
             Phase::Moving { .. } => &self.moving,
         };
         let none = took.iter().all(Vec::is_empty);
-        let few = took.iter().any(|t| (1..ENOUGH).contains(&t.len())) || none && waiting;
-        let (least_us, most_us) = self.lasts_us();
+        let few = took.iter().any(|t| (1..SAMPLES_MIN).contains(&t.len())) || none && waiting;
+        let (least_us, most_us) = self.window_bounds_us();
         if lasted_us < least_us || few && lasted_us < most_us {
             return;
         }
@@ -317,20 +317,20 @@ impl Throttle {
             Phase::Paused => &mut self.paused,
             Phase::Moving { .. } => &mut self.moving,
         };
-        let seen = match (none, waiting) {
-            (true, false) => Seen::Nobody,
-            (true, true) => Seen::Stuck,
-            (false, _) => Seen::Some([0, 1].map(|kind| slowest(&took[kind]))),
+        let outcome = match (none, waiting) {
+            (true, false) => WindowOutcome::Idle,
+            (true, true) => WindowOutcome::Stuck,
+            (false, _) => WindowOutcome::Some([0, 1].map(|kind| slowest(&took[kind]))),
         };
         // Too few samples carry over to the next window.
         took.iter_mut()
-            .filter(|t| t.len() >= ENOUGH)
+            .filter(|t| t.len() >= SAMPLES_MIN)
             .for_each(Vec::clear);
         let used = self.bytes / (lasted_us as f64 / 1e6);
         (self.began_us, self.bytes) = (now_us, 0.0);
         match self.phase {
             Phase::Paused => {
-                if let Seen::Some(slowest) = seen {
+                if let WindowOutcome::Some(slowest) = outcome {
                     self.rebase(slowest);
                 }
                 self.slow = 0;
@@ -338,8 +338,8 @@ impl Throttle {
                 self.phase = Phase::Moving { until_us };
             }
             Phase::Moving { until_us } => {
-                self.adapt(seen, used, now_us);
-                let due = now_us >= until_us && seen != Seen::Nobody;
+                self.adapt(outcome, used, now_us);
+                let due = now_us >= until_us && outcome != WindowOutcome::Idle;
                 if (due || self.slow >= SLOW_MAX) && !self.is_behind() {
                     self.phase = Phase::Paused;
                 }
@@ -354,39 +354,42 @@ impl Throttle {
             let before = base.unwrap_or(now);
             // If the baseline rose sharply, streaming was not the cause, so allow fast growth
             // again.
-            self.met &= now <= before * SLOWER;
+            self.was_slow &= now <= before * SLOWDOWN_MAX;
             *base = Some(now.min(before * BASE_RISE));
         }
     }
 
-    fn adapt(&mut self, seen: Seen, used: f64, now_us: u64) {
+    fn adapt(&mut self, outcome: WindowOutcome, used: f64, now_us: u64) {
         let slower = if now_us < self.rebuild_until_us {
-            SLOWER_REBUILDING
+            REBUILD_SLOWDOWN_MAX
         } else {
-            SLOWER
+            SLOWDOWN_MAX
         };
         let ratio = |(now, base): (&Option<f64>, &Option<f64>)| {
             let (now, base) = ((*now)?, (*base)?);
-            Some(now / (base * slower + SLOWER_US))
+            Some(now / (base * slower + LATENCY_SLACK_US))
         };
-        let worst = match seen {
-            Seen::Nobody => None,
-            Seen::Stuck => Some(f64::INFINITY),
-            Seen::Some(slowest) => {
+        let worst = match outcome {
+            WindowOutcome::Idle => None,
+            WindowOutcome::Stuck => Some(f64::INFINITY),
+            WindowOutcome::Some(slowest) => {
                 let ratios = slowest.iter().zip(&self.base).filter_map(ratio);
                 ratios.reduce(f64::max)
             }
         };
         let is_slow = worst.is_some_and(|worst| worst > 1.0);
-        self.met |= is_slow;
+        self.was_slow |= is_slow;
         self.slow = if is_slow { self.slow + 1 } else { 0 };
-        let factor = match (seen, worst) {
-            (Seen::Nobody, _) => GROWTH_IDLE,
+        let factor = match (outcome, worst) {
+            (WindowOutcome::Idle, _) => GROWTH_IDLE,
             // Hold the rate until there is a latency to compare.
             (_, None) => 1.0,
             (_, Some(worst)) => {
-                let most = if self.met { GROWTH } else { GROWTH_FIRST };
-                worst.max(f64::MIN_POSITIVE).powf(-GAIN).clamp(FALL, most)
+                let most = if self.was_slow { GROWTH } else { GROWTH_FIRST };
+                worst
+                    .max(f64::MIN_POSITIVE)
+                    .powf(-GAIN)
+                    .clamp(FACTOR_MIN, most)
             }
         };
         // Raise the rate only if it is being used.
@@ -398,11 +401,11 @@ impl Throttle {
 
 /// The tail latency, or `None` if there are too few samples.
 fn slowest(took: &[u32]) -> Option<f64> {
-    if took.len() < ENOUGH {
+    if took.len() < SAMPLES_MIN {
         return None;
     }
     let mut took = took.to_vec();
-    let at = (took.len() as f64 * (1.0 - SLOWEST)) as usize;
+    let at = (took.len() as f64 * (1.0 - TAIL_FRACTION)) as usize;
     let at = at.min(took.len() - 1);
     let (_, took, _) = took.select_nth_unstable(at);
     Some(f64::from(*took))

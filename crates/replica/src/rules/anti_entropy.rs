@@ -5,7 +5,7 @@
 use super::draft::{Draft, Held};
 use super::rebalance::merge_record;
 use super::strong::decode_register;
-use super::{Admitted, Moment, Place, ReadAnswers, Replica, refusal};
+use super::{Admitted, KeyLocation, Moment, ReadAnswers, Replica, refusal};
 use crate::acceptor::Accepted;
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::stored;
@@ -70,10 +70,10 @@ impl Replica {
         (moment, epoch): (Moment<'a>, u64),
         bucket: u32,
         (from, until): (KeyHash, KeyHash),
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let partitions = moment.view.table.partitions;
         let bucket = self.bucket(moment, (epoch, Mode::ALL), bucket, from)?;
-        let place = self.stand(moment, Place::new(bucket, from))?;
+        let place = self.stand(moment, KeyLocation::new(bucket, from))?;
         let within = from <= until && from.partition(partitions) == until.partition(partitions);
         if !place.standing.complete || !within {
             let why = "this node is not a current replica of the whole token range";
@@ -212,7 +212,7 @@ impl Replica {
         moment: Moment<'a>,
         since: u64,
         entry: &CopiedEntry,
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let (hash, bucket) = super::rebalance::check_key(moment.view, &entry.key)?;
         let range = RangeId::from((bucket, hash.partition(moment.view.table.partitions)));
         let owners = standing_in((moment.view, moment.marks), self.node, range);
@@ -233,7 +233,7 @@ impl Replica {
     pub(super) fn decide_repaired(
         &self,
         store: &impl Store,
-        (admitted, place): (&Admitted<'_>, Place<'_>),
+        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         entry: &CopiedEntry,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
@@ -307,7 +307,7 @@ fn check_count(count: usize, most: usize) -> Result<(), Refusal> {
 /// would drop an old sibling that this replica has lost.
 fn merge_siblings(
     store: &impl Store,
-    (key, place): (&Bytes, Place<'_>),
+    (key, place): (&Bytes, KeyLocation<'_>),
     record: &Siblings,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,

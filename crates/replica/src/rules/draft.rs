@@ -44,7 +44,7 @@ pub(super) struct Draft {
     /// The changed acceptors.
     registers: BTreeMap<Bytes, register::Stored>,
     /// The changed hints. `None`: removed.
-    kept: BTreeMap<Bytes, Option<StoredHint>>,
+    hints: BTreeMap<Bytes, Option<StoredHint>>,
     /// The updated hint counts, loaded on first use.
     tally: Option<Tally>,
     tally_changed: bool,
@@ -75,7 +75,7 @@ impl Draft {
             records: BTreeMap::new(),
             siblings: BTreeMap::new(),
             registers: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            hints: BTreeMap::new(),
             tally: None,
             tally_changed: false,
         }
@@ -85,9 +85,9 @@ impl Draft {
     ///
     /// # Errors
     /// [`StoreError::Busy`] if the batch is already over its limit.
-    pub(super) fn take_found(&mut self, bytes: usize) -> Result<(), StoreError> {
+    pub(super) fn reserve_memory(&mut self, bytes: usize) -> Result<(), StoreError> {
         if bytes > 0 {
-            self.has_room()?;
+            self.check_memory()?;
         }
         self.found_bytes += bytes;
         Ok(())
@@ -96,8 +96,8 @@ impl Draft {
     /// Checks the memory limit up front, to avoid a slow read that would be refused anyway.
     ///
     /// # Errors
-    /// See [`Self::take_found`].
-    pub(super) fn has_room(&self) -> Result<(), StoreError> {
+    /// See [`Self::reserve_memory`].
+    pub(super) fn check_memory(&self) -> Result<(), StoreError> {
         if self.found_bytes > FOUND_BYTES_MAX {
             let why = "the stored records for this write batch exceed the memory limit";
             return Err(StoreError::Busy(why.into()));
@@ -175,8 +175,8 @@ impl Draft {
     }
 
     /// The hint, if this batch changed it. `Some(None)`: removed.
-    pub(super) fn kept(&self, key: &Bytes) -> Option<Option<&StoredHint>> {
-        self.kept.get(key).map(Option::as_ref)
+    pub(super) fn hint(&self, key: &Bytes) -> Option<Option<&StoredHint>> {
+        self.hints.get(key).map(Option::as_ref)
     }
 
     /// Writes an `lww` record. A separately stored value is rewritten only if the version changed.
@@ -265,20 +265,20 @@ impl Draft {
     /// also clears the `unready` ranges inside it.
     pub(super) fn make_ready(
         &mut self,
-        holding: &OwnershipChange,
+        gained: &OwnershipChange,
         empty: bool,
         unready: &[OwnershipChange],
     ) {
-        if holding.is_whole() && !empty {
-            let Span { from, until, .. } = holding.span(0, 0);
+        if gained.is_whole() && !empty {
+            let Span { from, until, .. } = gained.span(0, 0);
             for family in [Family::Records, Family::Values] {
                 let range = Change::DeleteRange(family, from.clone(), until.clone());
                 self.batch.push(range);
             }
         }
         let settled = unready.iter().filter(|other| {
-            let wiped = holding.is_whole() && other.lies_in(holding);
-            *other == holding || wiped
+            let wiped = gained.is_whole() && other.lies_in(gained);
+            *other == gained || wiped
         });
         for settled in settled {
             self.put_note(&settled.gained_note(), None, true);
@@ -342,7 +342,7 @@ impl Draft {
     ///
     /// # Errors
     /// If the stored counts cannot be read.
-    pub(super) fn put_kept(
+    pub(super) fn put_hint(
         &mut self,
         store: &impl Store,
         key: &Bytes,
@@ -357,21 +357,21 @@ impl Draft {
             tally.add(key, after);
         }
         self.tally_changed = true;
-        let notes = before.into_iter().flat_map(|kept| kept.notes(key));
+        let notes = before.into_iter().flat_map(|hint| hint.notes(key));
         let gone = notes.map(|(note, _)| Change::Delete(Family::Notes, note));
         self.batch.extend(gone);
         match &after {
             None => self.batch.push(Change::Delete(Family::Hints, key.clone())),
-            Some(kept) => {
-                let notes = kept.notes(key);
+            Some(hint) => {
+                let notes = hint.notes(key);
                 let new = notes.map(|(note, since)| Change::Put(Family::Notes, note, since));
                 self.batch.extend(new);
-                let entry = kept.encode();
+                let entry = hint.encode();
                 self.batch
                     .push(Change::Put(Family::Hints, key.clone(), entry));
             }
         }
-        self.kept.insert(key.clone(), after);
+        self.hints.insert(key.clone(), after);
         Ok(())
     }
 

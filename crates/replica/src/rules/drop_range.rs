@@ -79,7 +79,7 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let is_meant = matches!(found, Ok(Some(entry)) if xxh3_64(&entry) == digest);
-        let moved = match is_meant && self.may_go(moment, key) && draft.kept(key).is_none() {
+        let moved = match is_meant && self.may_go(moment, key) && draft.hint(key).is_none() {
             true => self.move_to_hints(store, moment, key, draft),
             false => Ok(()),
         };
@@ -127,7 +127,7 @@ impl Replica {
             if draft.tally(store)?.bytes + hint.bytes(key) > self.hint_bytes_max {
                 return Err(StoreError::Busy("this node's hint storage is full".into()));
             }
-            draft.put_kept(store, key, current.as_ref(), Some(hint))?;
+            draft.put_hint(store, key, current.as_ref(), Some(hint))?;
         }
         draft.remove(key);
         Ok(())

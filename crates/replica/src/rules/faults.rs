@@ -126,12 +126,12 @@ impl Replica {
         let _ = (record, op);
     }
     /// The record to merge, which lacks its base under `BaseIgnored`.
-    pub(super) fn heeded<'a>(&self, brought: &'a Siblings) -> Cow<'a, Siblings> {
+    pub(super) fn record_to_merge<'a>(&self, incoming: &'a Siblings) -> Cow<'a, Siblings> {
         #[cfg(feature = "faults")]
         if breaks!(self, BaseIgnored) {
-            return Cow::Owned(brought.without_base());
+            return Cow::Owned(incoming.without_base());
         }
-        Cow::Borrowed(brought)
+        Cow::Borrowed(incoming)
     }
     pub(super) fn accepts_unpromised(&self) -> bool {
         breaks!(self, AcceptUnpromised)

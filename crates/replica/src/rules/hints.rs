@@ -1,7 +1,7 @@
 //! The rules for storing hints for unreachable replicas.
 
 use super::draft::Draft;
-use super::{Admitted, Moment, Mutation, Place, Replica, Sent, Task, refusal};
+use super::{Admitted, KeyLocation, Moment, Mutation, Replica, Sent, Task, refusal};
 use crate::hints::replay::is_rejected_for_good;
 use crate::hints::store::{self, HintRecord, StoredHint};
 use crate::storage::{Store, StoreError};
@@ -19,7 +19,7 @@ impl Replica {
     pub(super) fn admit_owners(
         &self,
         moment: Moment<'_>,
-        place: Place<'_>,
+        place: KeyLocation<'_>,
         wanted: &[NodeId],
     ) -> Result<(), Refusal> {
         if self.is_about_to_go(moment.view) {
@@ -67,7 +67,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`StoreError::Failed`].
-    pub(super) fn decide_kept(
+    pub(super) fn decide_hint(
         &self,
         store: &impl Store,
         moment: Moment<'_>,
@@ -75,12 +75,12 @@ impl Replica {
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
         let key = &admitted.storage_key;
-        let current = match draft.kept(key) {
-            Some(kept) => Ok(kept.cloned()),
+        let current = match draft.hint(key) {
+            Some(stored) => Ok(stored.cloned()),
             // Read one at a time, because each hint may be of the maximum record size.
-            None => has_room(admitted.mutation, draft).and_then(|()| {
-                let kept = store::read(store, std::slice::from_ref(key)).pop();
-                kept.unwrap_or(Ok(None))
+            None => check_memory(admitted.mutation, draft).and_then(|()| {
+                let stored = store::read(store, std::slice::from_ref(key)).pop();
+                stored.unwrap_or(Ok(None))
             }),
         };
         let decided = current.and_then(|current| match (admitted.mutation, admitted.place) {
@@ -95,7 +95,7 @@ impl Replica {
                 }
             }
             (Mutation::Task(task), _) => note(store, key, task, current, draft),
-            (_, Some(place)) => self.keep(store, moment, (admitted, place), current, draft),
+            (_, Some(place)) => self.store_hint(store, moment, (admitted, place), current, draft),
             // Only tasks have no place.
             (_, None) => Ok(written()),
         });
@@ -107,11 +107,11 @@ impl Replica {
     }
 
     /// Merges a write into the key's hint, and adds its targets.
-    fn keep(
+    fn store_hint(
         &self,
         store: &impl Store,
         moment: Moment<'_>,
-        (admitted, place): (&Admitted<'_>, Place<'_>),
+        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         current: Option<StoredHint>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
@@ -119,13 +119,13 @@ impl Replica {
             return Ok(Answer::Refused(refusal));
         }
         let key = &admitted.storage_key;
-        let freed = current.as_ref().map_or(0, |kept| kept.bytes(key));
-        draft.take_found(freed as usize)?;
+        let freed = current.as_ref().map_or(0, |stored| stored.bytes(key));
+        draft.reserve_memory(freed as usize)?;
         let decided = match admitted.mutation {
-            Mutation::Hint(hint) => self.keep_record(moment, hint, current.as_ref()),
-            _ => self.keep_siblings(moment, (admitted, place), current.as_ref()),
+            Mutation::Hint(hint) => self.lww_hint(moment, hint, current.as_ref()),
+            _ => self.siblings_hint(moment, (admitted, place), current.as_ref()),
         };
-        let (kept, answer) = match decided {
+        let (stored, answer) = match decided {
             Ok(decided) => decided,
             Err(refusal) => return Ok(Answer::Refused(refusal)),
         };
@@ -133,31 +133,31 @@ impl Replica {
         if durable {
             draft.touched.push(place.hash);
         }
-        if current.as_ref() == Some(&kept) {
+        if current.as_ref() == Some(&stored) {
             return Ok(answer);
         }
         let others = draft.tally(store)?.bytes.saturating_sub(freed);
-        if others + kept.bytes(key) > self.hint_bytes_max {
+        if others + stored.bytes(key) > self.hint_bytes_max {
             let why = "this node's hint storage is full: use another fallback node";
             return Ok(Answer::Refused(Refusal::new(RefusalKind::Full, why)));
         }
         draft.needs_sync |= durable;
         if !self.forgets_hints() {
-            draft.put_kept(store, key, current.as_ref(), Some(kept))?;
+            draft.put_hint(store, key, current.as_ref(), Some(stored))?;
         }
         Ok(answer)
     }
 
     /// The hint with the newer of two `lww` records, and the targets of both.
-    fn keep_record(
+    fn lww_hint(
         &self,
         moment: Moment<'_>,
         hint: &Hint,
         current: Option<&StoredHint>,
     ) -> Result<(StoredHint, Answer), Refusal> {
-        let known = current.and_then(|kept| kept.record.lww());
+        let known = current.and_then(|stored| stored.record.lww());
         let stamp = known.map(|record| record.head.version.stamp);
-        if let Some(refusal) = self.refuse_first_hand(moment, hint.source, &hint.record, stamp) {
+        if let Some(refusal) = self.refuse_client_write(moment, hint.source, &hint.record, stamp) {
             return Err(refusal);
         }
         let fresher = |known: &Record| hint.record.head.freshness(&known.head) == Ordering::Greater;
@@ -166,9 +166,9 @@ impl Replica {
         if let Some(refusal) = over_quota.filter(|_| known.is_none_or(fresher)) {
             return Err(refusal);
         }
-        let kept = match current {
-            Some(kept) if known.is_some_and(|known| !fresher(known)) => {
-                StoredHint::join(current, kept.record.clone(), &hint.owners, moment)
+        let stored = match current {
+            Some(stored) if known.is_some_and(|known| !fresher(known)) => {
+                StoredHint::join(current, stored.record.clone(), &hint.owners, moment)
             }
             _ => {
                 let record = HintRecord::Lww(hint.record.clone());
@@ -180,15 +180,15 @@ impl Replica {
                 }
             }
         };
-        Ok((kept, written()))
+        Ok((stored, written()))
     }
 }
 
 /// Checks the batch's memory limit, from which tasks are exempt.
-fn has_room(mutation: &Mutation, draft: &Draft) -> Result<(), StoreError> {
+fn check_memory(mutation: &Mutation, draft: &Draft) -> Result<(), StoreError> {
     match mutation {
         Mutation::Task(_) => Ok(()),
-        _ => draft.has_room(),
+        _ => draft.check_memory(),
     }
 }
 
@@ -229,16 +229,16 @@ fn note(
         | Task::Note { .. } => return Ok(written()),
     };
     if after.as_ref() != Some(&current) {
-        draft.put_kept(store, key, Some(&current), after)?;
+        draft.put_hint(store, key, Some(&current), after)?;
     }
     Ok(written())
 }
 
 /// The hint that remains after a delivery. The target stays if the hint has changed since it was
 /// sent.
-fn delivered(kept: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint> {
-    let mut kept = kept.clone();
-    let all = match (&kept.record, sent) {
+fn delivered(stored: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint> {
+    let mut stored = stored.clone();
+    let all = match (&stored.record, sent) {
         (HintRecord::Lww(record), Sent::Head(head)) => {
             record.head.freshness(head) != Ordering::Greater
         }
@@ -248,21 +248,21 @@ fn delivered(kept: &StoredHint, owner: NodeId, sent: &Sent) -> Option<StoredHint
         (HintRecord::Lww(_) | HintRecord::Siblings { .. }, _) => false,
     };
     if all {
-        kept.owners.retain(|waiting| *waiting != owner);
+        stored.owners.retain(|waiting| *waiting != owner);
     }
-    (!kept.owners.is_empty()).then_some(kept)
+    (!stored.owners.is_empty()).then_some(stored)
 }
 
 /// The hint that remains after a target is replaced by others.
-fn rerouted(kept: &StoredHint, from: NodeId, to: &[NodeId]) -> Option<StoredHint> {
-    let mut kept = kept.clone();
-    kept.owners.retain(|waiting| *waiting != from);
+fn rerouted(stored: &StoredHint, from: NodeId, to: &[NodeId]) -> Option<StoredHint> {
+    let mut stored = stored.clone();
+    stored.owners.retain(|waiting| *waiting != from);
     for owner in to {
-        if !kept.owners.contains(owner) {
-            kept.owners.push(*owner);
+        if !stored.owners.contains(owner) {
+            stored.owners.push(*owner);
         }
     }
-    (!kept.owners.is_empty()).then_some(kept)
+    (!stored.owners.is_empty()).then_some(stored)
 }
 
 fn written() -> Answer {

@@ -89,7 +89,7 @@ impl Replica {
         let changed = match mutation {
             Mutation::Write(write) => {
                 let put = (write.bucket, write.source, &write.record);
-                let refused = self.refuse_first_hand(moment, write.source, &write.record, known);
+                let refused = self.refuse_client_write(moment, write.source, &write.record, known);
                 let over_quota = || quota::refuse_record(moment, put, current.as_ref());
                 if let Some(refusal) = refused.or_else(over_quota) {
                     return Answer::Refused(refusal);
@@ -168,7 +168,7 @@ impl Replica {
 
     /// Checks a client write's timestamp and the disk space. `known` is the key's newest timestamp
     /// on this node.
-    pub(super) fn refuse_first_hand(
+    pub(super) fn refuse_client_write(
         &self,
         moment: Moment<'_>,
         source: Source,
@@ -181,11 +181,11 @@ impl Replica {
         if let Some(refusal) = self.refuse_stamp(moment, record.head.newest(), known) {
             return Some(refusal);
         }
-        self.refuse_room(moment, record.head.kind == Kind::Value)
+        self.refuse_disk_full(moment, record.head.kind == Kind::Value)
     }
 
     /// Refuses a write that adds data while the disk is full.
-    pub(super) fn refuse_room(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
+    pub(super) fn refuse_disk_full(&self, moment: Moment<'_>, adds: bool) -> Option<Refusal> {
         let full = moment.disk_full && adds && !self.fills_the_disk();
         full.then(|| {
             let why = "this node's disk is full: it accepts only deletes until space is freed";

@@ -289,7 +289,13 @@ impl Task {
 
 /// The column family that a mutation is decided against.
 pub(super) fn family_of(mutation: &Mutation) -> Family {
-    let kept_if = |kept: bool| if kept { Family::Hints } else { Family::Records };
+    let hints_if = |is_hint: bool| {
+        if is_hint {
+            Family::Hints
+        } else {
+            Family::Records
+        }
+    };
     match mutation {
         Mutation::Write(_)
         | Mutation::Touch(_)
@@ -298,9 +304,9 @@ pub(super) fn family_of(mutation: &Mutation) -> Family {
         | Mutation::Accept(_)
         | Mutation::Learn(_) => Family::Records,
         Mutation::Hint(_) => Family::Hints,
-        Mutation::Mint(mint) => kept_if(!mint.owners.is_empty()),
-        Mutation::Merge(merge) => kept_if(!merge.owners.is_empty()),
-        Mutation::Task(task) => kept_if(matches!(
+        Mutation::Mint(mint) => hints_if(!mint.owners.is_empty()),
+        Mutation::Merge(merge) => hints_if(!merge.owners.is_empty()),
+        Mutation::Task(task) => hints_if(matches!(
             task,
             Task::Delivered { .. }
                 | Task::SetAside { .. }

@@ -1,7 +1,8 @@
 //! Paged scans of a token range.
 
 use super::{
-    Moment, Place, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings, strong,
+    KeyLocation, Moment, ReadAnswers, Replica, decode_stored, fetch_value, refusal, siblings,
+    strong,
 };
 use crate::storage::layout::{Stored, StoredValue};
 use crate::storage::{Family, Slice, Span, Store, StoreError};
@@ -38,7 +39,7 @@ impl Replica {
             let why = "the token range is not within one partition";
             return Err(Refusal::new(RefusalKind::NotOwner, why));
         }
-        let place = self.stand(moment, Place::new(bucket, scan.from))?;
+        let place = self.stand(moment, KeyLocation::new(bucket, scan.from))?;
         let floor = self.readable(place)?.standing.floor();
         let page = Reading::new(scan, bucket.mode).read(store, &mut read.damaged);
         let page = Page {

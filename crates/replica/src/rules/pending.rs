@@ -121,7 +121,7 @@ impl Replica {
             ..StoredHint::join(current.as_ref(), record, &targets, moment)
         };
         if !self.discards_unseen_writes() {
-            draft.put_kept(store, key, current.as_ref(), Some(hint))?;
+            draft.put_hint(store, key, current.as_ref(), Some(hint))?;
         }
         Ok(entry.bytes())
     }

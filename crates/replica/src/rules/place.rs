@@ -15,14 +15,14 @@ use annulet_ring::placement::replicas::ReplicaSet;
 
 /// A position in a bucket.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place<'a> {
+pub(super) struct KeyLocation<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) hash: KeyHash,
     /// This node's standing there. The default where it only stores hints.
     pub(super) standing: Standing,
 }
 
-impl<'a> Place<'a> {
+impl<'a> KeyLocation<'a> {
     pub(super) fn new(bucket: &'a Bucket, hash: KeyHash) -> Self {
         let standing = Standing::default();
         Self {
@@ -42,7 +42,7 @@ impl Replica {
         asked: (u64, &[Mode]),
         bucket: u32,
         key: &[u8],
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let place = self.locate(moment, asked, bucket, key)?;
         let place = self.stand(moment, place)?;
         match place.standing.has_lost_marks() && !self.serves_unrecovered() {
@@ -55,9 +55,9 @@ impl Replica {
     pub(super) fn stand<'a>(
         &self,
         moment: Moment<'a>,
-        place: Place<'a>,
-    ) -> Result<Place<'a>, Refusal> {
-        let Place { bucket, hash, .. } = place;
+        place: KeyLocation<'a>,
+    ) -> Result<KeyLocation<'a>, Refusal> {
+        let KeyLocation { bucket, hash, .. } = place;
         let owners = ReplicaSet::of(moment.view, bucket, hash);
         if !owners.contains(self.node) {
             let why = format!("node {} is not a replica of this key", self.node);
@@ -65,17 +65,17 @@ impl Replica {
         }
         let marks = moment.marks;
         let standing = marks.standing((moment.view, self.node), (bucket, hash), &owners);
-        let unready = |holding: &OwnershipChange| holding.covers(bucket, hash);
+        let unready = |gained: &OwnershipChange| gained.covers(bucket, hash);
         let awaits_marks = standing.awaits_marks && !self.skips_inheritance();
         if awaits_marks || moment.unready.iter().any(unready) {
             let why = "this node is a new replica of the key and is not ready yet";
             return Err(Refusal::new(RefusalKind::Behind, why));
         }
-        Ok(Place { standing, ..place })
+        Ok(KeyLocation { standing, ..place })
     }
 
     /// Rejects a read of a range that may lack acknowledged writes.
-    pub(super) fn readable<'a>(&self, place: Place<'a>) -> Result<Place<'a>, Refusal> {
+    pub(super) fn readable<'a>(&self, place: KeyLocation<'a>) -> Result<KeyLocation<'a>, Refusal> {
         match place.standing.loss.is_some() && !self.serves_unrecovered() {
             true => Err(Refusal::recovering()),
             false => Ok(place),
@@ -83,14 +83,14 @@ impl Replica {
     }
 
     /// Whether reads are answered before the range is recovered, subject to [`unless_stale`].
-    pub(super) fn is_cache_in_recovery(&self, moment: Moment<'_>, place: Place<'_>) -> bool {
+    pub(super) fn is_cache_in_recovery(&self, moment: Moment<'_>, place: KeyLocation<'_>) -> bool {
         place.standing.loss.is_some() && moment.view.evicts(place.bucket.number)
     }
 
     /// This node's standing at a storage key. The default if it does not replicate the key.
     pub(super) fn standing_at(&self, moment: Moment<'_>, key: &[u8]) -> Standing {
         let place = parse_storage_key(key).and_then(|(hash, number, _)| {
-            let place = Place::new(moment.view.bucket(number)?, hash);
+            let place = KeyLocation::new(moment.view.bucket(number)?, hash);
             self.stand(moment, place).ok()
         });
         place.map(|place| place.standing).unwrap_or_default()
@@ -103,7 +103,7 @@ impl Replica {
         asked: (u64, &[Mode]),
         bucket: u32,
         key: &[u8],
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let hash = moment.view.hash(bucket, key);
         let bucket = self.bucket(moment, asked, bucket, hash)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
@@ -113,7 +113,7 @@ impl Replica {
             );
             return Err(Refusal::new(RefusalKind::TooLarge, why));
         }
-        Ok(Place::new(bucket, hash))
+        Ok(KeyLocation::new(bucket, hash))
     }
 
     /// Looks up a bucket, and checks the request's epoch and the bucket's mode. Within a
@@ -175,7 +175,7 @@ impl Replica {
         asked: (u64, &[Mode]),
         (bucket, key): (u32, &[u8]),
         owners: &[NodeId],
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         if owners.is_empty() {
             return self.place(moment, asked, bucket, key);
         }

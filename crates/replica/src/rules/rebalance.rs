@@ -7,7 +7,7 @@
 use super::draft::{Draft, Held};
 use super::siblings::load;
 use super::strong::decode_register;
-use super::{Admitted, Moment, Place, Replica, decode_stored, merge, refusal};
+use super::{Admitted, KeyLocation, Moment, Replica, decode_stored, merge, refusal};
 use crate::rebalance::entry::StreamedEntry;
 use crate::rebalance::page::Between;
 use crate::repair::digest::record_dead_at;
@@ -111,7 +111,7 @@ impl Replica {
         moment: Moment<'a>,
         since: u64,
         entry: &CopiedEntry,
-    ) -> Result<Option<Place<'a>>, Refusal> {
+    ) -> Result<Option<KeyLocation<'a>>, Refusal> {
         let (hash, number) = check_key(moment.view, &entry.key)?;
         self.refuse_since(moment, hash, since)?;
         let Some(bucket) = moment.view.bucket(number) else {
@@ -127,7 +127,7 @@ impl Replica {
         if moment
             .unready
             .iter()
-            .any(|holding| holding.covers(bucket, hash))
+            .any(|gained| gained.covers(bucket, hash))
         {
             let why = "this node must first clear stale data from the token range";
             return Err(Refusal::new(RefusalKind::Behind, why));
@@ -138,10 +138,10 @@ impl Replica {
             .regions
             .iter()
             .any(|list| list.nodes.contains(&self.node));
-        if let Some(refusal) = self.refuse_room(moment, is_owner && !stays) {
+        if let Some(refusal) = self.refuse_disk_full(moment, is_owner && !stays) {
             return Err(refusal);
         }
-        let place = is_owner.then(|| self.stand(moment, Place::new(bucket, hash)));
+        let place = is_owner.then(|| self.stand(moment, KeyLocation::new(bucket, hash)));
         place.transpose()
     }
 
@@ -153,20 +153,20 @@ impl Replica {
         &self,
         store: &impl Store,
         moment: Moment<'_>,
-        (admitted, place): (&Admitted<'_>, Place<'_>),
+        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         entry: &CopiedEntry,
         found: Result<Option<Bytes>, StoreError>,
         draft: &mut Draft,
     ) -> Result<Answer, StoreError> {
-        let brought = match StreamedEntry::read(place.bucket.mode, entry) {
-            Ok(brought) => brought,
+        let streamed = match StreamedEntry::read(place.bucket.mode, entry) {
+            Ok(streamed) => streamed,
             Err(why) => {
                 let refusal = Refusal::new(RefusalKind::BadChecksum, why);
                 return Ok(Answer::Refused(refusal));
             }
         };
         let key = &admitted.storage_key;
-        let changed = match brought {
+        let changed = match streamed {
             StreamedEntry::Record(head, value) => {
                 merge_record(key, (head, value), None, found, draft)
             }
@@ -203,13 +203,14 @@ impl Replica {
     /// move. They hold every decided value, so each quorum learns it even if the disk failure was
     /// transient. A new replica may not skip, because with a second such replica it could form a
     /// quorum that holds nothing. Records of other modes are repaired first.
-    fn can_stay_silent(&self, moment: Moment<'_>, place: Place<'_>) -> bool {
+    fn can_stay_silent(&self, moment: Moment<'_>, place: KeyLocation<'_>) -> bool {
         let owners = ReplicaSet::of(moment.view, place.bucket, place.hash);
         let quorum = Quorum::of(Level::Quorum, Side::Write, &owners, None);
-        let others_do = quorum.is_ok_and(|quorum| quorum.is_possible(|node| node == self.node));
+        let others_suffice =
+            quorum.is_ok_and(|quorum| quorum.is_possible(|node| node == self.node));
         let mut current = owners.regions.iter();
         let stays = current.any(|list| list.nodes.contains(&self.node));
-        place.bucket.mode == Mode::Strong && stays && others_do
+        place.bucket.mode == Mode::Strong && stays && others_suffice
     }
 
     /// Merges a streamed acceptor state. Fails if the local one is corrupt, because no other node
@@ -227,11 +228,11 @@ impl Replica {
             None => decode_register(found, key)?,
         };
         let mut acceptor = current.clone();
-        let mut brought = None;
+        let mut streamed = None;
         if let Some((ballot, register, value)) = accepted
             && acceptor.learn(ballot, register)
         {
-            brought = Some(value);
+            streamed = Some(value);
         }
         if !self.leaves_promises() {
             acceptor.promise_too(promised);
@@ -239,7 +240,7 @@ impl Replica {
         if acceptor == current {
             return Ok(false);
         }
-        draft.put_register(key, &current, acceptor, brought.as_ref());
+        draft.put_register(key, &current, acceptor, streamed.as_ref());
         Ok(true)
     }
 }
@@ -290,7 +291,7 @@ pub(super) fn merge_record(
 
 fn copy_siblings(
     store: &impl Store,
-    (key, place): (&Bytes, Place<'_>),
+    (key, place): (&Bytes, KeyLocation<'_>),
     record: &Siblings,
     found: Result<Option<Bytes>, StoreError>,
     draft: &mut Draft,

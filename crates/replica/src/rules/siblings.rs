@@ -2,7 +2,7 @@
 //!
 //! | rule | where |
 //! |---|---|
-//! | client input matches the key, is intact, and is not far ahead | `admit_*`, `refuse_brought` |
+//! | client input matches the key, is intact, and is not far ahead | `admit_*`, `refuse_incoming` |
 //! | a replica assigns dots, or a fallback node for its hint | `mint` |
 //! | an actor is never reused on a record that may have lost its writes | `Marks::tenure` |
 //! | expired siblings do not block writes | `mint` |
@@ -10,7 +10,7 @@
 
 use super::draft::{Draft, Held};
 use super::late::{self, Lateness};
-use super::{AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, Replica, Task, bad, refusal};
+use super::{AHEAD_MS_MAX, Admitted, KeyLocation, Moment, Mutation, Replica, Task, bad, refusal};
 use crate::hints::store::{HintRecord, StoredHint};
 use crate::repair::marks::Standing;
 use crate::storage::layout::siblings::{self as layout, Marks};
@@ -28,7 +28,7 @@ use bytes::Bytes;
 
 /// The incoming record or context of a mutation.
 #[derive(Clone, Copy)]
-struct Brought<'a> {
+struct Incoming<'a> {
     record: &'a Siblings,
     source: Source,
     /// Whether it adds values, and so needs disk space.
@@ -113,7 +113,7 @@ impl Replica {
             Some(held) => Ok(held.clone()),
             None => found.and_then(|entry| {
                 if is_asked && entry.is_some() {
-                    draft.has_room()?;
+                    draft.check_memory()?;
                 }
                 load(store, key, entry)
             }),
@@ -132,7 +132,7 @@ impl Replica {
             true => 0,
             false => held.record.wire_bytes(),
         };
-        if is_asked && let Err(error) = draft.take_found(found) {
+        if is_asked && let Err(error) = draft.reserve_memory(found) {
             return Ok(Answer::Refused(refusal(error)));
         }
         Ok(self.change_siblings(moment, admitted, held, draft))
@@ -147,7 +147,7 @@ impl Replica {
     ) -> Answer {
         let key = &admitted.storage_key;
         let nothing = Siblings::default();
-        let brought = admitted.brought.as_ref().unwrap_or(&nothing);
+        let incoming = admitted.incoming.as_ref().unwrap_or(&nothing);
         let standing = admitted.standing(self, moment);
         if let Mutation::Compare(Compare { fingerprint, .. }) = admitted.mutation {
             self.note_touched(admitted, false, draft);
@@ -163,7 +163,7 @@ impl Replica {
             Mutation::Mint(mint) => {
                 let tenure = held.marks.tenure.map(|stamp| stamp.0);
                 let tenure = tenure.unwrap_or_else(|| lists_epoch(moment, admitted));
-                let context = (brought, Some(standing));
+                let context = (incoming, Some(standing));
                 match self.mint(moment, mint, context, tenure, &mut after.record) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(Put::Minted(dot)) => draft.note_minted(key, dot),
@@ -173,17 +173,17 @@ impl Replica {
                 minted(mint, &after.record)
             }
             Mutation::Merge(merge) => {
-                let brought = (merge.source, brought);
+                let incoming = (merge.source, incoming);
                 // In an `async` bucket, a crash can make a replica lose a value that it minted.
                 let is_durable = admitted.place.is_some_and(|place| self.is_durable(place));
                 let tenure = is_durable.then(|| lists_epoch(moment, admitted));
-                match self.absorb(moment, standing, brought, &mut after.record, tenure) {
+                match self.absorb(moment, standing, incoming, &mut after.record, tenure) {
                     Err(refusal) => return Answer::Refused(refusal),
                     Ok(answer) => answer,
                 }
             }
             Mutation::Task(task) => {
-                take_note(task, &mut after);
+                apply_task(task, &mut after);
                 after.record.forget_past(moment.safe_ms);
                 Answer::Written(Written::default())
             }
@@ -209,13 +209,13 @@ impl Replica {
         held: &mut Siblings,
         tenure: Option<u64>,
     ) -> Result<Answer, Refusal> {
-        let brought = Brought {
+        let incoming = Incoming {
             record,
             source,
             adds: record.iter().len() > 0,
             standing: Some(standing),
         };
-        if let Some(refusal) = self.refuse_brought(moment, brought, held) {
+        if let Some(refusal) = self.refuse_incoming(moment, incoming, held) {
             return Err(refusal);
         }
         let answer = match self.siblings_lateness(standing, (source, record), held, tenure) {
@@ -226,9 +226,9 @@ impl Replica {
             }
             Lateness::Covered | Lateness::InTime => Answer::Written(Written::default()),
         };
-        held.absorb(&self.heeded(record));
+        held.absorb(&self.record_to_merge(record));
         held.forget_past(moment.safe_ms);
-        refuse_size(moment, brought, held).map_or(Ok(answer), Err)
+        refuse_size(moment, incoming, held).map_or(Ok(answer), Err)
     }
 
     /// Replaces a corrupt record under a new tenure, because dots that only this node held may be
@@ -285,13 +285,13 @@ impl Replica {
         tenure: u64,
         record: &mut Siblings,
     ) -> Result<Put, Refusal> {
-        let brought = Brought {
+        let incoming = Incoming {
             record: context,
             source: Source::FirstHand,
             adds: true,
             standing,
         };
-        if let Some(refusal) = self.refuse_brought(moment, brought, record) {
+        if let Some(refusal) = self.refuse_incoming(moment, incoming, record) {
             return Err(refusal);
         }
         let first_sent = Stamp::at(mint.write.op.first_sent_ms);
@@ -350,18 +350,18 @@ impl Replica {
 
     /// Checks an incoming record or context. Its dots must not be far ahead of this node's clock,
     /// and its base must be well in the past.
-    fn refuse_brought(
+    fn refuse_incoming(
         &self,
         moment: Moment<'_>,
-        brought: Brought<'_>,
+        incoming: Incoming<'_>,
         held: &Siblings,
     ) -> Option<Refusal> {
-        let Brought {
+        let Incoming {
             record,
             source,
             adds,
             standing,
-        } = brought;
+        } = incoming;
         // Every base is some replica's floor, so this replica has closed it. Only a range whose
         // replicas were all lost can have lower marks, and there an old base covers nothing.
         let latest = match standing {
@@ -385,18 +385,18 @@ impl Replica {
             return (!minted).then(|| Refusal::new(RefusalKind::BadChecksum, why));
         }
         let refused = self.refuse_stamp(moment, record.newest(), Some(known));
-        refused.or_else(|| self.refuse_room(moment, adds))
+        refused.or_else(|| self.refuse_disk_full(moment, adds))
     }
 
     /// Applies a put or a merge to a hint.
-    pub(super) fn keep_siblings(
+    pub(super) fn siblings_hint(
         &self,
         moment: Moment<'_>,
-        (admitted, place): (&Admitted<'_>, Place<'_>),
+        (admitted, place): (&Admitted<'_>, KeyLocation<'_>),
         current: Option<&StoredHint>,
     ) -> Result<(StoredHint, Answer), Refusal> {
-        let brought = admitted.brought.clone().unwrap_or_default();
-        let (mut record, tenure) = match current.map(|kept| &kept.record) {
+        let incoming = admitted.incoming.clone().unwrap_or_default();
+        let (mut record, tenure) = match current.map(|hint| &hint.record) {
             Some(HintRecord::Siblings { record, tenure }) => (record.clone(), *tenure),
             Some(HintRecord::Lww(_)) => {
                 let why = format!(
@@ -409,8 +409,8 @@ impl Replica {
         };
         let is_forgotten = |one: &Sibling| {
             let mut dots = one.minted.iter().map(|minting| minting.dot.stamp);
-            dots.any(|dot| record.base() < dot && dot <= brought.base())
-                && !brought.has_done(&one.write.op)
+            dots.any(|dot| record.base() < dot && dot <= incoming.base())
+                && !incoming.has_done(&one.write.op)
         };
         if record.iter().any(is_forgotten) {
             // The merge would drop a value that no replica may have seen.
@@ -419,23 +419,23 @@ impl Replica {
         }
         let (owners, answer) = match admitted.mutation {
             Mutation::Mint(mint) => {
-                self.mint(moment, mint, (&brought, None), tenure.0, &mut record)?;
+                self.mint(moment, mint, (&incoming, None), tenure.0, &mut record)?;
                 record.forget_past(moment.safe_ms);
                 (&mint.owners, minted(mint, &record))
             }
             Mutation::Merge(merge) => {
-                let brought = Brought {
-                    record: &brought,
+                let incoming = Incoming {
+                    record: &incoming,
                     source: merge.source,
-                    adds: brought.iter().len() > 0,
+                    adds: incoming.iter().len() > 0,
                     standing: None,
                 };
-                if let Some(refusal) = self.refuse_brought(moment, brought, &record) {
+                if let Some(refusal) = self.refuse_incoming(moment, incoming, &record) {
                     return Err(refusal);
                 }
-                record.absorb(brought.record);
+                record.absorb(incoming.record);
                 record.forget_past(moment.safe_ms);
-                if let Some(refusal) = refuse_size(moment, brought, &record) {
+                if let Some(refusal) = refuse_size(moment, incoming, &record) {
                     return Err(refusal);
                 }
                 (&merge.owners, Answer::Written(Written::default()))
@@ -448,21 +448,21 @@ impl Replica {
             }
         };
         let record = HintRecord::Siblings { record, tenure };
-        let mut kept = StoredHint::join(current, record, owners, moment);
-        let changed = current.is_some_and(|before| before.record != kept.record);
-        if kept.aside || changed {
+        let mut hint = StoredHint::join(current, record, owners, moment);
+        let changed = current.is_some_and(|before| before.record != hint.record);
+        if hint.aside || changed {
             // The replicas take the new values, and reject the hint again for the old ones.
-            (kept.aside, kept.since_ms) = (false, moment.now_ms);
+            (hint.aside, hint.since_ms) = (false, moment.now_ms);
         }
-        Ok((kept, answer))
+        Ok((hint, answer))
     }
 }
 
 /// Refuses a merged record that is too large to read back or send. Each node limits its own puts,
 /// but a merge combines those of several nodes.
-fn refuse_size(moment: Moment<'_>, brought: Brought<'_>, merged: &Siblings) -> Option<Refusal> {
+fn refuse_size(moment: Moment<'_>, incoming: Incoming<'_>, merged: &Siblings) -> Option<Refusal> {
     let most = merged_bytes_max(moment.view.value_bytes_max as usize);
-    let too_long = brought.adds && merged.value_bytes() > most;
+    let too_long = incoming.adds && merged.value_bytes() > most;
     (too_long || !merged.fits()).then(|| {
         let why = "the key has too many siblings: read it, then write with the returned context";
         Refusal::new(RefusalKind::Full, why)
@@ -480,7 +480,7 @@ fn lists_epoch(moment: Moment<'_>, admitted: &Admitted<'_>) -> u64 {
 }
 
 /// Applies an expiry or restore task to a record.
-fn take_note(task: &Task, held: &mut Held) {
+fn apply_task(task: &Task, held: &mut Held) {
     match task {
         Task::ExpireSiblings { until_ms, .. } => {
             held.record = held.record.without_expired(*until_ms);
@@ -545,10 +545,10 @@ pub(super) fn answer_read(
     store: &impl Store,
     (read, floor): (&Read, Stamp),
     storage_key: &Bytes,
-    (entry, kept): (Result<Option<Bytes>, StoreError>, Option<StoredHint>),
+    (entry, hint): (Result<Option<Bytes>, StoreError>, Option<StoredHint>),
 ) -> Answer {
     let answered = entry.and_then(|entry| {
-        let bare_will_do = read.head_only && kept.is_none();
+        let bare_will_do = read.head_only && hint.is_none();
         if let (Some(entry), true) = (&entry, bare_will_do) {
             let mut stored = layout::decode(entry.clone()).map_err(StoreError::Damaged)?;
             stored.record.raise(floor);
@@ -557,8 +557,8 @@ pub(super) fn answer_read(
         // An absent key is a record with the floor as its base, which covers what was purged.
         let mut record = load_again(store, storage_key, entry)?;
         record.raise(floor);
-        if let Some(HintRecord::Siblings { record: kept, .. }) = kept.map(|kept| kept.record) {
-            record = record.merge(&kept);
+        if let Some(HintRecord::Siblings { record: hint, .. }) = hint.map(|hint| hint.record) {
+            record = record.merge(&hint);
         }
         let most = read.value_bytes_max.map(|most| most as usize);
         let bare = read.head_only || most.is_some_and(|most| record.value_bytes() > most);

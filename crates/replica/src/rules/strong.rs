@@ -10,7 +10,7 @@
 
 use super::draft::Draft;
 use super::{
-    AHEAD_MS_MAX, Admitted, Moment, Mutation, Place, ReadAnswers, Replica, is_damage, refusal,
+    AHEAD_MS_MAX, Admitted, KeyLocation, Moment, Mutation, ReadAnswers, Replica, is_damage, refusal,
 };
 use crate::acceptor::{Accepted, Acceptor, Rejection};
 use crate::repair::digest::register_dead_at;
@@ -49,7 +49,7 @@ impl Replica {
         for (epoch, asked) in reads {
             match self.place(moment, (epoch, &[Mode::Strong]), asked.bucket, &asked.key) {
                 Err(refusal) => read.answers.push(Answer::Refused(refusal)),
-                Ok(Place { hash, standing, .. }) => {
+                Ok(KeyLocation { hash, standing, .. }) => {
                     if self.gates_reads() {
                         read.touched.push(hash);
                     }
@@ -77,7 +77,7 @@ impl Replica {
         moment: Moment<'a>,
         asked: (u64, &[Mode]),
         accept: &Accept,
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let place = self.place(moment, asked, accept.bucket, &accept.key)?;
         let Accept {
             ballot, next, head, ..
@@ -107,7 +107,7 @@ impl Replica {
         moment: Moment<'a>,
         asked: (u64, &[Mode]),
         learn: &Learn,
-    ) -> Result<Place<'a>, Refusal> {
+    ) -> Result<KeyLocation<'a>, Refusal> {
         let place = self.place(moment, asked, learn.bucket, &learn.key)?;
         let register = Register {
             head: learn.head,

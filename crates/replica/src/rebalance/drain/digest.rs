@@ -90,7 +90,7 @@ impl RecordDigest {
 
     /// Whether an answer shows that the replica's disk is full. For siblings, the same refusal can
     /// mean too many siblings, so it does not count.
-    pub(super) fn says_full(&self, answer: &Answer) -> bool {
+    pub(super) fn is_disk_full(&self, answer: &Answer) -> bool {
         match (answer, self) {
             (_, Self::Siblings(_)) => false,
             (Answer::Refused(refusal), _) => refusal.kind == RefusalKind::Full,
@@ -100,8 +100,8 @@ impl RecordDigest {
 }
 
 impl From<&StreamedEntry> for RecordDigest {
-    fn from(brought: &StreamedEntry) -> Self {
-        match brought {
+    fn from(streamed: &StreamedEntry) -> Self {
+        match streamed {
             StreamedEntry::Record(head, _) => Self::Record(*head),
             StreamedEntry::Siblings(record) => Self::Siblings(record.fingerprint()),
             StreamedEntry::Register(_, accepted) => {

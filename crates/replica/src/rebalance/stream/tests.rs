@@ -237,7 +237,10 @@ fn an_owner_that_stays_is_sent_only_what_is_different() {
 
 #[test]
 fn many_partitions_are_asked_of_all_owners_at_once_and_of_none_too_much() {
-    for (owners, most) in [(&[0][..], OF_ONE_MAX), (&[0, 1, 2], UNDER_WAY_MAX)] {
+    for (owners, most) in [
+        (&[0][..], PAGES_PER_SOURCE_MAX),
+        (&[0, 1, 2], UNDER_WAY_MAX),
+    ] {
         let mut cluster = Cluster::new();
         cluster.view.table.regions[0].set(0, owners);
         cluster.open(&[0, 1, 3]);
@@ -251,7 +254,7 @@ fn many_partitions_are_asked_of_all_owners_at_once_and_of_none_too_much() {
         }
         assert_eq!(asked.values().sum::<usize>(), most, "{asked:?}");
         assert_eq!(asked.len(), owners.len(), "{asked:?}");
-        let few = |pages: &usize| *pages <= OF_ONE_MAX;
+        let few = |pages: &usize| *pages <= PAGES_PER_SOURCE_MAX;
         assert!(asked.values().all(few), "{asked:?}");
     }
 }
@@ -285,7 +288,7 @@ fn what_one_owner_nearby_tells_is_asked_of_no_other_region_unless_nothing_comes_
         let mut copier = Streamer::default();
         copier.follow(&view, NodeId(7));
         let near = next(&mut copier);
-        assert_eq!(near.len(), OF_ONE_MAX);
+        assert_eq!(near.len(), PAGES_PER_SOURCE_MAX);
         assert!(near.iter().all(|errand| errand.owner == NodeId(4)));
         match fails {
             true => copier.handle_failure(&near[0]),

@@ -154,7 +154,7 @@ fn where_no_request_ends_any_more_pages_do_not_move_faster() {
     machine.run(3);
     machine.run(15);
     let rate = machine.throttle.rate();
-    assert!(rate <= RATE_FIRST, "{rate}");
+    assert!(rate <= INITIAL_RATE, "{rate}");
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_few_requests_are_enough() {
 fn of_requests_of_which_nothing_is_known_yet_none_makes_pages_faster() {
     let mut machine = Machine::new(100_000, |_| 1_000.0);
     machine.run(15);
-    assert!(machine.throttle.rate() <= RATE_FIRST);
+    assert!(machine.throttle.rate() <= INITIAL_RATE);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_page_is_paid_for_by_what_it_had() {
     let whole = count(&mut throttle, PAGE, at_us);
     let empty = count(&mut throttle, 0, at_us + 10_000);
     assert!(
-        whole < empty && empty < 2 * COMPARED * whole,
+        whole < empty && empty < 2 * MIN_COST_DIVISOR * whole,
         "{empty}, {whole}"
     );
     let later_us = at_us + 100_000;
@@ -206,7 +206,7 @@ fn a_page_is_paid_for_by_what_it_had() {
     let Permit::Wait(us) = throttle.turn(PAGE, Priority::Normal, false, later_us) else {
         panic!("a long page was not paid for");
     };
-    assert!((500_000..=DEBT_MOST_US as u64).contains(&us), "{us}");
+    assert!((500_000..=DEBT_MAX_US as u64).contains(&us), "{us}");
 }
 
 #[test]
@@ -214,13 +214,13 @@ fn what_was_measured_is_forgotten_once_no_page_moves() {
     let took = |rate: f64| if rate > 10e6 { 90_000.0 } else { 1_000.0 };
     let mut machine = Machine::new(500, took);
     machine.run(20);
-    assert!(machine.throttle.rate() < RATE_FIRST);
+    assert!(machine.throttle.rate() < INITIAL_RATE);
     let later = machine.throttle.active_until_us();
     assert!(matches!(
         machine.throttle.turn(PAGE, Priority::Normal, false, later),
         Permit::Wait(_)
     ));
-    assert_eq!(machine.throttle.rate(), RATE_FIRST);
+    assert_eq!(machine.throttle.rate(), INITIAL_RATE);
 }
 
 #[test]
