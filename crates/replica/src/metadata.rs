@@ -186,11 +186,11 @@ impl MetadataLog {
         }
         match question {
             ChainQuestion::Offer(offer) => Ok(self.offer(store, offer)),
-            ChainQuestion::Prepare(prepare) => match self.place(store, prepare.of)? {
+            ChainQuestion::Prepare(prepare) => match self.decline_vote(store, prepare.of)? {
                 Some(answer) => Ok(Step::answer(answer)),
                 None => Ok(self.prepare(prepare)),
             },
-            ChainQuestion::Accept(accept) => match self.place(store, accept.of)? {
+            ChainQuestion::Accept(accept) => match self.decline_vote(store, accept.of)? {
                 Some(answer) => Ok(Step::answer(answer)),
                 None => Ok(self.accept(accept)),
             },
@@ -207,7 +207,11 @@ impl MetadataLog {
     }
 
     /// The reply to a prepare or accept for the successor of `of`, if this node cannot vote on it.
-    fn place(&self, store: &impl Store, of: EpochId) -> Result<Option<ChainAnswer>, StoreError> {
+    fn decline_vote(
+        &self,
+        store: &impl Store,
+        of: EpochId,
+    ) -> Result<Option<ChainAnswer>, StoreError> {
         let newest = self.newest();
         if of.number >= newest.number && self.is_sealed() {
             return Ok(Some(self.refused_as_sealed()));
@@ -291,7 +295,7 @@ impl MetadataLog {
     fn offer(&mut self, store: &impl Store, offer: &Offer) -> Step {
         let mut step = Step::answer(ChainAnswer::Unknown);
         let mut refused = None;
-        if self.is_sealed() && !self.leads_on(offer) {
+        if self.is_sealed() && !self.reaches_fence(offer) {
             step.answer = match offer.records.is_empty() {
                 true => ChainAnswer::Holds(self.newest()),
                 false => self.refused_as_sealed(),

@@ -47,11 +47,11 @@ impl Plan {
                 region: member.region.clone(),
             })
             .collect();
-        let wish = TableSpec {
+        let spec = TableSpec {
             partitions: self.partitions,
             list_length: self.list_length,
         };
-        let regions = planner::build(&candidates, &wish).map_err(|error| error.to_string())?;
+        let regions = planner::build(&candidates, &spec).map_err(|error| error.to_string())?;
         let members = self.members.len();
         let regions = regions.into_iter().map(|plan| {
             let length = plan.length as u8;

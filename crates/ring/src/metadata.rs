@@ -120,7 +120,7 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
     if !record.keepers.is_empty() {
         next.tip.keepers.clone_from(&record.keepers);
     }
-    let changed = match record.generation > view.tip.generation && !only_begins_anew(record) {
+    let changed = match record.generation > view.tip.generation && !changes_only_voters(record) {
         true => Err("a forced reconfiguration must not contain other changes".into()),
         false => change(&mut next, record, view).and_then(|()| check(&next, record)),
     };
@@ -131,7 +131,7 @@ pub fn apply(view: &View, record: &EpochRecord) -> Result<View, ApplyError> {
 }
 
 /// Whether a record names voters and changes nothing else but the generation.
-fn only_begins_anew(record: &EpochRecord) -> bool {
+fn changes_only_voters(record: &EpochRecord) -> bool {
     let EpochRecord {
         generation,
         number,
@@ -174,7 +174,7 @@ fn change(view: &mut View, record: &EpochRecord, before: &View) -> Result<(), St
         preference_lists::set_length(view, length)?;
     }
     members::change(view, &record.members)?;
-    check_keepers(view)?;
+    check_voters(view)?;
     preference_lists::change(view, &record.lists, before.members.ids(), record.number)?;
     for change in &record.buckets {
         change_bucket(view, change)?;
@@ -196,7 +196,7 @@ fn check(next: &View, record: &EpochRecord) -> Result<(), String> {
     checked
 }
 
-fn check_keepers(view: &View) -> Result<(), String> {
+fn check_voters(view: &View) -> Result<(), String> {
     let keepers = &view.tip.keepers;
     if !matches!(keepers.len(), 1 | 3 | 5) {
         return Err(format!(

@@ -30,7 +30,7 @@ impl MetadataLog {
     /// Whether an offer leads to the generation that this node is fenced for, or to a later one.
     /// Its records then come from a forced reconfiguration, which took the fenced nodes' state into
     /// account.
-    pub(super) fn leads_on(&self, offer: &Offer) -> bool {
+    pub(super) fn reaches_fence(&self, offer: &Offer) -> bool {
         let last = offer.records.last();
         let last = last.and_then(|record| EpochRecord::decode(record).ok());
         let last = last.map_or(0, |record| record.generation);

@@ -28,9 +28,9 @@ const MARK_BYTES: usize = 24;
 /// The interval between increments of a store's age, in milliseconds. An old copy is detected once
 /// peers have seen an increment that it lacks. This is slightly less than the heartbeat interval of
 /// five seconds, so that each heartbeat carries a new age.
-const AGE_MS: u64 = 4_000;
+const AGE_INTERVAL_MS: u64 = 4_000;
 /// The longest that a starting node with data waits for its peers, in milliseconds.
-const PATIENCE_MS: u64 = 1_000;
+const STARTUP_WAIT_MS: u64 = 1_000;
 
 /// The recorded store incarnation of each node met so far. Entries are kept after a node leaves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -121,7 +121,7 @@ pub fn aged(mark: StoreMark) -> StoreMark {
 /// `heard` peers reachable. An isolated store must not age: an old copy would eventually look newer
 /// than its peers' records.
 pub fn ages(own: StoreMark, heard: usize, since_ms: u64) -> bool {
-    own.age > 0 && heard > 0 && since_ms >= AGE_MS
+    own.age > 0 && heard > 0 && since_ms >= AGE_INTERVAL_MS
 }
 
 /// Why a node must not serve under its id.
@@ -179,7 +179,7 @@ pub fn may_answer(is_new: bool, greetings: Greetings, waited_ms: u64) -> bool {
     } = greetings;
     match is_new {
         true => awaited == 0 && answered >= others.div_ceil(2),
-        false => awaited == 0 || waited_ms >= PATIENCE_MS,
+        false => awaited == 0 || waited_ms >= STARTUP_WAIT_MS,
     }
 }
 
@@ -265,10 +265,10 @@ mod tests {
     #[test]
     fn data_ages_only_while_somebody_hears_of_it() {
         for (age, heard, since_ms, expected) in [
-            (1, 1, AGE_MS, true),
-            (1, 1, AGE_MS - 1, false),
-            (1, 0, 10 * AGE_MS, false),
-            (0, 1, AGE_MS, false),
+            (1, 1, AGE_INTERVAL_MS, true),
+            (1, 1, AGE_INTERVAL_MS - 1, false),
+            (1, 0, 10 * AGE_INTERVAL_MS, false),
+            (0, 1, AGE_INTERVAL_MS, false),
         ] {
             let ages = ages(mark(1, age), heard, since_ms);
             assert_eq!(ages, expected, "{age} {heard} {since_ms}");
@@ -297,15 +297,15 @@ mod tests {
     fn all_others_are_waited_for_but_not_for_long_by_who_has_data() {
         for (is_new, answered, awaited, waited_ms, expected) in [
             (false, 0, 4, 0, false),
-            (false, 3, 1, PATIENCE_MS - 1, false),
-            (false, 3, 1, PATIENCE_MS, true),
+            (false, 3, 1, STARTUP_WAIT_MS - 1, false),
+            (false, 3, 1, STARTUP_WAIT_MS, true),
             (false, 4, 0, 0, true),
             // All others are down.
-            (false, 0, 4, PATIENCE_MS - 1, false),
-            (false, 0, 4, PATIENCE_MS, true),
-            (true, 3, 1, 10 * PATIENCE_MS, false),
+            (false, 0, 4, STARTUP_WAIT_MS - 1, false),
+            (false, 0, 4, STARTUP_WAIT_MS, true),
+            (true, 3, 1, 10 * STARTUP_WAIT_MS, false),
             (true, 2, 0, 0, true),
-            (true, 1, 0, 10 * PATIENCE_MS, false),
+            (true, 1, 0, 10 * STARTUP_WAIT_MS, false),
         ] {
             let greetings = Greetings {
                 others: 4,

@@ -31,7 +31,7 @@ use std::ops::Bound;
 /// sweep finds the others again.
 const REMEMBERED_MAX: usize = 10_000;
 /// The retry delay after too few replicas answered.
-const AGAIN_MS: u64 = 10_000;
+const RETRY_MS: u64 = 10_000;
 /// The delay before a corrupt record is repaired, in milliseconds: the longest that an operation
 /// may take.
 pub const DAMAGE_WAIT_MS: u64 = BUDGET_MS_MAX as u64;
@@ -45,9 +45,9 @@ pub struct CorruptionRepair {
     known: BTreeMap<Bytes, u64>,
     /// The corrupt records of strong buckets. They cannot be repaired, and must not crowd out the
     /// others.
-    lasting: BTreeSet<Bytes>,
-    /// The last key of `lasting` that was rechecked.
-    looked_at: Bytes,
+    unrepairable: BTreeSet<Bytes>,
+    /// The last key of `unrepairable` that was rechecked.
+    last_rechecked: Bytes,
 }
 
 impl Default for CorruptionRepair {
@@ -73,15 +73,15 @@ impl CorruptionRepair {
         Self {
             wait_ms,
             known: BTreeMap::new(),
-            lasting: BTreeSet::new(),
-            looked_at: Bytes::new(),
+            unrepairable: BTreeSet::new(),
+            last_rechecked: Bytes::new(),
         }
     }
 
     /// Records a corrupt record, and returns whether it was added. `now_ms` is a monotonic time, as
     /// in [`Self::due`].
     pub fn note(&mut self, key: Bytes, now_ms: u64) -> bool {
-        let is_known = self.known.contains_key(&key) || self.lasting.contains(&key);
+        let is_known = self.known.contains_key(&key) || self.unrepairable.contains(&key);
         if is_known || self.known.len() >= REMEMBERED_MAX {
             return false;
         }
@@ -91,7 +91,7 @@ impl CorruptionRepair {
 
     /// The number of known corrupt records.
     pub fn count(&self) -> usize {
-        self.known.len() + self.lasting.len()
+        self.known.len() + self.unrepairable.len()
     }
 
     /// The next record that is due for repair. It is due again later unless enough replicas answer.
@@ -105,13 +105,13 @@ impl CorruptionRepair {
             let bucket = parse_storage_key(&key).and_then(|(_, number, _)| view.bucket(number));
             if bucket.is_some_and(|bucket| bucket.mode == Mode::Strong) {
                 self.known.remove(&key);
-                if self.lasting.len() < REMEMBERED_MAX {
-                    self.lasting.insert(key);
+                if self.unrepairable.len() < REMEMBERED_MAX {
+                    self.unrepairable.insert(key);
                 }
                 continue;
             }
             if let Some(inquiry) = inquiry(view, own, &key) {
-                self.known.insert(key, now_ms + AGAIN_MS);
+                self.known.insert(key, now_ms + RETRY_MS);
                 return Some(inquiry);
             }
             // There is no replica to ask, or the bucket no longer exists.
@@ -126,16 +126,16 @@ impl CorruptionRepair {
     /// only [`Self::count`]: no reply or move waits for this list.
     pub fn look_again(&mut self, store: &impl Store) {
         loop {
-            let after = (Bound::Excluded(&self.looked_at), Bound::Unbounded);
-            let next = self.lasting.range::<Bytes, _>(after).next();
-            let Some(key) = next.or_else(|| self.lasting.first()).cloned() else {
+            let after = (Bound::Excluded(&self.last_rechecked), Bound::Unbounded);
+            let next = self.unrepairable.range::<Bytes, _>(after).next();
+            let Some(key) = next.or_else(|| self.unrepairable.first()).cloned() else {
                 return;
             };
-            self.looked_at = key.clone();
+            self.last_rechecked = key.clone();
             if !can_read_register(store, &key) {
                 return;
             }
-            self.lasting.remove(&key);
+            self.unrepairable.remove(&key);
         }
     }
 

@@ -90,19 +90,19 @@ pub struct SiblingRepair {
     /// The time that a client has to replicate a record itself, in milliseconds.
     pub client_has_ms: u64,
     /// The position of the first pass, or `None` before it starts.
-    fresh: Option<Place>,
-    again: Again,
+    first_pass: Option<Cursor>,
+    retry: RetryPass,
     /// The replicas that did not answer their last request.
     silent: BTreeMap<NodeId, Silence>,
 }
 
 /// The entry at which a pass resumes, and the last of its keys that was visited.
-type Place = (Bytes, Bytes);
+type Cursor = (Bytes, Bytes);
 
 /// The retry pass over the entries that the first pass left.
 #[derive(Clone, Debug, Default)]
-struct Again {
-    at: Place,
+struct RetryPass {
+    at: Cursor,
     /// The position of the first pass when the last retry pass finished.
     until: Bytes,
     due_ms: u64,
@@ -128,8 +128,8 @@ impl SiblingRepair {
     pub fn new(client_has_ms: u64) -> Self {
         Self {
             client_has_ms,
-            fresh: None,
-            again: Again::default(),
+            first_pass: None,
+            retry: RetryPass::default(),
             silent: BTreeMap::new(),
         }
     }
@@ -154,40 +154,40 @@ impl SiblingRepair {
         let silent_ms = 2 * self.client_has_ms;
         let silent = self.silent.iter();
         let silent = silent.filter(|(_, silence)| asleep(silence.until_ms, silent_ms));
-        let passed_over = silent.map(|(owner, _)| *owner).collect();
+        let skipped = silent.map(|(owner, _)| *owner).collect();
         let due_ms = now_ms.saturating_sub(self.client_has_ms);
-        let fresh = self.fresh.get_or_insert_with(|| {
+        let first_pass = self.first_pass.get_or_insert_with(|| {
             let at = first_of(due_ms.saturating_sub(RECENT_MS));
-            self.again.until = at.clone();
+            self.retry.until = at.clone();
             (at, Bytes::new())
         });
-        let mut look = Look {
+        let mut scan = Scan {
             store,
             view,
             own,
             confirmed,
-            round: Round::new(fresh.0.clone(), passed_over),
+            round: Round::new(first_pass.0.clone(), skipped),
             slices: 0,
         };
         let due = first_of(due_ms.saturating_add(1));
-        let passed = look.pass(Some(due), fresh)?;
-        look.round.more = !passed;
+        let passed = scan.pass(Some(due), first_pass)?;
+        scan.round.more = !passed;
         let pause_ms = PAUSE_MS.min(self.client_has_ms);
-        if passed && !asleep(self.again.due_ms, pause_ms) {
-            let Again { at, until, .. } = &mut self.again;
+        if passed && !asleep(self.retry.due_ms, pause_ms) {
+            let RetryPass { at, until, .. } = &mut self.retry;
             // Include entries with future timestamps, which the first pass will not reach soon.
             let ahead = first_of(now_ms.saturating_add(1));
-            let over = look.pass(Some(until.clone()), at)? && look.pass_from(ahead, None, at)?;
-            look.round.more_old = !over;
+            let over = scan.pass(Some(until.clone()), at)? && scan.pass_from(ahead, None, at)?;
+            scan.round.more_old = !over;
             if over {
-                self.again = Again {
-                    at: Place::default(),
-                    until: fresh.0.clone(),
+                self.retry = RetryPass {
+                    at: Cursor::default(),
+                    until: first_pass.0.clone(),
                     due_ms: now_ms + pause_ms,
                 };
             }
         }
-        let mut round = look.round;
+        let mut round = scan.round;
         let tasks = round.settle();
         Ok((round, tasks))
     }
@@ -210,17 +210,17 @@ impl SiblingRepair {
                 continue;
             };
             let from = silence.from.max(recent.clone());
-            if let Some(fresh) = &mut self.fresh
-                && from < fresh.0
+            if let Some(first_pass) = &mut self.first_pass
+                && from < first_pass.0
             {
-                *fresh = (from, Bytes::new());
+                *first_pass = (from, Bytes::new());
             }
         }
     }
 }
 
 /// A scan of entries that fills one round.
-struct Look<'a, S, C> {
+struct Scan<'a, S, C> {
     store: &'a S,
     view: &'a View,
     own: NodeId,
@@ -230,10 +230,10 @@ struct Look<'a, S, C> {
     slices: usize,
 }
 
-impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
+impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Scan<'_, S, C> {
     /// Scans the entries before `until` until the round is full. Returns whether it reached the
     /// end.
-    fn pass(&mut self, until: Option<Bytes>, at: &mut Place) -> Result<bool, StoreError> {
+    fn pass(&mut self, until: Option<Bytes>, at: &mut Cursor) -> Result<bool, StoreError> {
         self.pass_from(Bytes::from_static(&[UNSPREAD]), until, at)
     }
 
@@ -242,7 +242,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
         &mut self,
         from: Bytes,
         until: Option<Bytes>,
-        at: &mut Place,
+        at: &mut Cursor,
     ) -> Result<bool, StoreError> {
         loop {
             let mut span = Span::prefix(&[UNSPREAD], SLICE.0, SLICE.1);
@@ -257,7 +257,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
             self.slices += 1;
             let slice = self.store.range(Family::Notes, &span)?;
             for (note, value) in slice.entries {
-                if !self.take_up(note, decode(value), at) {
+                if !self.add_entry(note, decode(value), at) {
                     return Ok(false);
                 }
             }
@@ -269,7 +269,7 @@ impl<S: Store, C: FnMut(&mut BTreeMap<Bytes, Stamp>) -> bool> Look<'_, S, C> {
 
     /// Adds an entry's remaining keys to the round, resuming at `at`. Returns whether all of them
     /// fit.
-    fn take_up(&mut self, note: Bytes, keys: BTreeMap<Bytes, Stamp>, at: &mut Place) -> bool {
+    fn add_entry(&mut self, note: Bytes, keys: BTreeMap<Bytes, Stamp>, at: &mut Cursor) -> bool {
         // Appending a zero byte gives the next possible key.
         let next = ([&note[..], &[0]].concat().into(), Bytes::new());
         if self.round.notes.contains_key(&note) {

@@ -36,20 +36,20 @@ pub(crate) struct Gap {
 /// The store's error, unless it only means that a part cannot be read.
 pub(crate) fn read_on(
     store: &impl Store,
-    holding: OwnershipChange,
+    token_range: OwnershipChange,
     after: &Bytes,
     (entries_max, bytes_max): (usize, usize),
 ) -> Result<Part, StoreError> {
     let position = parse_storage_key(after).map(|(hash, bucket, _)| (hash, bucket));
     let mut buckets = store.buckets()?;
     buckets.retain(|bucket| position.is_none_or(|(_, first)| *bucket >= first));
-    let start_of = |bucket: &u32| storage_key(holding.from, *bucket, &[]);
+    let start_of = |bucket: &u32| storage_key(token_range.from, *bucket, &[]);
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for (index, bucket) in buckets.iter().enumerate() {
-        let span = holding.span(entries_max - entries.len(), bytes_max - bytes);
+        let span = token_range.span(entries_max - entries.len(), bytes_max - bytes);
         let (span, from) = match position {
             Some((hash, first)) if first == *bucket => (span.after(after), hash),
-            _ => (span, holding.from),
+            _ => (span, token_range.from),
         };
         let next_bucket = || buckets.get(index + 1).map(start_of);
         let (reached, gap) = match readable(store, span.in_bucket(*bucket)) {
@@ -69,10 +69,10 @@ pub(crate) fn read_on(
             Err(error) if !is_unreadable(&error) => return Err(error),
             Err(_) if !entries.is_empty() => (Some(start_of(bucket)), None),
             Err(why) => {
-                let end = holding.until.0.saturating_add(1);
-                let behind = KeyHash(behind(store, *bucket, (from.0, end), &why));
-                let rest = (behind.0 < end).then(|| storage_key(behind, *bucket, &[]));
-                let at = (from, behind);
+                let end = token_range.until.0.saturating_add(1);
+                let gap_end = KeyHash(gap_end(store, *bucket, (from.0, end), &why));
+                let rest = (gap_end.0 < end).then(|| storage_key(gap_end, *bucket, &[]));
+                let at = (from, gap_end);
                 (rest.or_else(next_bucket), Some(Gap { at, why }))
             }
         };
@@ -106,7 +106,7 @@ fn is_unreadable(error: &StoreError) -> bool {
 /// Finds the end of a gap: the first ring position after `at` that is readable or fails with an
 /// error other than `why`, or else `end`. The kinds of error are kept apart so that only corrupt
 /// data is abandoned.
-fn behind(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
+fn gap_end(store: &impl Store, bucket: u32, (at, end): (u64, u64), why: &StoreError) -> u64 {
     let is_over = |at: u64| {
         let span = Span::arc(KeyHash(at), KeyHash(u64::MAX), 1, 1).in_bucket(bucket);
         let error = store.range(Family::Records, &span).err();

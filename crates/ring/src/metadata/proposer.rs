@@ -21,7 +21,7 @@ use annulet_protocol::view::View;
 use bytes::Bytes;
 
 /// The most times that one node is sent missing epochs in one stage.
-const BROUGHT_MAX: usize = 3;
+const CATCH_UPS_MAX: usize = 3;
 
 /// The state machine of one attempt to decide the next epoch.
 #[derive(Clone, Debug)]
@@ -29,15 +29,15 @@ pub struct Proposer {
     of: EpochId,
     keepers: Vec<NodeId>,
     /// The voters of the proposed record.
-    heirs: Vec<NodeId>,
+    next_voters: Vec<NodeId>,
     /// The record to propose if none was accepted earlier.
     own: Bytes,
     ballot: Ballot,
     stage: Stage,
-    asked: Vec<Asked>,
-    names: u32,
+    asked: Vec<VoterRequest>,
+    last_id: u32,
     /// The highest ballot that preempted this attempt.
-    above: Ballot,
+    preempted_by: Ballot,
     /// The reason for the latest refusal.
     refusal: Option<String>,
     /// Whether a voter may have accepted the proposer's own record.
@@ -56,16 +56,16 @@ enum Stage {
 
 /// A voter's progress in the current stage.
 #[derive(Clone, Debug)]
-struct Asked {
+struct VoterRequest {
     node: NodeId,
     /// The id of the outstanding request. Replies to earlier ones are ignored.
     name: u32,
-    said: Said,
-    brought: usize,
+    reply: VoterReply,
+    catch_ups: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Said {
+enum VoterReply {
     Nothing,
     Yes,
     /// Preempted by another ballot.
@@ -121,7 +121,7 @@ impl Proposer {
         let keepers = view.tip.keepers.clone();
         Self {
             of: view.point(),
-            heirs: if named.is_empty() {
+            next_voters: if named.is_empty() {
                 keepers.clone()
             } else {
                 named
@@ -131,8 +131,8 @@ impl Proposer {
             ballot,
             stage: Stage::Receipts,
             asked: Vec::new(),
-            names: 0,
-            above: Ballot::default(),
+            last_id: 0,
+            preempted_by: Ballot::default(),
             refusal: None,
             exposed: false,
         }
@@ -170,10 +170,10 @@ impl Proposer {
                 return self.take(record);
             }
             ChainAnswer::Holds(point) => return self.holds(at, point),
-            ChainAnswer::Lacks(point) => return self.bring(at, point),
+            ChainAnswer::Lacks(point) => return self.catch_up(at, point),
             ChainAnswer::Promised(Promised { ballot, record }) => {
                 if let Stage::Preparing(best) = &mut self.stage {
-                    self.asked[at].said = Said::Yes;
+                    self.asked[at].reply = VoterReply::Yes;
                     let higher = best.as_ref().is_none_or(|(known, _)| ballot > *known);
                     if let Some(record) = record.filter(|_| higher) {
                         *best = Some((ballot, record));
@@ -181,14 +181,14 @@ impl Proposer {
                 }
             }
             ChainAnswer::Accepted(_) if matches!(self.stage, Stage::Accepting(_)) => {
-                self.asked[at].said = Said::Yes;
+                self.asked[at].reply = VoterReply::Yes;
             }
             ChainAnswer::Rejected(ballot) => {
-                self.asked[at].said = Said::Rejected;
-                self.above = self.above.max(ballot);
+                self.asked[at].reply = VoterReply::Rejected;
+                self.preempted_by = self.preempted_by.max(ballot);
             }
             ChainAnswer::Refused(why) => {
-                self.asked[at].said = Said::Failed;
+                self.asked[at].reply = VoterReply::Failed;
                 self.refusal = Some(why);
             }
             ChainAnswer::Accepted(_)
@@ -197,10 +197,10 @@ impl Proposer {
             | ChainAnswer::Stands(_)
             | ChainAnswer::SealedAbove(_)
             | ChainAnswer::Unknown => {
-                self.asked[at].said = Said::Failed;
+                self.asked[at].reply = VoterReply::Failed;
             }
         }
-        self.judge()
+        self.tally()
     }
 
     /// Handles a request that failed or timed out.
@@ -208,8 +208,8 @@ impl Proposer {
         let Some(at) = self.expected(from) else {
             return Vec::new();
         };
-        self.asked[at].said = Said::Failed;
-        self.judge()
+        self.asked[at].reply = VoterReply::Failed;
+        self.tally()
     }
 
     /// Continues once the decided record is durable locally.
@@ -228,7 +228,7 @@ impl Proposer {
             // An undecodable record was not stored either.
             Err(error) => {
                 self.refusal = Some(error.to_string());
-                self.over(Outcome::Unsettled(record))
+                self.finish(Outcome::Unsettled(record))
             }
         }
     }
@@ -239,8 +239,8 @@ impl Proposer {
 
     /// The index of the voter with this outstanding request.
     fn expected(&self, from: Question) -> Option<usize> {
-        let expected = |asked: &Asked| {
-            asked.node == from.node && asked.name == from.name && asked.said == Said::Nothing
+        let expected = |asked: &VoterRequest| {
+            asked.node == from.node && asked.name == from.name && asked.reply == VoterReply::Nothing
         };
         self.asked.iter().position(expected)
     }
@@ -254,41 +254,41 @@ impl Proposer {
         if point.generation > target.generation && point.number >= target.number
             || point.generation < target.generation && point.number > target.number
         {
-            self.asked[at].said = Said::Failed;
+            self.asked[at].reply = VoterReply::Failed;
             let generation = point.generation;
             self.refusal = Some(format!("the node has an epoch of generation {generation}"));
-            return self.judge();
+            return self.tally();
         }
         if point.number < target.number {
-            return self.bring(at, point);
+            return self.catch_up(at, point);
         }
         if point.number == target.number && point.hash != target.hash {
-            self.asked[at].said = Said::Failed;
+            self.asked[at].reply = VoterReply::Failed;
             self.refusal = Some("the node has a different epoch with that number".into());
-            return self.judge();
+            return self.tally();
         }
         match self.stage {
             Stage::Preparing(_) | Stage::Accepting(_) => {
-                self.names += 1;
-                self.asked[at].name = self.names;
+                self.last_id += 1;
+                self.asked[at].name = self.last_id;
                 vec![self.ask(at)]
             }
             _ => {
-                self.asked[at].said = Said::Yes;
-                self.judge()
+                self.asked[at].reply = VoterReply::Yes;
+                self.tally()
             }
         }
     }
 
-    fn bring(&mut self, at: usize, point: EpochId) -> Vec<Effect> {
+    fn catch_up(&mut self, at: usize, point: EpochId) -> Vec<Effect> {
         let asked = &mut self.asked[at];
-        asked.brought += 1;
-        if asked.brought > BROUGHT_MAX {
-            asked.said = Said::Failed;
-            return self.judge();
+        asked.catch_ups += 1;
+        if asked.catch_ups > CATCH_UPS_MAX {
+            asked.reply = VoterReply::Failed;
+            return self.tally();
         }
-        self.names += 1;
-        asked.name = self.names;
+        self.last_id += 1;
+        asked.name = self.last_id;
         let question = Question {
             node: asked.node,
             name: asked.name,
@@ -302,7 +302,7 @@ impl Proposer {
         vec![Effect::Take(record)]
     }
 
-    fn over(&mut self, outcome: Outcome) -> Vec<Effect> {
+    fn finish(&mut self, outcome: Outcome) -> Vec<Effect> {
         self.stage = Stage::Over;
         self.asked.clear();
         vec![Effect::Done(outcome)]
@@ -314,20 +314,20 @@ impl Proposer {
             self.exposed |= *record == self.own;
         }
         let of = match stage {
-            Stage::Receipts => &self.heirs,
+            Stage::Receipts => &self.next_voters,
             _ => &self.keepers,
         };
         self.stage = stage;
-        let first = self.names + 1;
-        self.names += of.len() as u32;
+        let first = self.last_id + 1;
+        self.last_id += of.len() as u32;
         self.asked = of
             .iter()
             .zip(first..)
-            .map(|(node, name)| Asked {
+            .map(|(node, name)| VoterRequest {
                 node: *node,
                 name,
-                said: Said::Nothing,
-                brought: 0,
+                reply: VoterReply::Nothing,
+                catch_ups: 0,
             })
             .collect();
         (0..self.asked.len()).map(|at| self.ask(at)).collect()
@@ -350,15 +350,20 @@ impl Proposer {
                 ChainQuestion::Offer(Offer::new(Vec::new(), of, of))
             }
         };
-        let Asked { node, name, .. } = self.asked[at];
+        let VoterRequest { node, name, .. } = self.asked[at];
         Effect::Ask(Question { node, name }, question)
     }
 
     /// Advances once a majority has agreed, and fails once a majority is impossible.
-    fn judge(&mut self) -> Vec<Effect> {
-        let count = |said| self.asked.iter().filter(|asked| asked.said == said).count();
+    fn tally(&mut self) -> Vec<Effect> {
+        let count = |reply| {
+            self.asked
+                .iter()
+                .filter(|asked| asked.reply == reply)
+                .count()
+        };
         let majority = self.asked.len() / 2 + 1;
-        if count(Said::Yes) >= majority {
+        if count(VoterReply::Yes) >= majority {
             return match std::mem::replace(&mut self.stage, Stage::Over) {
                 Stage::Receipts => self.enter(Stage::Preparing(None)),
                 Stage::Preparing(best) => {
@@ -366,20 +371,20 @@ impl Proposer {
                     self.enter(Stage::Accepting(record))
                 }
                 Stage::Accepting(record) => self.take(record),
-                Stage::Spreading(record, _) => self.over(Outcome::Settled(record)),
+                Stage::Spreading(record, _) => self.finish(Outcome::Settled(record)),
                 Stage::Taking(_) | Stage::Over => Vec::new(),
             };
         }
-        if self.asked.len() - count(Said::Failed) - count(Said::Rejected) >= majority {
+        if self.asked.len() - count(VoterReply::Failed) - count(VoterReply::Rejected) >= majority {
             return Vec::new();
         }
         let outcome = match &self.stage {
             Stage::Spreading(record, _) => Outcome::Unsettled(record.clone()),
-            _ if count(Said::Rejected) > 0 => Outcome::Lost(self.above),
+            _ if count(VoterReply::Rejected) > 0 => Outcome::Lost(self.preempted_by),
             _ => Outcome::Unreachable {
                 why: self.refusal.take(),
             },
         };
-        self.over(outcome)
+        self.finish(outcome)
     }
 }

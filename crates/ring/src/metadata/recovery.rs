@@ -49,8 +49,8 @@ pub struct Recovery {
     /// The generation to fence for in this round, or 0 before fencing starts.
     generation: u64,
     rounds: usize,
-    asked: Vec<Asked>,
-    names: u32,
+    asked: Vec<MemberRequest>,
+    last_id: u32,
     /// The nodes that replied before fencing started.
     answered: BTreeSet<NodeId>,
 }
@@ -63,14 +63,14 @@ enum Stage {
 }
 
 #[derive(Clone, Debug)]
-struct Asked {
+struct MemberRequest {
     node: NodeId,
     name: u32,
-    said: Said,
+    reply: MemberReply,
 }
 
 #[derive(Clone, Debug)]
-enum Said {
+enum MemberReply {
     Nothing,
     Stands(Box<Stands>, Relation),
     /// The node is fenced for this generation, or has an epoch of it.
@@ -148,7 +148,7 @@ impl Recovery {
             generation: 0,
             rounds: 0,
             asked: Vec::new(),
-            names: 0,
+            last_id: 0,
             answered: BTreeSet::new(),
         }
     }
@@ -159,19 +159,19 @@ impl Recovery {
     }
 
     fn ask_all(&mut self) -> Vec<Effect> {
-        let first = self.names + 1;
-        self.names += self.base.members.len() as u32;
+        let first = self.last_id + 1;
+        self.last_id += self.base.members.len() as u32;
         let members = self.base.members.iter().zip(first..);
         self.asked = members
-            .map(|(member, name)| Asked {
+            .map(|(member, name)| MemberRequest {
                 node: member.id,
                 name,
-                said: Said::Nothing,
+                reply: MemberReply::Nothing,
             })
             .collect();
         let (generation, after) = (self.generation, self.base.point());
-        let ask = |asked: &Asked| {
-            let Asked { node, name, .. } = *asked;
+        let ask = |asked: &MemberRequest| {
+            let MemberRequest { node, name, .. } = *asked;
             let seal = Seal { generation, after };
             Effect::Ask(Question { node, name }, ChainQuestion::Seal(seal))
         };
@@ -186,63 +186,63 @@ impl Recovery {
         answer: ChainAnswer,
         relation: Relation,
     ) -> Vec<Effect> {
-        let said = match answer {
-            ChainAnswer::Stands(stands) => Said::Stands(stands, relation),
-            ChainAnswer::SealedAbove(generation) => Said::Above(generation),
-            ChainAnswer::Refused(why) => Said::Failed(why),
-            _ => Said::Failed("unexpected reply: the node may run another version".into()),
+        let reply = match answer {
+            ChainAnswer::Stands(stands) => MemberReply::Stands(stands, relation),
+            ChainAnswer::SealedAbove(generation) => MemberReply::Above(generation),
+            ChainAnswer::Refused(why) => MemberReply::Failed(why),
+            _ => MemberReply::Failed("unexpected reply: the node may run another version".into()),
         };
-        self.said(from, said)
+        self.record_reply(from, reply)
     }
 
     /// Handles a request that failed or timed out.
     pub fn handle_failure(&mut self, from: Question, why: String) -> Vec<Effect> {
-        self.said(from, Said::Failed(why))
+        self.record_reply(from, MemberReply::Failed(why))
     }
 
-    fn said(&mut self, from: Question, said: Said) -> Vec<Effect> {
+    fn record_reply(&mut self, from: Question, reply: MemberReply) -> Vec<Effect> {
         let asked = self.asked.iter_mut().find(|asked| {
-            let nothing = matches!(asked.said, Said::Nothing);
+            let nothing = matches!(asked.reply, MemberReply::Nothing);
             nothing && asked.node == from.node && asked.name == from.name
         });
         let Some(asked) = asked.filter(|_| self.stage == Stage::Asking) else {
             return Vec::new();
         };
-        asked.said = said;
-        let waits = |asked: &Asked| matches!(asked.said, Said::Nothing);
+        asked.reply = reply;
+        let waits = |asked: &MemberRequest| matches!(asked.reply, MemberReply::Nothing);
         match self.asked.iter().any(waits) {
             true => Vec::new(),
-            false if self.generation == 0 => self.looked(),
+            false if self.generation == 0 => self.evaluate_heads(),
             false => self.sealed(),
         }
     }
 
     /// Continues once the records are durable locally.
     pub fn handle_taken(&mut self) -> Vec<Effect> {
-        let Stage::Taking(record, anew) = &self.stage else {
+        let Stage::Taking(record, reconfiguration) = &self.stage else {
             return Vec::new();
         };
-        let outcome = Outcome::Begun(record.clone(), anew.clone());
-        self.over(outcome)
+        let outcome = Outcome::Begun(record.clone(), reconfiguration.clone());
+        self.finish(outcome)
     }
 
     /// Handles a failure to store the records.
     pub fn handle_not_taken(&mut self, why: String) -> Vec<Effect> {
-        self.over(Outcome::Interrupted(why))
+        self.finish(Outcome::Interrupted(why))
     }
 
     /// Evaluates the first round, which only collects log heads.
-    fn looked(&mut self) -> Vec<Effect> {
+    fn evaluate_heads(&mut self) -> Vec<Effect> {
         let ahead = |(node, stands, relation): (NodeId, &Stands, Relation)| {
             let fetchable = relation == Relation::Ahead && stands.known && !self.fetched;
             fetchable.then_some((stands.newest.ordinal(), node))
         };
         if let Some((_, node)) = self.stands().filter_map(ahead).max() {
-            return self.over(Outcome::Behind(node));
+            return self.finish(Outcome::Behind(node));
         }
         let found = match self.found() {
             Ok(found) => found,
-            Err(why) => return self.over(Outcome::Refused(why)),
+            Err(why) => return self.finish(Outcome::Refused(why)),
         };
         let sealed = |(_, stands, _): (NodeId, &Stands, Relation)| stands.sealed;
         let begun = self.stands().map(sealed).max() > Some(found.view.tip.generation);
@@ -255,7 +255,7 @@ impl Recovery {
             stands.recovering && !can_recover && keepers.contains(node)
         });
         if there - stuck.count() > all / 2 && !begun {
-            return self.over(Outcome::Refused(format!(
+            return self.finish(Outcome::Refused(format!(
                 "nothing to recover: {there} of the {all} metadata voters are reachable, which is \
                  a majority"
             )));
@@ -263,14 +263,14 @@ impl Recovery {
         self.generation = self.highest().saturating_add(1);
         if self.generation > GENERATION_MAX {
             let why = format!("the metadata log has reached its last generation, {GENERATION_MAX}");
-            return self.over(Outcome::Refused(why));
+            return self.finish(Outcome::Refused(why));
         }
-        let anew = match self.anew(found) {
-            Ok((_, anew)) => anew,
-            Err(why) => return self.over(Outcome::Refused(why)),
+        let reconfiguration = match self.reconfiguration(found) {
+            Ok((_, reconfiguration)) => reconfiguration,
+            Err(why) => return self.finish(Outcome::Refused(why)),
         };
         if !self.proceed {
-            return self.over(Outcome::Possible(anew));
+            return self.finish(Outcome::Possible(reconfiguration));
         }
         self.answered = self.stands().map(|(node, ..)| node).collect();
         self.ask_all()
@@ -278,8 +278,8 @@ impl Recovery {
 
     /// Evaluates a fencing round.
     fn sealed(&mut self) -> Vec<Effect> {
-        let above = self.asked.iter().filter_map(|asked| match asked.said {
-            Said::Above(generation) => Some(generation),
+        let above = self.asked.iter().filter_map(|asked| match asked.reply {
+            MemberReply::Above(generation) => Some(generation),
             _ => None,
         });
         if let Some(above) = above.max() {
@@ -288,7 +288,7 @@ impl Recovery {
             if self.rounds > ROUNDS_MAX || self.generation > GENERATION_MAX {
                 let why = "nodes are being fenced for ever higher generations: another recovery is \
                            in progress";
-                return self.over(Outcome::Interrupted(why.into()));
+                return self.finish(Outcome::Interrupted(why.into()));
             }
             return self.ask_all();
         }
@@ -299,25 +299,25 @@ impl Recovery {
                 "{} stopped responding before fencing finished: run the recovery again",
                 silent.join(", ")
             );
-            return self.over(Outcome::Interrupted(why));
+            return self.finish(Outcome::Interrupted(why));
         }
-        match self.found().and_then(|found| self.anew(found)) {
-            Ok((records, anew)) => {
+        match self.found().and_then(|found| self.reconfiguration(found)) {
+            Ok((records, reconfiguration)) => {
                 let Some(record) = records.last().cloned() else {
                     return Vec::new();
                 };
-                self.stage = Stage::Taking(record, anew);
+                self.stage = Stage::Taking(record, reconfiguration);
                 vec![Effect::Take(records)]
             }
-            Err(why) => self.over(Outcome::Interrupted(why)),
+            Err(why) => self.finish(Outcome::Interrupted(why)),
         }
     }
 
     /// The nodes that reported their state.
     fn stands(&self) -> impl Iterator<Item = (NodeId, &Stands, Relation)> {
-        self.asked.iter().filter_map(|asked| match &asked.said {
-            Said::Stands(stands, relation) => Some((asked.node, &**stands, *relation)),
-            Said::Nothing | Said::Above(_) | Said::Failed(_) => None,
+        self.asked.iter().filter_map(|asked| match &asked.reply {
+            MemberReply::Stands(stands, relation) => Some((asked.node, &**stands, *relation)),
+            MemberReply::Nothing | MemberReply::Above(_) | MemberReply::Failed(_) => None,
         })
     }
 
@@ -415,7 +415,7 @@ impl Recovery {
 
     /// The records that lead from the base to the new generation, and the resulting
     /// reconfiguration.
-    fn anew(&self, found: Found) -> Result<(Vec<Bytes>, ForcedReconfiguration), String> {
+    fn reconfiguration(&self, found: Found) -> Result<(Vec<Bytes>, ForcedReconfiguration), String> {
         let Found {
             mut view,
             mut records,
@@ -436,7 +436,7 @@ impl Recovery {
             .stands()
             .filter(|(_, stands, _)| stands.newest.number >= self.first);
         let answer: Vec<_> = reached.map(|(node, ..)| node).collect();
-        let keepers = voters::anew(&view.members, &view.tip.keepers, &answer);
+        let keepers = voters::after_recovery(&view.members, &view.tip.keepers, &answer);
         if keepers.is_empty() {
             let why = "no reachable node is active, and only active nodes can be metadata voters: \
                        bring an active node back";
@@ -456,29 +456,29 @@ impl Recovery {
         Ok((records, ForcedReconfiguration { epoch, keepers }))
     }
 
-    fn over(&mut self, outcome: Outcome) -> Vec<Effect> {
+    fn finish(&mut self, outcome: Outcome) -> Vec<Effect> {
         self.stage = Stage::Over;
         let found = self.newest().ok();
         let view = found.as_ref().map_or(&self.base, |found| &found.view);
-        let members = self.asked.iter().map(|asked| match &asked.said {
-            Said::Stands(stands, relation) => MemberFound {
+        let members = self.asked.iter().map(|asked| match &asked.reply {
+            MemberReply::Stands(stands, relation) => MemberFound {
                 id: asked.node,
                 newest: Some(stands.newest),
                 sealed: stands.sealed,
                 forks: found.as_ref().is_some_and(|f| !is_on(f, stands, *relation)),
                 why: String::new(),
             },
-            Said::Nothing | Said::Above(_) | Said::Failed(_) => MemberFound {
+            MemberReply::Nothing | MemberReply::Above(_) | MemberReply::Failed(_) => MemberFound {
                 id: asked.node,
                 newest: None,
                 sealed: 0,
                 forks: false,
-                why: match &asked.said {
-                    Said::Failed(why) => why.clone(),
-                    Said::Above(generation) => {
+                why: match &asked.reply {
+                    MemberReply::Failed(why) => why.clone(),
+                    MemberReply::Above(generation) => {
                         format!("the node is fenced for generation {generation}")
                     }
-                    Said::Nothing | Said::Stands(..) => {
+                    MemberReply::Nothing | MemberReply::Stands(..) => {
                         "the recovery did not wait for its reply".into()
                     }
                 },

@@ -51,7 +51,11 @@ fn crowding(members: &[Member], keepers: &[NodeId]) -> (usize, usize) {
 
 /// The voters after a forced reconfiguration, chosen from the members that replied. Empty if none
 /// of them is active.
-pub(super) fn anew(members: &[Member], before: &[NodeId], answer: &[NodeId]) -> Vec<NodeId> {
+pub(super) fn after_recovery(
+    members: &[Member],
+    before: &[NodeId],
+    answer: &[NodeId],
+) -> Vec<NodeId> {
     let answer = |member: &&Member| answer.contains(&member.id);
     let members: Vec<_> = members.iter().filter(answer).cloned().collect();
     choose_from(&members, before)
@@ -179,13 +183,13 @@ mod tests {
             all,
             "a pause changes nothing"
         );
-        assert_eq!(anew(&members, &all, &ids(&[4, 5])), ids(&[4]));
+        assert_eq!(after_recovery(&members, &all, &ids(&[4, 5])), ids(&[4]));
         assert_eq!(follow(&members, &ids(&[4]), &lost), ids(&[4]));
         members[0].state = MemberState::Leaving;
         assert_eq!(follow(&members, &ids(&[4]), &lost), ids(&[4]));
         assert_eq!(follow(&members, &ids(&[4]), &lost[..1]), ids(&[2, 3, 4]));
         assert!(
-            anew(&members, &all, &lost[..1]).is_empty(),
+            after_recovery(&members, &all, &lost[..1]).is_empty(),
             "none is active"
         );
     }

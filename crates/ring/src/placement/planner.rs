@@ -157,11 +157,11 @@ pub enum PlanError {
 ///
 /// # Errors
 /// [`PlanError`] for invalid input. Valid candidates and a valid spec always have a table.
-pub fn build(candidates: &[Candidate], wish: &TableSpec) -> Result<Vec<RegionPlan>, PlanError> {
-    check(candidates.iter(), wish)?;
+pub fn build(candidates: &[Candidate], spec: &TableSpec) -> Result<Vec<RegionPlan>, PlanError> {
+    check(candidates.iter(), spec)?;
     let plans = regions_of((0u32..).zip(candidates))
         .into_iter()
-        .map(|(name, zones)| build_region(name, zones.into_values(), wish));
+        .map(|(name, zones)| build_region(name, zones.into_values(), spec));
     Ok(plans.collect())
 }
 
@@ -224,7 +224,7 @@ struct Region {
 }
 
 impl Region {
-    fn new(zones_by_name: impl Iterator<Item = Vec<Node>>, wish: &TableSpec) -> Self {
+    fn new(zones_by_name: impl Iterator<Item = Vec<Node>>, spec: &TableSpec) -> Self {
         let mut nodes = Vec::new();
         let mut zones = Vec::new();
         for zone in zones_by_name {
@@ -232,13 +232,13 @@ impl Region {
             nodes.extend(zone);
             zones.push(start..nodes.len());
         }
-        let length = wish.list_length.min(nodes.len());
+        let length = spec.list_length.min(nodes.len());
         let sizes: Vec<usize> = zones.iter().map(ExactSizeIterator::len).collect();
         let zone_limit = zone_limit(&sizes, length);
         Self {
             nodes,
             zones,
-            partitions: wish.partitions,
+            partitions: spec.partitions,
             length,
             zone_limit,
         }
@@ -266,13 +266,13 @@ impl Region {
 
 fn check<'a>(
     candidates: impl ExactSizeIterator<Item = &'a Candidate>,
-    wish: &TableSpec,
+    spec: &TableSpec,
 ) -> Result<(), PlanError> {
-    if !wish.partitions.is_power_of_two() || wish.partitions > MAX_PARTITIONS {
-        return Err(PlanError::Partitions(wish.partitions));
+    if !spec.partitions.is_power_of_two() || spec.partitions > MAX_PARTITIONS {
+        return Err(PlanError::Partitions(spec.partitions));
     }
-    if wish.list_length == 0 || wish.list_length > MAX_LIST_LENGTH {
-        return Err(PlanError::ListLength(wish.list_length));
+    if spec.list_length == 0 || spec.list_length > MAX_LIST_LENGTH {
+        return Err(PlanError::ListLength(spec.list_length));
     }
     let count = candidates.len();
     if count == 0 {
@@ -291,9 +291,9 @@ fn check<'a>(
 fn build_region(
     name: &str,
     zones_by_name: impl Iterator<Item = Vec<Node>>,
-    wish: &TableSpec,
+    spec: &TableSpec,
 ) -> RegionPlan {
-    let region = Region::new(zones_by_name, wish);
+    let region = Region::new(zones_by_name, spec);
     let shares = quota::share(&region, &vec![0; region.nodes.len()]);
     let counts = positions::count(&shares.quotas, &region.zones_in_turn(), region.length);
     let mut lists = zones::spread(&region, &counts);

@@ -56,12 +56,12 @@ const NODE_MOVES_MAX: usize = 16;
 /// that only that node has would be lost, and a restart may take minutes.
 const HANDING_MS: u64 = 600_000;
 /// The most unreachable nodes to retry in one pass, and likewise for nodes short of disk space.
-const AWAY_MAX: usize = 64;
+const RETRIED_MAX: usize = 64;
 /// A survey of thousands of nodes misses some by chance, so a node is asked in every pass until it
 /// has been missed this many times in a row.
 const MISSES_UNTIL_AWAY: u32 = 3;
 /// Unreachable nodes are retried after this multiple of the time spent waiting for them.
-const AWAY_REST: u64 = 4;
+const RETRY_BACKOFF: u64 = 4;
 
 /// The state that the controller keeps between passes.
 #[derive(Clone, Debug)]
@@ -79,9 +79,9 @@ pub struct Controller {
     /// The nodes that last reported being short of disk space, with the time of the report.
     filling: BTreeMap<NodeId, u64>,
     /// The earliest time to retry unreachable nodes.
-    again_ms: u64,
+    retry_at_ms: u64,
     /// The time of the last pass, and the pause that followed it.
-    looked_ms: u64,
+    last_pass_ms: u64,
     pause_ms: u64,
     /// The ordinal of the last epoch that needed no change, and the nodes then short of disk space.
     still: Option<(u64, Vec<NodeId>)>,
@@ -165,8 +165,8 @@ impl Default for Controller {
             handing: BTreeSet::new(),
             silent: BTreeMap::new(),
             filling: BTreeMap::new(),
-            again_ms: 0,
-            looked_ms: 0,
+            retry_at_ms: 0,
+            last_pass_ms: 0,
             pause_ms: EVERY_MS,
             still: None,
             soon_ms: SOON_MS,
@@ -261,26 +261,26 @@ impl Controller {
     /// Starts a pass. After a long gap, because another voter was the controller or this machine
     /// was paused, the recorded silences are stale and are discarded.
     fn wake(&mut self, now_ms: u64) {
-        let rested_ms = now_ms.saturating_sub(self.looked_ms);
+        let rested_ms = now_ms.saturating_sub(self.last_pass_ms);
         // Planning and deciding take no longer than the pause that follows.
         if rested_ms > 2 * self.pause_ms + self.silent_ms {
             self.silent.clear();
         }
-        self.looked_ms = now_ms;
+        self.last_pass_ms = now_ms;
     }
 
     /// The unreachable nodes to retry now, so that one that returns gets its share.
     fn away(&self, now_ms: u64) -> Vec<NodeId> {
-        if now_ms < self.again_ms {
+        if now_ms < self.retry_at_ms {
             return Vec::new();
         }
         let away = self.silent.iter();
-        longest_ago(away.map(|(node, silence)| (*node, silence.until_ms)))
+        least_recently_asked(away.map(|(node, silence)| (*node, silence.until_ms)))
     }
 
     /// Records which of the `asked` nodes answered, and which are short of disk space.
     fn note(&mut self, asked: &[NodeId], answers: &[(NodeId, ChainAnswer)], now_ms: u64) {
-        self.looked_ms = now_ms;
+        self.last_pass_ms = now_ms;
         let there: BTreeSet<_> = answers.iter().map(|(from, _)| from).collect();
         for node in asked {
             self.filling.remove(node);
@@ -393,9 +393,9 @@ impl Look {
                 return Effect::Done(Some(controller.split(record.clone())));
             }
         } else {
-            if self.asked_ms >= controller.again_ms {
+            if self.asked_ms >= controller.retry_at_ms {
                 let took_ms = now_ms.saturating_sub(self.asked_ms);
-                controller.again_ms = now_ms + AWAY_REST * took_ms;
+                controller.retry_at_ms = now_ms + RETRY_BACKOFF * took_ms;
             }
             self.take_copies(controller, answers);
             let waits_for_room = !controller.filling.is_empty() && controller.silent.is_empty();
@@ -452,7 +452,7 @@ impl Look {
         // Poll nodes that are short of space, so that their moves start soon after it is freed.
         let filling = controller.filling.iter();
         let filling = filling.map(|(node, said_ms)| (*node, *said_ms));
-        asked.extend(longest_ago(filling));
+        asked.extend(least_recently_asked(filling));
         self.stage = Stage::Copies;
         self.asked = asked.into_iter().collect();
         self.asked_ms = now_ms;
@@ -482,11 +482,11 @@ impl Look {
     }
 }
 
-/// Up to [`AWAY_MAX`] of these nodes, least recently asked first.
-fn longest_ago(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeId> {
+/// Up to [`RETRIED_MAX`] of these nodes, least recently asked first.
+fn least_recently_asked(asked: impl Iterator<Item = (NodeId, u64)>) -> Vec<NodeId> {
     let mut asked: Vec<_> = asked.collect();
     asked.sort_by_key(|(_, asked_ms)| *asked_ms);
-    let asked = asked.into_iter().take(AWAY_MAX);
+    let asked = asked.into_iter().take(RETRIED_MAX);
     asked.map(|(node, _)| node).collect()
 }
 

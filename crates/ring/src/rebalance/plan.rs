@@ -222,7 +222,7 @@ impl RebalancePlan {
         let checked = candidates.check_regions(view);
         checked.map_err(RebalancePlanError::Regions)?;
         let length = list_length(view, changes)?;
-        let wish = TableSpec {
+        let spec = TableSpec {
             partitions: planner::partitions_for(candidates.staying(), length)
                 .max(view.table.partitions),
             list_length: length,
@@ -231,12 +231,12 @@ impl RebalancePlan {
         let under_way: Vec<_> = view.table.joint.iter().map(reconcile::under_way).collect();
         let then = present.iter().map(|lists| lists.after(&under_way));
         let then: Vec<_> = then.collect();
-        let wanted = planner::rebalance(&then, &candidates.to_plan(), &wish)?;
-        let tally = Tally::of(&candidates, stored, &present, &wanted, wish.partitions);
+        let wanted = planner::rebalance(&then, &candidates.to_plan(), &spec)?;
+        let tally = Tally::of(&candidates, stored, &present, &wanted, spec.partitions);
         Ok(Self {
             epoch: view.epoch,
             partitions_before: view.table.partitions,
-            partitions: wish.partitions,
+            partitions: spec.partitions,
             under_way: under_way.len(),
             replicas: wanted.iter().map(|plan| plan.owners.len() as u64).sum(),
             moving: tally.moving,
@@ -245,7 +245,7 @@ impl RebalancePlan {
             reordered: tally.reordered,
             transfers: tally.transfers(&candidates),
             members: tally.members(&candidates),
-            idle: tally.idle(&candidates, &wanted, wish.partitions),
+            idle: tally.idle(&candidates, &wanted, spec.partitions),
             zones: tally.zones(&candidates, &wanted),
         })
     }

@@ -67,12 +67,12 @@ pub fn follow(
     missing: Missing<'_>,
     limits: Limits,
 ) -> Result<Option<EpochRecord>, PlanError> {
-    if is_to_double(view) {
+    if should_double(view) {
         let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
         let doubles = true;
         return Ok(Some(EpochRecord {
             doubles,
-            ..begun(view, change, &keepers)
+            ..base_record(view, change, &keepers)
         }));
     }
     follow_uncut(view, change, over, missing, limits)
@@ -92,7 +92,7 @@ pub fn follow_uncut(
     debug_assert!(missing.lost.is_sorted() && missing.silent.is_sorted());
     debug_assert!(missing.filling.is_sorted());
     let keepers = voters::follow(&view.members, &view.tip.keepers, missing.absent);
-    let mut record = begun(view, change, &keepers);
+    let mut record = base_record(view, change, &keepers);
     let mut after = view.clone();
     let changes_max = if limits.is_raised() {
         2 * JOINT_MAX
@@ -114,7 +114,7 @@ pub fn follow_uncut(
 }
 
 /// A record on top of a view that changes only the voters.
-fn begun(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
+fn base_record(view: &View, change: ChangeId, keepers: &[NodeId]) -> EpochRecord {
     EpochRecord {
         generation: view.tip.generation,
         number: view.epoch.saturating_add(1),
@@ -133,7 +133,7 @@ pub fn lacks_keepers(view: &View) -> bool {
 }
 
 /// Whether the active nodes hold too few partition replicas each.
-fn is_to_double(view: &View) -> bool {
+fn should_double(view: &View) -> bool {
     let active = view
         .members
         .iter()
@@ -184,7 +184,7 @@ fn settle(
         let due = due.get(joint.region.as_str()).copied().unwrap_or(0);
         joint.next.len() < due && joint.next.len() < current
     };
-    let is_lost = |index: usize| standing(view, missing, index) == NodeStatus::Lost;
+    let is_lost = |index: usize| node_status(view, missing, index) == NodeStatus::Lost;
     let waits = |joint: &Joint| {
         let (mut stay, mut go) = (0, 0);
         for table in &view.table.regions {
@@ -198,7 +198,7 @@ fn settle(
         }
         // A move replaces one replica, so if two are lost, one stays in either case.
         let is_silent = |index: &u32| {
-            let status = standing(view, missing, *index as usize);
+            let status = node_status(view, missing, *index as usize);
             !status.answers() && status != NodeStatus::GivenUp
         };
         go == 0 && stay > 0 && (!is_local(view, joint) || joint.next.iter().any(is_silent))
@@ -208,11 +208,11 @@ fn settle(
             partition: joint.partition,
             since: view.table.lists_epoch(joint.partition),
         };
-        let in_vain = joint.next.iter().any(|i| arrives(joint, i) && !stays(i));
+        let is_futile = joint.next.iter().any(|i| arrives(joint, i) && !stays(i));
         match done.contains(&joint.partition) {
             _ if is_short(joint) => Some(ListChange::Aborted(place)),
             true => Some(ListChange::Closed(place)),
-            false if in_vain || waits(joint) => Some(ListChange::Aborted(place)),
+            false if is_futile || waits(joint) => Some(ListChange::Aborted(place)),
             false => None,
         }
     });
@@ -350,7 +350,7 @@ fn gone(view: &View, keepers: &[NodeId], done: impl Fn(NodeId) -> bool) -> Vec<M
     gone.take(MEMBER_CHANGES_MAX).collect()
 }
 
-fn standing(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
+fn node_status(view: &View, missing: Missing<'_>, index: usize) -> NodeStatus {
     let Some(Member { id, state, .. }) = view.members.get(index) else {
         return NodeStatus::Leaves;
     };
@@ -374,7 +374,7 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
     let stays = |member: &Member| member.state == MemberState::Active;
     let members = view.members.iter();
     let members: Vec<_> = members.map(|m| stays(m).then(|| candidate(m))).collect();
-    let wish = TableSpec {
+    let spec = TableSpec {
         partitions: view.table.partitions,
         list_length: list_length(view),
     };
@@ -384,16 +384,22 @@ fn open(view: &View, missing: Missing<'_>, limits: Limits) -> Result<Vec<ListCha
         true => Cow::Borrowed(&present),
         false => present.iter().map(|now| now.after(&under_way)).collect(),
     };
-    let wanted = planner::rebalance(&then, &members, &wish)?;
+    let wanted = planner::rebalance(&then, &members, &spec)?;
     let limits = Limits {
         total: limits.total.min(JOINT_MAX),
         ..limits
     };
-    let standing = |index: u32| standing(view, missing, index as usize);
+    let node_status = |index: u32| node_status(view, missing, index as usize);
     let zone = |index: u32| view.members.get(index as usize).map(|member| &member.zone);
     let rules = CopyRules::of(view);
     let moves = planner::moves(
-        &present, &wanted, &under_way, limits, &rules, standing, zone,
+        &present,
+        &wanted,
+        &under_way,
+        limits,
+        &rules,
+        node_status,
+        zone,
     );
     // A bucket's last replica waits for one in another of its regions.
     let is_owned = |one: &Move| {

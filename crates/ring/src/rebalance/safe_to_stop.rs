@@ -130,41 +130,41 @@ pub fn to_ask(view: &View, own: NodeId) -> BTreeSet<NodeId> {
 
 /// The reasons not to stop the node now. Empty if it is safe to stop.
 #[must_use]
-pub fn reasons(known: &StopInput<'_>) -> Vec<Reason> {
+pub fn reasons(input: &StopInput<'_>) -> Vec<Reason> {
     let mut reasons = Vec::new();
-    if !known.has_begun {
+    if !input.has_begun {
         reasons.push(Reason::Starting);
     }
-    let newest = known.peers.values().copied().max().unwrap_or(0);
-    if newest > known.view.ordinal() {
+    let newest = input.peers.values().copied().max().unwrap_or(0);
+    if newest > input.view.ordinal() {
         reasons.push(Reason::Behind(number_of(newest)));
     }
-    let lost = lost_quorums(known.view, known.own, known.peers);
+    let lost = lost_quorums(input.view, input.own, input.peers);
     let reason = |(replicas, (partitions, missing)): (u8, Lost)| Reason::Quorum {
         replicas,
         partitions: partitions.len() as u32,
         missing,
     };
     reasons.extend(lost.into_iter().map(reason));
-    reasons.extend(lost_writes(known));
-    reasons.extend(lost_keepers(known));
-    let hints = known.hints.iter().filter(|(_, records)| **records > 0);
+    reasons.extend(lost_writes(input));
+    reasons.extend(lost_voter_majority(input));
+    let hints = input.hints.iter().filter(|(_, records)| **records > 0);
     reasons.extend(hints.map(|(owner, records)| Reason::Hints {
         owner: *owner,
         records: *records,
     }));
-    if known.unspread > 0 {
-        reasons.push(Reason::Unspread(known.unspread));
+    if input.unspread > 0 {
+        reasons.push(Reason::Unspread(input.unspread));
     }
-    let lagging = known.lags.iter();
+    let lagging = input.lags.iter();
     let lagging = lagging.filter(|(_, lag)| !lag.compared || lag.is_overdue());
     reasons.extend(
         lagging.map(|(peer, lag)| Reason::RepairLag(*peer, lag.compared.then_some(lag.lag_ms))),
     );
-    if known.handing_over > 0 {
-        reasons.push(Reason::HandingOver(known.handing_over));
+    if input.handing_over > 0 {
+        reasons.push(Reason::HandingOver(input.handing_over));
     }
-    if known.undecided {
+    if input.undecided {
         reasons.push(Reason::Undecided);
     }
     reasons
@@ -210,16 +210,16 @@ fn lost_quorums(view: &View, own: NodeId, peers: &BTreeMap<NodeId, u64>) -> BTre
 /// The replicas that reject writes, where write quorums therefore depend on this node. Empty if
 /// this node rejects writes too, so that if all disks are full, each node can be stopped to get a
 /// larger one.
-fn lost_writes(known: &StopInput<'_>) -> Vec<Reason> {
-    if known.hindered.is_empty() || known.hindered.contains_key(&known.own) {
+fn lost_writes(input: &StopInput<'_>) -> Vec<Reason> {
+    if input.hindered.is_empty() || input.hindered.contains_key(&input.own) {
         return Vec::new();
     }
-    let mut writing = known.peers.clone();
-    writing.retain(|node, _| !known.hindered.contains_key(node));
-    let lost = lost_quorums(known.view, known.own, &writing);
+    let mut writing = input.peers.clone();
+    writing.retain(|node, _| !input.hindered.contains_key(node));
+    let lost = lost_quorums(input.view, input.own, &writing);
     let is_missed = |node: &NodeId| lost.values().any(|(_, missing)| missing.contains(node));
-    let missed = known.hindered.iter().filter(|(node, _)| is_missed(node));
-    let reasons = missed.map(|(node, hindrance)| Reason::Hindered(*node, *hindrance));
+    let missed = input.hindered.iter().filter(|(node, _)| is_missed(node));
+    let reasons = missed.map(|(node, block)| Reason::Hindered(*node, *block));
     reasons.take(NAMED_MAX).collect()
 }
 
@@ -244,14 +244,14 @@ fn needing(regions: &[Nodes], own: NodeId, answers: impl Fn(&NodeId) -> bool) ->
     }
 }
 
-fn lost_keepers(known: &StopInput<'_>) -> Option<Reason> {
-    let keepers = &known.view.tip.keepers;
-    if !keepers.contains(&known.own) {
+fn lost_voter_majority(input: &StopInput<'_>) -> Option<Reason> {
+    let keepers = &input.view.tip.keepers;
+    if !keepers.contains(&input.own) {
         return None;
     }
     let knows = |node: &NodeId| {
-        let epoch = known.peers.get(node);
-        *node != known.own && epoch.is_some_and(|epoch| *epoch >= known.view.ordinal())
+        let epoch = input.peers.get(node);
+        *node != input.own && epoch.is_some_and(|epoch| *epoch >= input.view.ordinal())
     };
     let others = keepers.iter().filter(|node| knows(node)).count();
     (others < majority(keepers.len())).then_some(Reason::Keepers {
@@ -294,10 +294,10 @@ impl Reason {
                     ),
                 }
             }
-            Self::Hindered(owner, hindrance) => format!(
+            Self::Hindered(owner, block) => format!(
                 "writes would lose quorum because {} rejects writes: {}",
                 place(owner),
-                match hindrance {
+                match block {
                     WriteBlock::Disk => "free space on its disk first",
                     WriteBlock::Clock => "correct its clock first",
                     WriteBlock::Recovery => "wait until it has recovered from its crash",

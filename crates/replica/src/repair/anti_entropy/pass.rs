@@ -46,7 +46,7 @@ pub(super) struct Compared {
 
 /// A question in flight, with the indices of the ranges that it concerns.
 #[derive(Debug)]
-enum Asked {
+enum InFlight {
     States(Vec<usize>),
     Probe(usize, Probe),
     Fetch(Vec<(usize, Wanted)>),
@@ -67,7 +67,7 @@ pub(super) struct Pass {
     /// How long a comparison may be put off for a purge.
     patience_ms: u64,
     phase: Phase,
-    asked: BTreeMap<NodeId, Vec<Asked>>,
+    asked: BTreeMap<NodeId, Vec<InFlight>>,
     /// Fetched records, and the ranges of those that were submitted.
     fetched: Vec<(usize, Task)>,
     submitted: Vec<usize>,
@@ -76,7 +76,7 @@ pub(super) struct Pass {
 /// The request to one peer, while it is assembled.
 #[derive(Default)]
 struct Request {
-    questions: Vec<(Asked, RepairQuestion)>,
+    questions: Vec<(InFlight, RepairQuestion)>,
     parts: usize,
     lists: usize,
     fetch: Vec<(usize, Wanted)>,
@@ -104,17 +104,18 @@ impl Request {
             }
             *count += 1;
             if let Some(question) = pull.question(store, &mut probe) {
-                self.questions.push((Asked::Probe(index, probe), question));
+                self.questions
+                    .push((InFlight::Probe(index, probe), question));
             }
         }
     }
 
-    fn finish(mut self) -> Vec<(Asked, RepairQuestion)> {
+    fn finish(mut self) -> Vec<(InFlight, RepairQuestion)> {
         if !self.fetch.is_empty() {
             let keys = self.fetch.iter().map(|(_, one)| one.key.clone()).collect();
             let bytes_max = PAGE_BYTES as u32;
             let question = RepairQuestion::Fetch(Fetch { keys, bytes_max });
-            self.questions.push((Asked::Fetch(self.fetch), question));
+            self.questions.push((InFlight::Fetch(self.fetch), question));
         }
         self.questions
     }
@@ -217,7 +218,7 @@ impl Pass {
         &self,
         partitions: u32,
         findings: &mut Findings,
-    ) -> Vec<(NodeId, Vec<(Asked, RepairQuestion)>)> {
+    ) -> Vec<(NodeId, Vec<(InFlight, RepairQuestion)>)> {
         let mut shared = BTreeMap::<NodeId, Vec<usize>>::new();
         for (index, compared) in self.ranges.iter().enumerate() {
             for (peer, _) in &compared.peers {
@@ -228,12 +229,12 @@ impl Pass {
         let question = |(peer, indices): (NodeId, Vec<usize>)| {
             let ranges = indices.iter().map(|at| self.ranges[*at].range).collect();
             let question = RepairQuestion::Ranges(Ranges { partitions, ranges });
-            (peer, vec![(Asked::States(indices), question)])
+            (peer, vec![(InFlight::States(indices), question)])
         };
         shared.into_iter().map(question).collect()
     }
 
-    fn ask(&mut self, questions: Vec<(NodeId, Vec<(Asked, RepairQuestion)>)>) -> Option<Action> {
+    fn ask(&mut self, questions: Vec<(NodeId, Vec<(InFlight, RepairQuestion)>)>) -> Option<Action> {
         let mut requests = Vec::new();
         for (peer, questions) in questions.into_iter().filter(|(_, all)| !all.is_empty()) {
             let (asked, questions): (Vec<_>, Vec<_>) = questions.into_iter().unzip();
@@ -322,7 +323,7 @@ impl Pass {
                 _ => RepairAnswer::Unknown,
             };
             match (asked, answer) {
-                (Asked::States(indices), RepairAnswer::States(states)) => {
+                (InFlight::States(indices), RepairAnswer::States(states)) => {
                     self.time_ms = self.time_ms.min(states.time_ms);
                     for (index, state) in indices.into_iter().zip(states.states) {
                         let peers = self.ranges[index].peers.iter_mut();
@@ -330,14 +331,14 @@ impl Pass {
                         reports.for_each(|(_, report)| report.state = state);
                     }
                 }
-                (Asked::States(_), _) => {}
-                (Asked::Probe(index, probe), answer) => {
+                (InFlight::States(_), _) => {}
+                (InFlight::Probe(index, probe), answer) => {
                     self.ranges[index].take_probed(local, probe, answer);
                 }
-                (Asked::Fetch(keys), RepairAnswer::Fetched(fetched)) if fetched.count > 0 => {
+                (InFlight::Fetch(keys), RepairAnswer::Fetched(fetched)) if fetched.count > 0 => {
                     self.take_fetched(keys, fetched);
                 }
-                (Asked::Fetch(keys), _) => {
+                (InFlight::Fetch(keys), _) => {
                     let pulls = keys.iter().map(|(index, _)| *index);
                     pulls.for_each(|index| self.ranges[index].with_pull(Pull::abort));
                 }

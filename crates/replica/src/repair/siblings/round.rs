@@ -37,7 +37,7 @@ pub struct Round {
     /// The position of the first pass when this round began.
     pub(super) from: Bytes,
     /// The unresponsive replicas to skip.
-    passed_over: Nodes,
+    skipped: Nodes,
     /// The replicas that have answered.
     pub(super) answered: Nodes,
     /// Whether entries are waiting, so that the next round should start soon.
@@ -120,10 +120,10 @@ impl Left {
 
 impl Round {
     /// An empty round that starts at entry `from` and skips these replicas.
-    pub(super) fn new(from: Bytes, passed_over: Nodes) -> Self {
+    pub(super) fn new(from: Bytes, skipped: Nodes) -> Self {
         Self {
             from,
-            passed_over,
+            skipped,
             ..Self::default()
         }
     }
@@ -147,7 +147,7 @@ impl Round {
         let alone = others.as_ref().is_some_and(Nodes::is_empty);
         if let Some(lacking) = others.filter(|_| !alone) {
             let mut asked = lacking.clone();
-            asked.retain(|owner| !self.passed_over.contains(owner));
+            asked.retain(|owner| !self.skipped.contains(owner));
             if asked.is_empty() {
                 // No replica would be asked, so skip the read.
                 return;

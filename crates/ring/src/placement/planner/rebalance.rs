@@ -50,32 +50,32 @@ pub struct Present {
 pub fn rebalance(
     present: &[Present],
     members: &[Option<Candidate>],
-    wish: &TableSpec,
+    spec: &TableSpec,
 ) -> Result<Vec<RegionPlan>, PlanError> {
     let staying = (0u32..).zip(members);
     let staying: Vec<_> = staying
         .filter_map(|(member, candidate)| Some((member, candidate.as_ref()?)))
         .collect();
-    check(staying.iter().map(|(_, candidate)| *candidate), wish)?;
+    check(staying.iter().map(|(_, candidate)| *candidate), spec)?;
     let present: BTreeMap<&str, &Present> = present
         .iter()
         .map(|lists| (lists.region.as_str(), lists))
         .collect();
     for lists in present.values() {
         let partitions = lists.owners.len() / lists.length.max(1);
-        if !(1..=wish.partitions as usize).contains(&partitions) || !partitions.is_power_of_two() {
-            return Err(PlanError::Partitions(wish.partitions));
+        if !(1..=spec.partitions as usize).contains(&partitions) || !partitions.is_power_of_two() {
+            return Err(PlanError::Partitions(spec.partitions));
         }
     }
     let plans = regions_of(staying)
         .into_iter()
         .map(|(name, zones)| match present.get(name) {
-            None => build_region(name, zones.into_values(), wish),
+            None => build_region(name, zones.into_values(), spec),
             Some(lists) if lists.owners.iter().all(|owner| *owner == NONE) => {
-                build_region(name, zones.into_values(), wish)
+                build_region(name, zones.into_values(), spec)
             }
             Some(lists) => {
-                let region = Region::new(zones.into_values(), wish);
+                let region = Region::new(zones.into_values(), spec);
                 rebalance_region(&region, lists, members.len())
             }
         });

@@ -173,20 +173,20 @@ pub fn moves<Z: PartialEq>(
     under_way: &[Move],
     limits: Limits,
     rules: &CopyRules<'_>,
-    standing: impl Fn(u32) -> NodeStatus,
+    status: impl Fn(u32) -> NodeStatus,
     zone: impl Fn(u32) -> Z,
 ) -> Vec<Move> {
     let situation = Situation {
         present,
         rules,
-        standing: &standing,
+        status: &status,
     };
     let mut candidates = Vec::new();
     let mut budget = Budget::new(limits);
     let busy: HashSet<_> = under_way.iter().map(|one| one.partition).collect();
     for plan in wanted {
         let lists = present.iter().find(|lists| lists.region == plan.region);
-        for (partition, want) in unlike(plan, lists) {
+        for (partition, want) in differing_runs(plan, lists) {
             let have = lists.map_or(&[][..], |lists| lists.list(partition));
             if have == want {
                 continue;
@@ -198,17 +198,17 @@ pub fn moves<Z: PartialEq>(
             let one = Move {
                 region: plan.region.clone(),
                 partition,
-                next: step(have, want, &standing, &zone),
+                next: step(have, want, &status, &zone),
             };
-            let answers = |node: &u32| standing(*node).answers();
+            let answers = |node: &u32| status(*node).answers();
             let is_allowed = arrivals(have, &one.next).all(answers)
-                && keeps_quorums(have, &one.next, &standing)
-                && !crowds(have, &one.next, &standing);
+                && keeps_quorums(have, &one.next, &status)
+                && !moves_to_filling_disk(have, &one.next, &status);
             let prospect = match is_allowed {
                 true => situation.prospect(&one),
                 false => Prospect::Waits,
             };
-            candidates.push((prospect, urgency(have, want, &standing), have, one));
+            candidates.push((prospect, urgency(have, want, &status), have, one));
         }
     }
     let planned = |lists: &&Present| wanted.iter().any(|plan| plan.region == lists.region);
@@ -224,7 +224,7 @@ pub fn moves<Z: PartialEq>(
             let one = Move {
                 region: lists.region.clone(),
                 partition,
-                next: step(have, &[], &standing, &zone),
+                next: step(have, &[], &status, &zone),
             };
             candidates.push((situation.prospect(&one), Urgency::Leaves, have, one));
         }
@@ -246,8 +246,8 @@ pub fn moves<Z: PartialEq>(
 ///
 /// The planned order within the lists assumes that all replicas move. While some cannot, each new
 /// plan may reverse the previous one's reordering, so no list is reordered until they can.
-fn drop_blocked(candidates: &mut Vec<Possible<'_>>, has_room: bool) {
-    let is_blocked = |(prospect, urgency, ..): &Possible<'_>| {
+fn drop_blocked(candidates: &mut Vec<CandidateMove<'_>>, has_room: bool) {
+    let is_blocked = |(prospect, urgency, ..): &CandidateMove<'_>| {
         *prospect == Prospect::Waits && *urgency != Urgency::Order
     };
     let reorders = !candidates.iter().any(is_blocked);
@@ -265,7 +265,7 @@ fn drop_blocked(candidates: &mut Vec<Possible<'_>>, has_room: bool) {
 
 /// The lists of a plan, skipping runs that equal the current lists. Nearly all do, and comparing
 /// whole runs is much faster.
-fn unlike<'a>(
+fn differing_runs<'a>(
     plan: &'a RegionPlan,
     present: Option<&'a Present>,
 ) -> impl Iterator<Item = (u32, &'a [u32])> {
@@ -285,7 +285,7 @@ fn unlike<'a>(
 struct Situation<'a, S> {
     present: &'a [Present],
     rules: &'a CopyRules<'a>,
-    standing: &'a S,
+    status: &'a S,
 }
 
 impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
@@ -312,18 +312,18 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
         let sources = self.rules.sources(&one.region, lengths);
         let others = lists.iter().filter(|(region, _)| *region != one.region);
         let mut others = others.flat_map(|(_, list)| *list);
-        let is_away = |owner: &u32| (self.standing)(*owner) == NodeStatus::Away;
-        let is_lost = |owner: &u32| (self.standing)(*owner) == NodeStatus::Lost;
+        let is_away = |owner: &u32| (self.status)(*owner) == NodeStatus::Away;
+        let is_lost = |owner: &u32| (self.status)(*owner) == NodeStatus::Lost;
         let can_copy = |stands: fn(NodeStatus) -> bool| {
-            let has = |owner| stands((self.standing)(owner));
-            let is_given_up = |owner| (self.standing)(owner) == NodeStatus::GivenUp;
+            let has = |owner| stands((self.status)(owner));
+            let is_given_up = |owner| (self.status)(owner) == NodeStatus::GivenUp;
             let mut layouts = self.rules.layouts.iter();
             layouts.all(|layout| sources.are_enough(*layout, &lists, has, is_given_up))
         };
         let copies = can_copy(NodeStatus::answers);
         if sources == Sources::EachRegion && others.any(|owner| is_away(owner) || is_lost(owner))
             || one.next.iter().any(is_away)
-            || !copies && can_copy(|standing| !standing.is_lost())
+            || !copies && can_copy(|status| !status.is_lost())
         {
             Prospect::Waits
         } else if !copies || one.next.iter().any(is_lost) {
@@ -336,10 +336,10 @@ impl<S: Fn(u32) -> NodeStatus> Situation<'_, S> {
 
 /// Whether the reachable nodes have a quorum of the next list at every replication factor at which
 /// they have one of the current list. A joint partition needs both. An empty list needs none.
-fn keeps_quorums(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
+fn keeps_quorums(have: &[u32], next: &[u32], status: &impl Fn(u32) -> NodeStatus) -> bool {
     let has = |list: &[u32], replicas: usize| {
         let list = &list[..list.len().min(replicas)];
-        let there = list.iter().filter(|owner| standing(**owner).answers());
+        let there = list.iter().filter(|owner| status(**owner).answers());
         list.is_empty() || there.count() > list.len() / 2
     };
     let mut replicas = 1..=have.len().max(next.len());
@@ -349,18 +349,18 @@ fn keeps_quorums(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStat
 /// Whether a move shifts an existing replica to a node that is short of disk space. Such a node may
 /// still replace a lost replica or lengthen a list, because under-replication is worse than low
 /// disk space.
-fn crowds(have: &[u32], next: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> bool {
-    let fills_up = |node: &u32| standing(*node) == NodeStatus::Filling;
-    let has = |node: &u32| !standing(*node).is_lost();
+fn moves_to_filling_disk(have: &[u32], next: &[u32], status: &impl Fn(u32) -> NodeStatus) -> bool {
+    let fills_up = |node: &u32| status(*node) == NodeStatus::Filling;
+    let has = |node: &u32| !status(*node).is_lost();
     arrivals(have, next).any(fills_up) && arrivals(next, have).any(has)
 }
 
-fn urgency(have: &[u32], want: &[u32], standing: &impl Fn(u32) -> NodeStatus) -> Urgency {
+fn urgency(have: &[u32], want: &[u32], status: &impl Fn(u32) -> NodeStatus) -> Urgency {
     if have.len() < want.len() {
         Urgency::Lacks
-    } else if have.iter().any(|owner| standing(*owner).is_lost()) {
+    } else if have.iter().any(|owner| status(*owner).is_lost()) {
         Urgency::Rebuilds
-    } else if have.iter().any(|owner| !standing(*owner).is_to_own()) {
+    } else if have.iter().any(|owner| !status(*owner).is_to_own()) {
         Urgency::Leaves
     } else if want.iter().any(|owner| !have.contains(owner)) || have.len() > want.len() {
         Urgency::Balance
@@ -373,10 +373,10 @@ fn urgency(have: &[u32], want: &[u32], standing: &impl Fn(u32) -> NodeStatus) ->
 fn step<Z: PartialEq>(
     have: &[u32],
     want: &[u32],
-    standing: &impl Fn(u32) -> NodeStatus,
+    status: &impl Fn(u32) -> NodeStatus,
     zone: &impl Fn(u32) -> Z,
 ) -> Vec<u32> {
-    let first = |lost: NodeStatus| have.iter().position(|owner| standing(*owner) == lost);
+    let first = |lost: NodeStatus| have.iter().position(|owner| status(*owner) == lost);
     // Replace a `Lost` node first: no move waits for a `GivenUp` one, so it can stay for now.
     let lost = first(NodeStatus::Lost).or_else(|| first(NodeStatus::GivenUp));
     let goes = lost.or_else(|| match have.len() < want.len() {
@@ -385,7 +385,7 @@ fn step<Z: PartialEq>(
         false => have.iter().position(|owner| !want.contains(owner)),
     });
     let mut next = have.to_vec();
-    match (newcomer(have, want, goes, zone), goes) {
+    match (next_incoming(have, want, goes, zone), goes) {
         (Some(comes), Some(goes)) => next[goes] = want[comes],
         (Some(comes), None) => next.insert(comes.min(have.len()), want[comes]),
         (None, Some(goes)) => {
@@ -407,7 +407,7 @@ fn step<Z: PartialEq>(
 /// `None` if no node is incoming, or none fits yet. The latter happens only if the list shrinks, so
 /// the outgoing node can be dropped first: if the zones of all incoming nodes are full, none of
 /// them grows overall, while the outgoing node's zone shrinks.
-fn newcomer<Z: PartialEq>(
+fn next_incoming<Z: PartialEq>(
     have: &[u32],
     want: &[u32],
     goes: Option<usize>,
@@ -431,7 +431,7 @@ fn newcomer<Z: PartialEq>(
 }
 
 /// A candidate move, with the partition's current list.
-type Possible<'a> = (Prospect, Urgency, &'a [u32], Move);
+type CandidateMove<'a> = (Prospect, Urgency, &'a [u32], Move);
 
 /// The most rounds of [`Budget::choose`]. The last one allows a receiver its whole limit.
 const ROUNDS_MAX: usize = 8;
@@ -470,7 +470,7 @@ impl Budget {
     ///
     /// A large cluster has more receivers than moves, and a receiver's moves share its bandwidth.
     /// There, equally urgent moves are chosen in rounds, each of which allows a receiver one more.
-    fn choose(&mut self, possible: &[Possible], in_order: bool) -> Vec<Move> {
+    fn choose(&mut self, possible: &[CandidateMove], in_order: bool) -> Vec<Move> {
         let mut taken = HashSet::new();
         let mut chosen = Vec::new();
         let Limits {

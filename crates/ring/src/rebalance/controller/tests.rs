@@ -325,17 +325,20 @@ fn who_is_away_is_asked_seldom_and_a_few_at_a_time() {
     controller.note(&away, &[], 0);
     assert_eq!(
         asked(&mut controller, &view, 1_000, 2_000),
-        away[..AWAY_MAX]
+        away[..RETRIED_MAX]
     );
-    let again_ms = 3_000 + AWAY_REST * 2_000;
+    let again_ms = 3_000 + RETRY_BACKOFF * 2_000;
     for now_ms in [3_050, again_ms - 1] {
         assert!(asked(&mut controller, &view, now_ms, 0).is_empty());
     }
     let next = asked(&mut controller, &view, again_ms, 0);
-    let others = &away[AWAY_MAX..];
+    let others = &away[RETRIED_MAX..];
     assert!(others.iter().all(|node| next.contains(node)), "by turns");
     // Where they are refused at once, they hold nobody up.
-    assert_eq!(asked(&mut controller, &view, again_ms, 0).len(), AWAY_MAX);
+    assert_eq!(
+        asked(&mut controller, &view, again_ms, 0).len(),
+        RETRIED_MAX
+    );
 }
 
 #[test]
@@ -345,7 +348,7 @@ fn owners_are_asked_in_every_look_but_for_those_that_do_not_answer() {
     let (away, others) = owners.split_first().unwrap();
     let mut controller = Controller::default();
     controller.note(&[*away], &[], 0);
-    controller.again_ms = 10_000;
+    controller.retry_at_ms = 10_000;
     for (now_ms, is_asked) in [(2_000, false), (9_999, false), (10_000, true)] {
         let begun = Look::begin(&mut controller, view.clone(), ChangeId::default(), now_ms);
         let (mut look, _) = begun;
@@ -442,10 +445,14 @@ fn disks_that_fill_up_are_asked_a_few_at_a_time_and_nothing_is_planned_until_the
     let (first, next) = look(1, true);
     assert_eq!(
         (&first[..], next),
-        (&filling[..AWAY_MAX], Effect::Done(None))
+        (&filling[..RETRIED_MAX], Effect::Done(None))
     );
     let (second, next) = look(2, true);
-    assert!(filling[AWAY_MAX..].iter().all(|node| second.contains(node)));
+    assert!(
+        filling[RETRIED_MAX..]
+            .iter()
+            .all(|node| second.contains(node))
+    );
     assert_eq!(next, Effect::Done(None));
     let (_, next) = look(3, false);
     assert!(matches!(next, Effect::Plan(_)), "there is room: {next:?}");

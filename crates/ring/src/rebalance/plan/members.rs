@@ -26,38 +26,37 @@ pub(super) struct NodePlan {
 impl Candidates {
     /// The nodes of a view after these changes.
     pub(super) fn after(view: &View, changes: &[RingChange]) -> Result<Self, RebalancePlanError> {
-        let mut standings: Vec<_> = view.members.iter().map(NodePlan::of).collect();
-        let mut said = BTreeSet::new();
+        let mut nodes: Vec<_> = view.members.iter().map(NodePlan::of).collect();
+        let mut seen = BTreeSet::new();
         let mut newcomers = 0;
         for change in changes {
             let (id, what) = match change {
                 RingChange::Join(newcomer) => {
-                    standings.push(NodePlan::to_come(newcomers, newcomer));
+                    nodes.push(NodePlan::of_joining(newcomers, newcomer));
                     newcomers += 1;
                     continue;
                 }
                 RingChange::ListLength(_) => continue,
-                RingChange::Leave(id) => (*id, Said::Leaves),
-                RingChange::Capacity(id, _) => (*id, Said::Capacity),
-                RingChange::Zone(id, _) => (*id, Said::Zone),
+                RingChange::Leave(id) => (*id, ChangeKind::Leaves),
+                RingChange::Capacity(id, _) => (*id, ChangeKind::Capacity),
+                RingChange::Zone(id, _) => (*id, ChangeKind::Zone),
             };
-            let leaves = what == Said::Leaves;
-            let other = [Said::Capacity, Said::Zone].map(|what| said.contains(&(id, what)));
-            let contradicts =
-                leaves && other.contains(&true) || !leaves && said.contains(&(id, Said::Leaves));
-            if !said.insert((id, what)) || contradicts {
+            let leaves = what == ChangeKind::Leaves;
+            let other =
+                [ChangeKind::Capacity, ChangeKind::Zone].map(|what| seen.contains(&(id, what)));
+            let contradicts = leaves && other.contains(&true)
+                || !leaves && seen.contains(&(id, ChangeKind::Leaves));
+            if !seen.insert((id, what)) || contradicts {
                 return Err(RebalancePlanError::Contradiction(id));
             }
             let at = view.members.binary_search_by_key(&id, |member| member.id);
-            let standing = at.ok().and_then(|at| standings.get_mut(at));
-            standing
-                .ok_or(RebalancePlanError::NoMember(id))?
-                .change(change);
+            let node = at.ok().and_then(|at| nodes.get_mut(at));
+            node.ok_or(RebalancePlanError::NoMember(id))?.change(change);
         }
         let idle = |one: &NodePlan| one.stays && one.then.capacity == 0;
-        match standings.iter().any(idle) {
+        match nodes.iter().any(idle) {
             true => Err(RebalancePlanError::NoCapacity),
-            false => Ok(Self(standings)),
+            false => Ok(Self(nodes)),
         }
     }
 
@@ -83,7 +82,7 @@ impl Candidates {
 
 /// The kind of a change to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Said {
+enum ChangeKind {
     Leaves,
     Capacity,
     Zone,
@@ -105,7 +104,7 @@ impl NodePlan {
         }
     }
 
-    fn to_come(number: usize, newcomer: &JoiningNode) -> Self {
+    fn of_joining(number: usize, newcomer: &JoiningNode) -> Self {
         let JoiningNode {
             capacity,
             zone,

@@ -197,7 +197,7 @@ impl Exchange<'_> {
         for (partition, position) in empty {
             if let Some(node) = self.taker(partition, position) {
                 self.put(partition, position, node);
-            } else if let Some((edges, node)) = self.path(Start::Place(partition, position)) {
+            } else if let Some((edges, node)) = self.path(Start::Slot(partition, position)) {
                 let first = edges.first().map_or(node, |edge| edge.from);
                 self.follow(&edges, node);
                 self.put(partition, position, first);
@@ -271,7 +271,7 @@ impl Exchange<'_> {
     }
 
     /// Computes the partitions of all nodes, unless that was done already.
-    fn know_places(&mut self) {
+    fn index_places(&mut self) {
         if self.places.is_empty() {
             let nodes: Vec<u32> = (0..self.quotas.len() as u32).collect();
             self.places = self.places_of(&nodes);
@@ -327,7 +327,7 @@ enum Start {
     /// At a node that gives up a slot.
     Node(u32),
     /// At an empty slot, given by partition and position.
-    Place(usize, usize),
+    Slot(usize, usize),
 }
 
 impl Exchange<'_> {
@@ -335,7 +335,7 @@ impl Exchange<'_> {
     /// at most once, so its changes are valid independently.
     fn path(&mut self, start: Start) -> Option<(Vec<Edge>, u32)> {
         let nodes = 0..self.quotas.len() as u32;
-        self.know_places();
+        self.index_places();
         let mut search = Search {
             came: vec![None; self.quotas.len()],
             unseen: nodes.collect(),
@@ -348,7 +348,7 @@ impl Exchange<'_> {
                 search.unseen.retain(|other| *other != node);
                 level.push(node);
             }
-            Start::Place(partition, position) => {
+            Start::Slot(partition, position) => {
                 let fits = |node: &mut u32| self.fits(partition, position, *node);
                 level.extend(search.unseen.extract_if(.., fits));
             }
@@ -443,7 +443,7 @@ impl Search {
 
     /// Whether the path to a node already changes this list.
     fn is_changed(&self, node: u32, partition: u32) -> bool {
-        let at_start = matches!(self.start, Start::Place(at, _) if at == partition as usize);
+        let at_start = matches!(self.start, Start::Slot(at, _) if at == partition as usize);
         at_start || self.back(node).any(|edge| edge.partition == partition)
     }
 

@@ -20,7 +20,7 @@ struct Free {
 impl Exchange<'_> {
     /// Any path from `giver` to an underfull node: its edges, and that node.
     pub(super) fn any_path(&mut self, giver: u32) -> Option<(Vec<Edge>, u32)> {
-        self.know_places();
+        self.index_places();
         let mut search = Search {
             came: vec![None; self.quotas.len()],
             unseen: vec![Vec::new(); self.quotas.len()],
