@@ -75,11 +75,11 @@ fn check_key(key: &Bytes, operations: &[&Operation], steps_max: usize) -> Result
     let clone = |a_move: usize| operations[moves[a_move].operation].clone();
     let (is_violation, why) = match search.run() {
         End::Found => return Ok(()),
-        End::Nowhere => {
+        End::Exhausted => {
             let why = "no order of the operations explains their results";
             (true, why.to_owned())
         }
-        End::GivenUp => (false, format!("no order was found in {steps_max} steps")),
+        End::StepLimit => (false, format!("no order was found in {steps_max} steps")),
     };
     let evidence = Evidence {
         key: key.clone(),
@@ -113,8 +113,8 @@ pub(crate) fn failure(key: &Bytes, operations: &[&Operation], flaw: Flaw) -> Fai
 /// How a search ends.
 enum End {
     Found,
-    Nowhere,
-    GivenUp,
+    Exhausted,
+    StepLimit,
 }
 
 /// The state of a search. Moves are identified by their index.
@@ -140,7 +140,7 @@ struct Search<'a> {
 struct Optional {
     index: usize,
     /// Whether it can enable another optional move.
-    leads_on: bool,
+    enables_optional: bool,
 }
 
 /// A configuration to which the search can backtrack.
@@ -187,8 +187,8 @@ impl<'a> Search<'a> {
         let mut branches = vec![self.branch()];
         while !self.calls.is_empty() {
             let Some(branch) = branches.last_mut() else {
-                self.note_longest();
-                return End::Nowhere;
+                self.record_longest();
+                return End::Exhausted;
             };
             let Some(next) = branch.candidates.pop() else {
                 branches.pop();
@@ -196,8 +196,8 @@ impl<'a> Search<'a> {
             };
             let (state, length) = (branch.state, branch.length);
             if self.steps_left == 0 {
-                self.note_longest();
-                return End::GivenUp;
+                self.record_longest();
+                return End::StepLimit;
             }
             self.steps_left -= 1;
             self.go_back(state, length);
@@ -241,7 +241,7 @@ impl<'a> Search<'a> {
         {
             self.add_optional(self.moves[first].end_ns, &blocked, &mut candidates);
         }
-        self.keep_first_of_twins(&mut candidates);
+        self.dedup_equivalent(&mut candidates);
         candidates.sort_by_key(|next| Reverse(self.deadlines[*next]));
         Branch {
             state: self.state,
@@ -262,7 +262,7 @@ impl<'a> Search<'a> {
                 continue;
             };
             if !self.placed.has(optional.index)
-                && (optional.leads_on || blocked.iter().any(|guard| guard.holds(made)))
+                && (optional.enables_optional || blocked.iter().any(|guard| guard.holds(made)))
                 && self.can_change(a_move)
             {
                 candidates.push(optional.index);
@@ -271,7 +271,7 @@ impl<'a> Search<'a> {
     }
 
     /// Keeps, of candidates with the same guard and effect, the one that returns first.
-    fn keep_first_of_twins(&self, candidates: &mut Vec<usize>) {
+    fn dedup_equivalent(&self, candidates: &mut Vec<usize>) {
         let kind = |index: &usize| (self.moves[*index].guard, self.moves[*index].makes);
         candidates.sort_by_key(|index| (kind(index), self.moves[*index].end_ns, *index));
         candidates.dedup_by_key(|index| kind(index));
@@ -301,7 +301,7 @@ impl<'a> Search<'a> {
 
     fn go_back(&mut self, state: State, length: usize) {
         if self.order.len() > length {
-            self.note_longest();
+            self.record_longest();
         }
         self.longest.go_back(length);
         for last in self.order.drain(length..).rev() {
@@ -319,7 +319,7 @@ impl<'a> Search<'a> {
         self.state = state;
     }
 
-    fn note_longest(&mut self) {
+    fn record_longest(&mut self) {
         if !self.longest.is_exceeded_by(self.order.len()) {
             return;
         }
@@ -329,7 +329,7 @@ impl<'a> Search<'a> {
             stuck.push(next);
             event = self.calls.after(next);
         }
-        self.longest.note(&self.order, stuck);
+        self.longest.record(&self.order, stuck);
     }
 }
 
@@ -337,13 +337,13 @@ impl Optional {
     fn of(moves: &[Move]) -> Vec<Self> {
         let optional = || moves.iter().enumerate().filter(|(_, m)| !m.is_required);
         let guards: HashSet<Guard> = optional().map(|(_, m)| m.guard).collect();
-        let leads_on = |made: State| {
+        let enables_optional = |made: State| {
             let mut guards = guards.iter().filter(|guard| **guard != Guard::Any);
             guards.any(|guard| guard.holds(made))
         };
         let optional = optional().map(|(index, a_move)| Self {
             index,
-            leads_on: a_move.makes.is_some_and(leads_on),
+            enables_optional: a_move.makes.is_some_and(enables_optional),
         });
         optional.collect()
     }

@@ -113,7 +113,7 @@ impl Operation {
     }
 
     /// The version that the write's own answer reports.
-    pub(crate) fn told_version(&self) -> Option<&str> {
+    pub(crate) fn reported_version(&self) -> Option<&str> {
         match &self.outcome {
             Outcome::Ok(Answer::Written { version }) => version.as_deref(),
             Outcome::Ok(_) | Outcome::NotApplied | Outcome::Unknown => None,

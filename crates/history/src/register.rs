@@ -18,14 +18,14 @@ pub(crate) enum State {
     /// A value that is never read or named in a condition. All such values are interchangeable.
     Unnamed {
         /// Whether its version is known.
-        is_told: bool,
+        is_version_known: bool,
     },
     /// The value of this write. It never comes back once it was replaced.
     Value {
         /// The write's index in the history.
         writer: usize,
         /// Whether its version is known.
-        is_told: bool,
+        is_version_known: bool,
     },
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum Guard {
     IsNot(State),
     /// Any value with an unknown version, for a condition on a version that no known write created.
     /// The checker does not track which of those values had it.
-    Untold,
+    UnknownVersion,
 }
 
 /// An operation's precondition and effect on the register.
@@ -81,10 +81,13 @@ pub(crate) struct Facts<'a> {
 }
 
 impl State {
-    fn is_untold(self) -> bool {
+    fn has_unknown_version(self) -> bool {
         match self {
             Self::Absent => false,
-            Self::Unnamed { is_told } | Self::Value { is_told, .. } => !is_told,
+            Self::Unnamed { is_version_known }
+            | Self::Value {
+                is_version_known, ..
+            } => !is_version_known,
         }
     }
 }
@@ -96,7 +99,7 @@ impl Guard {
             Self::Any => true,
             Self::Is(wanted) => wanted == state,
             Self::IsNot(unwanted) => unwanted != state,
-            Self::Untold => state.is_untold(),
+            Self::UnknownVersion => state.has_unknown_version(),
         }
     }
 }
@@ -110,15 +113,18 @@ pub(crate) fn moves(operations: &[&Operation]) -> Result<Vec<Move>, Flaw> {
     let named = facts.named();
     // Unless a condition names a version that no known write created, it does not matter whether an
     // unnamed value's version is known.
-    let are_told = !facts.has_foreign_conditions();
+    let assume_known = !facts.has_foreign_conditions();
     let state = |writer: usize| match operations[writer].effect().flatten() {
         None => State::Absent,
         Some(_) => {
-            let is_told = facts.versions[writer].is_some();
+            let is_version_known = facts.versions[writer].is_some();
             match named.contains(&writer) {
-                true => State::Value { writer, is_told },
+                true => State::Value {
+                    writer,
+                    is_version_known,
+                },
                 false => State::Unnamed {
-                    is_told: is_told || are_told,
+                    is_version_known: is_version_known || assume_known,
                 },
             }
         }
@@ -154,7 +160,7 @@ impl<'a> Facts<'a> {
         let mut facts = Self {
             operations,
             writers: HashMap::new(),
-            versions: operations.iter().map(|o| o.told_version()).collect(),
+            versions: operations.iter().map(|o| o.reported_version()).collect(),
             makers: HashMap::new(),
         };
         for (index, operation) in operations.iter().enumerate() {
@@ -297,7 +303,7 @@ impl<'a> Facts<'a> {
         Some(match (wanted, holds) {
             (Some(state), true) => Guard::Is(state),
             (Some(state), false) => Guard::IsNot(state),
-            (None, true) => Guard::Untold,
+            (None, true) => Guard::UnknownVersion,
             (None, false) => Guard::Any,
         })
     }

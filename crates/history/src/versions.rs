@@ -35,40 +35,40 @@ fn check_key(key: &Bytes, operations: &[&Operation]) -> Result<(), Failure> {
             unplaced: unplaced.iter().map(|o| (*o).clone()).collect(),
         }))
     };
-    let sights = operations.iter().zip(&facts.versions);
-    let sights = sights.map(|(operation, made)| Sight::of(operation, *made));
-    let mut by_start: Vec<Sight<'_>> = sights.collect();
+    let observations = operations.iter().zip(&facts.versions);
+    let observations = observations.map(|(operation, made)| Observation::of(operation, *made));
+    let mut by_start: Vec<Observation<'_>> = observations.collect();
     let mut by_end = by_start.clone();
-    by_start.sort_by_key(|sight| sight.operation.start_ns);
+    by_start.sort_by_key(|observation| observation.operation.start_ns);
     // Operations without a known end sort last, and precede nothing.
-    by_end.sort_by_key(|sight| sight.end_ns());
+    by_end.sort_by_key(|observation| observation.end_ns());
     let mut ended = by_end.into_iter().peekable();
     let mut highest: Option<(&str, &Operation)> = None;
-    for sight in by_start {
-        let operation = sight.operation;
+    for observation in by_start {
+        let operation = observation.operation;
         while let Some(earlier) = ended.next_if(|other| other.end_ns() < operation.start_ns) {
             let shown = earlier.shown().map(|version| (version, earlier.operation));
             let is_higher = |new: &(&str, _)| highest.is_none_or(|(old, _)| old < new.0);
             highest = shown.filter(is_higher).or(highest);
         }
-        if let (Some(replaced), Some(made)) = (sight.found, sight.made)
+        if let (Some(replaced), Some(made)) = (observation.found, observation.made)
             && made <= replaced
         {
             return violation("a write replaced a version that is not lower", &[operation]);
         }
-        let Some((highest, shower)) = highest else {
+        let Some((highest, witness)) = highest else {
             continue;
         };
-        if sight.made.is_some_and(|made| made <= highest) {
+        if observation.made.is_some_and(|made| made <= highest) {
             return violation(
                 "a write created a version that is not higher than an earlier one",
-                &[shower, operation],
+                &[witness, operation],
             );
         }
-        if sight.found.is_some_and(|found| found < highest) {
+        if observation.found.is_some_and(|found| found < highest) {
             return violation(
                 "a version was seen after a higher one",
-                &[shower, operation],
+                &[witness, operation],
             );
         }
     }
@@ -77,14 +77,14 @@ fn check_key(key: &Bytes, operations: &[&Operation]) -> Result<(), Failure> {
 
 /// The versions that an operation created or observed.
 #[derive(Clone)]
-struct Sight<'a> {
+struct Observation<'a> {
     operation: &'a Operation,
     made: Option<&'a str>,
     /// The version that it read or replaced.
     found: Option<&'a str>,
 }
 
-impl<'a> Sight<'a> {
+impl<'a> Observation<'a> {
     fn of(operation: &'a Operation, made: Option<&'a str>) -> Self {
         let read = match &operation.outcome {
             Outcome::Ok(Answer::Found { version, .. }) => version.as_deref(),

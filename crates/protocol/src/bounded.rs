@@ -25,7 +25,7 @@ impl<'de, const MOST: usize, T: Deserialize<'de>> Visitor<'de> for List<MOST, T>
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<Vec<T>, A::Error> {
-        let mut list = Vec::with_capacity(entries.size_hint().unwrap_or(0).min(AT_ONCE_MAX));
+        let mut list = Vec::with_capacity(entries.size_hint().unwrap_or(0).min(PREALLOCATED_MAX));
         while list.len() <= MOST {
             match entries.next_element()? {
                 Some(entry) => list.push(entry),
@@ -38,4 +38,4 @@ impl<'de, const MOST: usize, T: Deserialize<'de>> Visitor<'de> for List<MOST, T>
 }
 
 /// Most entries to preallocate on the basis of an untrusted length.
-const AT_ONCE_MAX: usize = 64;
+const PREALLOCATED_MAX: usize = 64;

@@ -206,13 +206,13 @@ pub fn decode_recover_reply(bytes: &[u8]) -> Result<RecoverReply, DecodeError> {
     limit("bytes", bytes.len(), RECOVER_BYTES_MAX)?;
     let reply: RecoverReply = decode(bytes)?;
     no_more("members", reply.members.len(), MEMBERS_MAX)?;
-    let anew = match &reply.outcome {
-        RecoverOutcome::Possible(anew)
-        | RecoverOutcome::Done(anew)
-        | RecoverOutcome::Unsettled(anew) => anew.keepers.len(),
+    let forced = match &reply.outcome {
+        RecoverOutcome::Possible(forced)
+        | RecoverOutcome::Done(forced)
+        | RecoverOutcome::Unsettled(forced) => forced.keepers.len(),
         RecoverOutcome::Refused(_) | RecoverOutcome::Interrupted(_) | RecoverOutcome::Unknown => 0,
     };
-    no_more("keepers", reply.keepers.len().max(anew), KEEPERS_MAX)?;
+    no_more("keepers", reply.keepers.len().max(forced), KEEPERS_MAX)?;
     Ok(reply)
 }
 

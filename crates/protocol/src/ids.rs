@@ -25,7 +25,7 @@ macro_rules! wide_id {
             type Err = String;
             fn from_str(text: &str) -> Result<Self, String> {
                 match u128::from_str_radix(text, 16) {
-                    Ok(n) if are_digits(text, 32) => Ok(Self(n.to_be_bytes())),
+                    Ok(n) if is_hex_of_length(text, 32) => Ok(Self(n.to_be_bytes())),
                     _ => Err(format!("`{text}` is not an id of 32 hexadecimal digits")),
                 }
             }
@@ -67,7 +67,7 @@ wide_id!(
 );
 
 /// Whether `text` is exactly `count` hexadecimal digits. `from_str_radix` also accepts a sign.
-fn are_digits(text: &str, count: usize) -> bool {
+fn is_hex_of_length(text: &str, count: usize) -> bool {
     text.len() == count && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -96,7 +96,7 @@ impl FromStr for NodeId {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         match u64::from_str_radix(text, 16) {
-            Ok(n) if are_digits(text, 16) => Ok(Self(n)),
+            Ok(n) if is_hex_of_length(text, 16) => Ok(Self(n)),
             _ => Err(format!(
                 "`{text}` is not a node id of 16 hexadecimal digits"
             )),

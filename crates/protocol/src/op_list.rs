@@ -33,26 +33,32 @@ impl OpList {
             bytes.put_slice(&op.client.0);
         }
         put_number(bytes, zigzag(op.sequence.wrapping_sub(last.sequence)));
-        let moved = op.first_sent_ms.wrapping_sub(last.first_sent_ms);
-        put_number(bytes, zigzag(moved));
+        let delta = op.first_sent_ms.wrapping_sub(last.first_sent_ms);
+        put_number(bytes, zigzag(delta));
     }
 
     /// Decodes the next operation and its flags, of which only `known` may be set.
     ///
     /// # Errors
     /// If [`Self::put`] could not have written these bytes.
-    pub(crate) fn take(&mut self, bytes: &mut impl Buf, known: u8) -> Result<(u8, OpId), Unsound> {
-        let flags = bytes.try_get_u8().map_err(|_| Unsound)?;
+    pub(crate) fn take(
+        &mut self,
+        bytes: &mut impl Buf,
+        known: u8,
+    ) -> Result<(u8, OpId), InvalidEncoding> {
+        let flags = bytes.try_get_u8().map_err(|_| InvalidEncoding)?;
         let mut client = self.last.client;
         if flags & SAME_CLIENT == 0 {
             let mut other = [0; 16];
-            bytes.try_copy_to_slice(&mut other).map_err(|_| Unsound)?;
+            bytes
+                .try_copy_to_slice(&mut other)
+                .map_err(|_| InvalidEncoding)?;
             client = Incarnation(other);
         }
-        let as_written = (flags & SAME_CLIENT != 0) == (client == self.last.client);
+        let is_canonical = (flags & SAME_CLIENT != 0) == (client == self.last.client);
         let flags = flags & !SAME_CLIENT;
-        if flags & !known != 0 || !as_written {
-            return Err(Unsound);
+        if flags & !known != 0 || !is_canonical {
+            return Err(InvalidEncoding);
         }
         let OpId {
             sequence,
@@ -71,7 +77,7 @@ impl OpList {
 /// The input is truncated, has unknown flags, or is not minimally encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the operation list is truncated or not canonically encoded")]
-pub(crate) struct Unsound;
+pub(crate) struct InvalidEncoding;
 
 /// Writes a number as LEB128.
 pub(crate) fn put_number(bytes: &mut impl BufMut, mut number: u64) {
@@ -86,25 +92,25 @@ pub(crate) fn put_number(bytes: &mut impl BufMut, mut number: u64) {
 ///
 /// # Errors
 /// If it is truncated, overflows, or is not minimally encoded.
-pub(crate) fn take_number(bytes: &mut impl Buf) -> Result<u64, Unsound> {
+pub(crate) fn take_number(bytes: &mut impl Buf) -> Result<u64, InvalidEncoding> {
     let mut number = 0;
     for place in 0..NUMBER_BYTES_MAX {
-        let byte = bytes.try_get_u8().map_err(|_| Unsound)?;
+        let byte = bytes.try_get_u8().map_err(|_| InvalidEncoding)?;
         let bits = u64::from(byte & 0x7f);
         let shifted = bits << (7 * place);
         if shifted >> (7 * place) != bits || byte == 0 && place > 0 {
-            return Err(Unsound);
+            return Err(InvalidEncoding);
         }
         number |= shifted;
         if byte < 0x80 {
             return Ok(number);
         }
     }
-    Err(Unsound)
+    Err(InvalidEncoding)
 }
 
-fn zigzag(moved: u64) -> u64 {
-    moved << 1 ^ ((moved as i64) >> 63) as u64
+fn zigzag(delta: u64) -> u64 {
+    delta << 1 ^ ((delta as i64) >> 63) as u64
 }
 
 fn unzigzag(number: u64) -> u64 {

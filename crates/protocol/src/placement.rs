@@ -98,7 +98,7 @@ impl Table {
 
     /// Starts or replaces a partition's joint configuration.
     pub fn open(&mut self, joint: Joint, epoch: u64) {
-        self.note_changed(joint.partition, epoch);
+        self.record_change(joint.partition, epoch);
         let at = self
             .joint
             .binary_search_by_key(&joint.partition, |j| j.partition);
@@ -110,11 +110,11 @@ impl Table {
 
     /// Ends a partition's joint configuration and returns it, or `None` if there was none. If
     /// `takes_effect`, the next list replaces the current one.
-    pub fn settle(&mut self, partition: u32, takes: bool, epoch: u64) -> Option<Joint> {
+    pub fn settle(&mut self, partition: u32, takes_effect: bool, epoch: u64) -> Option<Joint> {
         let at = self.joint.binary_search_by_key(&partition, |j| j.partition);
         let joint = self.joint.remove(at.ok()?);
-        self.note_changed(partition, epoch);
-        if let Some(table) = self.region_mut(&joint.region).filter(|_| takes) {
+        self.record_change(partition, epoch);
+        if let Some(table) = self.region_mut(&joint.region).filter(|_| takes_effect) {
             table.set(partition, &joint.next);
         }
         Some(joint)
@@ -151,7 +151,7 @@ impl Table {
         next.for_each(|owner| *owner = index(*owner));
     }
 
-    fn note_changed(&mut self, partition: u32, epoch: u64) {
+    fn record_change(&mut self, partition: u32, epoch: u64) {
         let changed = Changed { partition, epoch };
         match self
             .changed
@@ -187,16 +187,16 @@ impl Table {
     /// # Errors
     /// Describes the violated invariant and its location.
     pub fn validate(&self, epoch: u64, members: &[Member]) -> Result<(), String> {
-        self.validate_frame(epoch, members)?;
+        self.validate_shape(epoch, members)?;
         for table in &self.regions {
             // Compare the region's name once per member, not once per list.
-            let here: Vec<_> = members.iter().map(|m| m.region == table.region).collect();
-            let here = |index: u32| here.get(index as usize).copied().unwrap_or(false);
+            let in_region: Vec<_> = members.iter().map(|m| m.region == table.region).collect();
+            let in_region = |index: u32| in_region.get(index as usize).copied().unwrap_or(false);
             for partition in 0..self.partitions {
-                table.validate_list(partition, here)?;
+                table.validate_list(partition, in_region)?;
             }
         }
-        (0..self.partitions).try_for_each(|partition| self.validate_owned(partition))?;
+        (0..self.partitions).try_for_each(|partition| self.validate_has_replica(partition))?;
         self.validate_joint(members)
     }
 
@@ -211,18 +211,20 @@ impl Table {
         members: &[Member],
         partitions: impl Iterator<Item = u32>,
     ) -> Result<(), String> {
-        self.validate_frame(epoch, members)?;
+        self.validate_shape(epoch, members)?;
         for partition in partitions {
             for table in &self.regions {
-                table.validate_list(partition, |index| is_of(&table.region, index, members))?;
+                table.validate_list(partition, |index| {
+                    is_in_region(&table.region, index, members)
+                })?;
             }
-            self.validate_owned(partition)?;
+            self.validate_has_replica(partition)?;
         }
         self.validate_joint(members)
     }
 
     /// Checks everything but the contents of the lists.
-    fn validate_frame(&self, epoch: u64, members: &[Member]) -> Result<(), String> {
+    fn validate_shape(&self, epoch: u64, members: &[Member]) -> Result<(), String> {
         let Self {
             partitions,
             regions,
@@ -258,7 +260,7 @@ impl Table {
         self.validate_changed(epoch)
     }
 
-    fn validate_owned(&self, partition: u32) -> Result<(), String> {
+    fn validate_has_replica(&self, partition: u32) -> Result<(), String> {
         let mut tables = self.regions.iter();
         match tables.any(|table| table.list(partition).next().is_some()) {
             true => Ok(()),
@@ -301,12 +303,12 @@ impl Table {
             let known = self.regions.iter().any(|table| table.region == *region);
             let others = self.regions.iter().filter(|table| table.region != *region);
             let mut others = others.flat_map(|table| table.list(*partition));
-            let owned = !next.is_empty() || others.next().is_some();
+            let has_replica = !next.is_empty() || others.next().is_some();
             let changed = &self.changed;
             let set = changed.binary_search_by_key(partition, |c| c.partition);
-            let here = |index| is_of(region, index, members);
-            let sound = known && owned && set.is_ok() && is_list(next, here);
-            if *partition >= self.partitions || next.len() > REPLICAS_MAX || !sound {
+            let in_region = |index| is_in_region(region, index, members);
+            let is_valid = known && has_replica && set.is_ok() && is_list(next, in_region);
+            if *partition >= self.partitions || next.len() > REPLICAS_MAX || !is_valid {
                 return Err(format!(
                     "region `{region}`: invalid next preference list for partition {partition}"
                 ));
@@ -317,13 +319,13 @@ impl Table {
 }
 
 /// Whether the indices are distinct and all in the region.
-fn is_list(list: &[u32], here: impl Fn(u32) -> bool) -> bool {
+fn is_list(list: &[u32], in_region: impl Fn(u32) -> bool) -> bool {
     let twice = |(at, index): (usize, &u32)| list[..at].contains(index);
-    list.iter().all(|index| here(*index)) && !list.iter().enumerate().any(twice)
+    list.iter().all(|index| in_region(*index)) && !list.iter().enumerate().any(twice)
 }
 
 /// Whether the member at `index` is in `region`.
-fn is_of(region: &str, index: u32, members: &[Member]) -> bool {
+fn is_in_region(region: &str, index: u32, members: &[Member]) -> bool {
     let member = members.get(index as usize);
     member.is_some_and(|member| member.region == region)
 }

@@ -164,7 +164,7 @@ impl Write {
             expires_at_ms,
             checksum: 0,
         };
-        write.checksum = write.sum(bucket, key);
+        write.checksum = write.compute_checksum(bucket, key);
         write
     }
 
@@ -175,11 +175,11 @@ impl Write {
 
     /// Whether the checksum matches.
     pub fn is_sound(&self, bucket: u32, key: &[u8]) -> bool {
-        self.checksum == self.sum(bucket, key)
+        self.checksum == self.compute_checksum(bucket, key)
     }
 
     /// xxh3 over a fixed-size head, the value's own xxh3, and the key.
-    fn sum(&self, bucket: u32, key: &[u8]) -> u64 {
+    fn compute_checksum(&self, bucket: u32, key: &[u8]) -> u64 {
         let mut bytes = smallvec::SmallVec::<[u8; 256]>::new();
         bytes.extend_from_slice(&bucket.to_be_bytes());
         bytes.extend_from_slice(&self.op.client.0);
@@ -316,7 +316,7 @@ impl Siblings {
 
     /// A hash that is equal for records that [agree](Self::agrees).
     pub fn fingerprint(&self) -> u64 {
-        xxh3_64(&self.encode_standing())
+        xxh3_64(&self.encode_for_fingerprint())
     }
 
     /// Whether the operation was applied: it is a sibling, or is remembered as overwritten.
@@ -357,9 +357,11 @@ impl Siblings {
         let theirs = other.siblings.values();
         let theirs = theirs.filter(|sibling| !self.siblings.contains_key(&sibling.write.op));
         let both = self.siblings.values().chain(theirs);
-        let standing = both.filter(|sibling| !self.past.contains_key(&sibling.write.op));
-        let met = standing.filter_map(|sibling| self.meet(other, sibling));
-        let mut siblings: Vec<_> = met.map(|sibling| (sibling.write.op, sibling)).collect();
+        let live = both.filter(|sibling| !self.past.contains_key(&sibling.write.op));
+        let surviving = live.filter_map(|sibling| self.merge_sibling(other, sibling));
+        let mut siblings: Vec<_> = surviving
+            .map(|sibling| (sibling.write.op, sibling))
+            .collect();
         // Sort once, because inserting one by one is quadratic.
         siblings.sort_unstable_by_key(|(op, _)| *op);
         self.siblings = LiteMap::from_sorted_store_unchecked(siblings);
@@ -373,7 +375,7 @@ impl Siblings {
 
     /// The part of a sibling that survives a merge. A dot survives if each side either has it or
     /// has not seen it.
-    fn meet(&self, other: &Self, sibling: &Sibling) -> Option<Sibling> {
+    fn merge_sibling(&self, other: &Self, sibling: &Sibling) -> Option<Sibling> {
         let op = &sibling.write.op;
         let sides = [self, other].map(|side| (side, side.siblings.get(op)));
         let listed = sides.iter().filter_map(|(_, one)| *one);

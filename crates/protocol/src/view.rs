@@ -280,7 +280,7 @@ impl View {
         if !self.members.windows(2).all(|pair| pair[0].id < pair[1].id) {
             return Err("node ids are unsorted or duplicated".into());
         }
-        if !self.members.are_ids_right() {
+        if !self.members.ids_match() {
             return Err("a node's id was changed in place".into());
         }
         Ok(())

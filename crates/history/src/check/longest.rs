@@ -14,12 +14,12 @@ impl Longest {
     /// Whether an order of `length` moves should replace this one.
     pub(super) fn is_exceeded_by(&self, length: usize) -> bool {
         // A recorded dead end always has at least one stuck move.
-        let is_noted = !self.stuck.is_empty();
-        !is_noted || length > self.order.len()
+        let is_recorded = !self.stuck.is_empty();
+        !is_recorded || length > self.order.len()
     }
 
     /// Records the search's current order.
-    pub(super) fn note(&mut self, order: &[usize], stuck: Vec<usize>) {
+    pub(super) fn record(&mut self, order: &[usize], stuck: Vec<usize>) {
         self.order.truncate(self.shared);
         self.order.extend_from_slice(&order[self.shared..]);
         self.shared = order.len();
@@ -40,16 +40,16 @@ mod tests {
     fn a_longer_order_is_copied_from_where_it_differs() {
         let mut longest = Longest::default();
         assert!(longest.is_exceeded_by(0), "nothing is noted yet");
-        longest.note(&[1, 2, 3], vec![4]);
+        longest.record(&[1, 2, 3], vec![4]);
         longest.go_back(2);
         assert!(!longest.is_exceeded_by(3));
         // If these were copied again, the zeros would show.
-        longest.note(&[0, 0, 4, 5], vec![3]);
+        longest.record(&[0, 0, 4, 5], vec![3]);
         assert_eq!(longest.order, [1, 2, 4, 5]);
         longest.go_back(3);
         longest.go_back(1);
         longest.go_back(3);
-        longest.note(&[1, 6, 7, 8, 9], vec![2]);
+        longest.record(&[1, 6, 7, 8, 9], vec![2]);
         assert_eq!(longest.order, [1, 6, 7, 8, 9]);
     }
 }

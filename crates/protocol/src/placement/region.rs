@@ -30,12 +30,12 @@ impl RegionTable {
         region: &str,
         length: u8,
         members: usize,
-        places: impl IntoIterator<Item = u32>,
+        entries: impl IntoIterator<Item = u32>,
     ) -> Self {
         let place_bytes = place_bytes(members);
         let mut owners = Vec::new();
-        for place in places {
-            owners.extend_from_slice(&place.to_le_bytes()[..usize::from(place_bytes)]);
+        for entry in entries {
+            owners.extend_from_slice(&entry.to_le_bytes()[..usize::from(place_bytes)]);
         }
         Self {
             region: region.into(),
@@ -80,7 +80,7 @@ impl RegionTable {
             return self.places().collect();
         }
         let places = self.owners.as_chunks().0.iter();
-        places.map(|place| widened(*place)).collect()
+        places.map(|entry| widened(*entry)).collect()
     }
 
     /// A fast path for the usual table: returns a partition's replicas if lists have `N` two-byte
@@ -127,9 +127,9 @@ impl RegionTable {
             .unwrap_or_default()
             .chunks_exact_mut(place_bytes.max(1));
         let padded = list.iter().copied().chain(std::iter::repeat(NOBODY));
-        for (place, index) in places.zip(padded) {
+        for (entry, index) in places.zip(padded) {
             debug_assert!(index == NOBODY || index >> (8 * place_bytes) == 0);
-            place.copy_from_slice(&index.to_le_bytes()[..place_bytes]);
+            entry.copy_from_slice(&index.to_le_bytes()[..place_bytes]);
         }
     }
 
@@ -156,13 +156,13 @@ impl RegionTable {
 
     /// Maps member indices through `index`. `members` is the new member count.
     pub(super) fn renumber(&mut self, members: usize, index: &impl Fn(u32) -> u32) {
-        let other = |place| match place {
+        let other = |entry| match entry {
             NOBODY => NOBODY,
-            place => index(place),
+            entry => index(entry),
         };
         if self.place_bytes == 2 && place_bytes(members) == 2 {
-            for place in self.owners.as_chunks_mut::<2>().0 {
-                *place = narrow(other(widened(*place)));
+            for entry in self.owners.as_chunks_mut::<2>().0 {
+                *entry = narrow(other(widened(*entry)));
             }
         } else {
             let places = self.places().map(other);
@@ -200,18 +200,18 @@ impl RegionTable {
     pub(super) fn validate_list(
         &self,
         partition: u32,
-        here: impl Fn(u32) -> bool,
+        in_region: impl Fn(u32) -> bool,
     ) -> Result<(), String> {
         let mut list = [NOBODY; REPLICAS_MAX];
         let width = self.list_bytes();
         let start = partition as usize * width;
         let bytes = self.owners.get(start..start + width).unwrap_or_default();
-        for (owner, place) in list.iter_mut().zip(self.read(bytes)) {
-            *owner = place;
+        for (owner, entry) in list.iter_mut().zip(self.read(bytes)) {
+            *owner = entry;
         }
         let count = list.iter().position(|index| *index == NOBODY);
         let (list, rest) = list.split_at(count.unwrap_or(list.len()));
-        if !is_list(list, here) || rest.iter().any(|index| *index != NOBODY) {
+        if !is_list(list, in_region) || rest.iter().any(|index| *index != NOBODY) {
             return Err(format!(
                 "region `{}`: invalid preference list for partition {partition}",
                 self.region
@@ -237,14 +237,14 @@ impl Iterator for Places<'_> {
     fn next(&mut self) -> Option<u32> {
         // Splitting by a constant length avoids a division.
         if self.place_bytes == 2 {
-            let (place, rest) = self.bytes.split_first_chunk()?;
+            let (entry, rest) = self.bytes.split_first_chunk()?;
             self.bytes = rest;
-            return Some(widened(*place));
+            return Some(widened(*entry));
         }
         let ([low, middle, high], rest) = self.bytes.split_first_chunk()?;
         self.bytes = rest;
-        let place = u32::from_le_bytes([*low, *middle, *high, 0]);
-        Some(if place == NOBODY >> 8 { NOBODY } else { place })
+        let entry = u32::from_le_bytes([*low, *middle, *high, 0]);
+        Some(if entry == NOBODY >> 8 { NOBODY } else { entry })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -267,14 +267,14 @@ fn place_bytes(members: usize) -> u8 {
 }
 
 #[inline]
-fn widened(place: [u8; 2]) -> u32 {
-    match u16::from_le_bytes(place) {
+fn widened(entry: [u8; 2]) -> u32 {
+    match u16::from_le_bytes(entry) {
         u16::MAX => NOBODY,
-        place => place.into(),
+        entry => entry.into(),
     }
 }
 
-fn narrow(place: u32) -> [u8; 2] {
-    let [low, high, ..] = place.to_le_bytes();
+fn narrow(entry: u32) -> [u8; 2] {
+    let [low, high, ..] = entry.to_le_bytes();
     [low, high]
 }

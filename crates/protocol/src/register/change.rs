@@ -148,13 +148,17 @@ impl Register {
                 value,
                 expires_at_ms,
                 condition,
-            } if holds(condition) => self.made(at, turn, Some((value, *expires_at_ms)), true),
-            Change::Delete { condition } if holds(condition) => self.made(at, turn, None, true),
-            Change::Remove if live => self.made(at, turn, None, true),
+            } if holds(condition) => {
+                self.overwritten(at, turn, Some((value, *expires_at_ms)), true)
+            }
+            Change::Delete { condition } if holds(condition) => {
+                self.overwritten(at, turn, None, true)
+            }
+            Change::Remove if live => self.overwritten(at, turn, None, true),
             Change::Touch { expires_at_ms } if live => {
                 let mut register = self.clone();
                 register.head.expires_at_ms = *expires_at_ms;
-                register.note((at, turn), Fate::Applied);
+                register.log_outcome((at, turn), Fate::Applied);
                 Changed {
                     register,
                     value: NewValue::Kept,
@@ -163,7 +167,7 @@ impl Register {
             }
             Change::Resolve => {
                 let mut register = self.clone();
-                register.note((at, turn), Fate::Refused);
+                register.log_outcome((at, turn), Fate::Refused);
                 Changed {
                     register,
                     value: NewValue::Kept,
@@ -183,7 +187,7 @@ impl Register {
     /// reader can see it.
     fn unchanged(&self, at: (u32, &[u8]), turn: &Turn, verdict: Verdict) -> Changed {
         let changed = match self.head.is_expired(turn.now_ms) {
-            true => self.made(at, turn, None, false),
+            true => self.overwritten(at, turn, None, false),
             false => self.settled(verdict),
         };
         Changed { verdict, ..changed }
@@ -198,7 +202,7 @@ impl Register {
     }
 
     /// Replaces the value, or writes a tombstone. `logged` is set if the operation asked for that.
-    fn made(
+    fn overwritten(
         &self,
         (bucket, key): (u32, &[u8]),
         turn: &Turn,
@@ -219,7 +223,7 @@ impl Register {
         register.head.length = u32::try_from(value.len()).unwrap_or(u32::MAX);
         register.head.checksum = register.head.checksum_over(bucket, key, &value);
         match logged {
-            true => register.note(((bucket, key), turn), Fate::Applied),
+            true => register.log_outcome(((bucket, key), turn), Fate::Applied),
             false => register.seal(bucket, key),
         }
         Changed {
@@ -230,7 +234,7 @@ impl Register {
     }
 
     /// Appends the operation to the log, and recomputes the checksums.
-    fn note(&mut self, ((bucket, key), turn): ((u32, &[u8]), &Turn), fate: Fate) {
+    fn log_outcome(&mut self, ((bucket, key), turn): ((u32, &[u8]), &Turn), fate: Fate) {
         let (op, at) = (turn.op, turn.ballot);
         self.log.push(Entry { op, at, fate });
         self.seal(bucket, key);

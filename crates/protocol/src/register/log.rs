@@ -2,7 +2,7 @@
 
 use crate::ballot::Ballot;
 use crate::ids::{Incarnation, OpId};
-use crate::op_list::{OpList, Unsound, put_number, take_number};
+use crate::op_list::{InvalidEncoding, OpList, put_number, take_number};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -137,7 +137,8 @@ impl Log {
         let (mut operations, mut count) = (OpList::default(), 0);
         while rest.has_remaining() {
             let entry = take_entry(&mut rest, &mut operations, last.number);
-            let entry = entry.map_err(|Unsound| "the operation log has an invalid entry")?;
+            let entry =
+                entry.map_err(|InvalidEncoding| "the operation log has an invalid entry")?;
             count += 1;
             if entry.at <= last || count > LOG_MAX {
                 return Err("the operation log is out of order or too long".into());
@@ -155,15 +156,19 @@ fn take_ballot(bytes: &mut &[u8]) -> Result<Ballot, bytes::TryGetError> {
     })
 }
 
-fn take_entry(bytes: &mut &[u8], operations: &mut OpList, last: u64) -> Result<Entry, Unsound> {
+fn take_entry(
+    bytes: &mut &[u8],
+    operations: &mut OpList,
+    last: u64,
+) -> Result<Entry, InvalidEncoding> {
     let (flags, op) = operations.take(bytes, KNOWN_FLAGS)?;
     let number = last.wrapping_add(take_number(bytes)?);
     let proposer = match flags & OTHER_PROPOSER {
         0 => op.client,
-        _ => take_incarnation(bytes).map_err(|_| Unsound)?,
+        _ => take_incarnation(bytes).map_err(|_| InvalidEncoding)?,
     };
     if flags & OTHER_PROPOSER != 0 && proposer == op.client {
-        return Err(Unsound);
+        return Err(InvalidEncoding);
     }
     let fate = match flags & REFUSED {
         0 => Fate::Applied,

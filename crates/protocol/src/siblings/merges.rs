@@ -106,7 +106,7 @@ impl Merge {
                 merged.encode().map(Some)
             }
             Self::Lww => {
-                let last = siblings.iter().max_by_key(|sibling| minted_last(sibling));
+                let last = siblings.iter().max_by_key(|sibling| lww_order(sibling));
                 Ok(last.map(|sibling| sibling.write.value.clone()))
             }
         }
@@ -114,7 +114,7 @@ impl Merge {
 }
 
 /// The sort key of the `lww` merge: the newest dot's timestamp, then tie-breakers.
-fn minted_last(sibling: &Sibling) -> (Option<(crate::clock::Stamp, Dot)>, OpId) {
+fn lww_order(sibling: &Sibling) -> (Option<(crate::clock::Stamp, Dot)>, OpId) {
     let dots = sibling.minted.iter().map(|m| (m.dot.stamp, m.dot));
     (dots.max(), sibling.write.op)
 }

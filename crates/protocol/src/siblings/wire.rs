@@ -21,7 +21,7 @@ use crate::clock::Stamp;
 use crate::codec::{self, DecodeError};
 use crate::ids::{Incarnation, NodeId, OpId};
 use crate::limits::{OWNERS_MAX, SIBLINGS_MERGED_MAX};
-use crate::op_list::{OpList, Unsound};
+use crate::op_list::{InvalidEncoding, OpList};
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
@@ -113,29 +113,31 @@ fn put_sibling(bytes: &mut Vec<u8>, sibling: &Sibling, value: &[u8]) {
     }
 }
 
-fn cut(error: TryGetError) -> DecodeError {
+fn truncated(error: TryGetError) -> DecodeError {
     DecodeError::Malformed(format!("the siblings record is truncated: {error}"))
 }
 
 fn take_incarnation(bytes: &mut &[u8]) -> Result<Incarnation, DecodeError> {
     let mut incarnation = [0; 16];
-    bytes.try_copy_to_slice(&mut incarnation).map_err(cut)?;
+    bytes
+        .try_copy_to_slice(&mut incarnation)
+        .map_err(truncated)?;
     Ok(Incarnation(incarnation))
 }
 
 fn take_dot(bytes: &mut &[u8]) -> Result<Dot, DecodeError> {
     let actor = Actor {
-        node: NodeId(bytes.try_get_u64().map_err(cut)?),
+        node: NodeId(bytes.try_get_u64().map_err(truncated)?),
         incarnation: take_incarnation(bytes)?,
-        tenure: bytes.try_get_u64().map_err(cut)?,
+        tenure: bytes.try_get_u64().map_err(truncated)?,
     };
-    let stamp = Stamp(bytes.try_get_u64().map_err(cut)?);
+    let stamp = Stamp(bytes.try_get_u64().map_err(truncated)?);
     Ok(Dot { actor, stamp })
 }
 
 /// Flags, of which only `known` may be set.
 fn take_flags(bytes: &mut &[u8], known: u8) -> Result<u8, DecodeError> {
-    let flags = bytes.try_get_u8().map_err(cut)?;
+    let flags = bytes.try_get_u8().map_err(truncated)?;
     match flags & !known {
         0 => Ok(flags),
         _ => Err(DecodeError::Malformed(format!(
@@ -148,8 +150,8 @@ fn take_op(bytes: &mut &[u8], known: u8) -> Result<(u8, OpId), DecodeError> {
     let flags = take_flags(bytes, known)?;
     let op = OpId {
         client: take_incarnation(bytes)?,
-        sequence: bytes.try_get_u64().map_err(cut)?,
-        first_sent_ms: bytes.try_get_u64().map_err(cut)?,
+        sequence: bytes.try_get_u64().map_err(truncated)?,
+        first_sent_ms: bytes.try_get_u64().map_err(truncated)?,
     };
     Ok((flags, op))
 }
@@ -158,19 +160,19 @@ fn take_sibling(bytes: &mut &[u8]) -> Result<Sibling, DecodeError> {
     let (flags, op) = take_op(bytes, EXPIRES)?;
     let expires_at_ms = match flags & EXPIRES {
         0 => None,
-        _ => Some(bytes.try_get_u64().map_err(cut)?),
+        _ => Some(bytes.try_get_u64().map_err(truncated)?),
     };
-    let checksum = bytes.try_get_u64().map_err(cut)?;
-    let length = bytes.try_get_u32().map_err(cut)? as usize;
+    let checksum = bytes.try_get_u64().map_err(truncated)?;
+    let length = bytes.try_get_u32().map_err(truncated)? as usize;
     let Some((value, rest)) = bytes.split_at_checked(length) else {
         let (requested, available) = (length, bytes.len());
-        return Err(cut(TryGetError {
+        return Err(truncated(TryGetError {
             requested,
             available,
         }));
     };
     *bytes = rest;
-    let dots = usize::from(bytes.try_get_u16().map_err(cut)?);
+    let dots = usize::from(bytes.try_get_u16().map_err(truncated)?);
     codec::no_more("dots", dots, DOTS_MAX)?;
     let mut minted = Vec::with_capacity(dots.min(bytes.len() / DOT_BYTES));
     for _ in 0..dots {
@@ -192,7 +194,7 @@ fn take_sibling(bytes: &mut &[u8]) -> Result<Sibling, DecodeError> {
 /// Builds a map from decoded entries, which are normally sorted. Others are sorted first, because
 /// inserting tens of thousands in reverse would take seconds. For a duplicate key, the highest
 /// value wins.
-fn in_order<K: Ord, V: Ord>(mut read: Vec<(K, V)>) -> LiteMap<K, V> {
+fn sorted_map<K: Ord, V: Ord>(mut read: Vec<(K, V)>) -> LiteMap<K, V> {
     if read.windows(2).all(|pair| pair[0].0 < pair[1].0) {
         return LiteMap::from_sorted_store_unchecked(read);
     }
@@ -250,7 +252,7 @@ impl Siblings {
     }
 
     fn seal_values(&self, bucket: u32, key: &[u8], values: &Values<'_>) -> Bytes {
-        let mut bytes = self.lay_out(&[0; SEAL_BYTES], values, true);
+        let mut bytes = self.encode_with(&[0; SEAL_BYTES], values, true);
         let checksum = checksum(bucket, key, &bytes[SEAL_BYTES..]);
         bytes[0] = FORMAT;
         bytes[1..SEAL_BYTES].copy_from_slice(&checksum.to_be_bytes());
@@ -292,7 +294,7 @@ impl Siblings {
 
     /// Encodes the record after the prefix `head`.
     pub fn encode_behind(&self, head: &[u8]) -> Vec<u8> {
-        self.lay_out(head, &Values::All, true)
+        self.encode_with(head, &Values::All, true)
     }
 
     /// Encodes the record without values.
@@ -302,16 +304,16 @@ impl Siblings {
 
     /// Encodes the record without values, after the prefix `head`.
     pub fn encode_bare_behind(&self, head: &[u8]) -> Vec<u8> {
-        self.lay_out(head, &Values::None, true)
+        self.encode_with(head, &Values::None, true)
     }
 
     /// Encodes the record without values and without `past`.
-    pub(super) fn encode_standing(&self) -> Vec<u8> {
-        self.lay_out(&[], &Values::None, false)
+    pub(super) fn encode_for_fingerprint(&self) -> Vec<u8> {
+        self.encode_with(&[], &Values::None, false)
     }
 
     /// Encodes the record after `head`, with spare capacity for a trailing checksum.
-    fn lay_out(&self, head: &[u8], values: &Values<'_>, past: bool) -> Vec<u8> {
+    fn encode_with(&self, head: &[u8], values: &Values<'_>, past: bool) -> Vec<u8> {
         fn value<'a>(sibling: &'a Sibling, values: &Values<'_>) -> &'a [u8] {
             match values {
                 Values::All => &sibling.write.value,
@@ -372,7 +374,7 @@ impl Siblings {
                 known.push((actor, stamp));
             }
         }
-        record.vector = in_order(known);
+        record.vector = sorted_map(known);
         let mut operations = OpList::default();
         // A typical entry has about five bytes.
         let mut overwritten = Vec::with_capacity((past.len() / 4).min(PAST_MAX));
@@ -380,25 +382,25 @@ impl Siblings {
             let count = overwritten.len() + 1;
             codec::no_more("overwritten operations", count, PAST_WIRE_MAX)?;
             let taken = operations.take(&mut past, AGAIN);
-            let (flags, op) =
-                taken.map_err(|error: Unsound| DecodeError::Malformed(error.to_string()))?;
+            let (flags, op) = taken
+                .map_err(|error: InvalidEncoding| DecodeError::Malformed(error.to_string()))?;
             let again = flags != 0;
             overwritten.push((op, Past { again }));
         }
-        record.past = in_order(overwritten);
-        let mut standing = Vec::new();
+        record.past = sorted_map(overwritten);
+        let mut live = Vec::new();
         while !siblings.is_empty() {
-            codec::no_more("siblings", standing.len() + 1, SIBLINGS_MERGED_MAX)?;
+            codec::no_more("siblings", live.len() + 1, SIBLINGS_MERGED_MAX)?;
             let sibling = take_sibling(&mut siblings)?;
             record.check(&sibling)?;
-            standing.push((sibling.write.op, sibling));
+            live.push((sibling.write.op, sibling));
         }
-        // Sort once, as in `in_order`.
-        standing.sort_unstable_by_key(|(op, _)| *op);
-        if standing.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-            return Err(twice());
+        // Sort once, as in `sorted_map`.
+        live.sort_unstable_by_key(|(op, _)| *op);
+        if live.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return Err(duplicate_operation());
         }
-        record.siblings = LiteMap::from_sorted_store_unchecked(standing);
+        record.siblings = LiteMap::from_sorted_store_unchecked(live);
         Ok(record)
     }
 
@@ -424,12 +426,12 @@ impl Siblings {
             return Err(DecodeError::Malformed(why.into()));
         }
         match self.past.contains_key(&sibling.write.op) {
-            true => Err(twice()),
+            true => Err(duplicate_operation()),
             false => Ok(()),
         }
     }
 }
 
-fn twice() -> DecodeError {
+fn duplicate_operation() -> DecodeError {
     DecodeError::Malformed("the siblings record lists an operation twice".into())
 }

@@ -29,7 +29,7 @@ impl Members {
     }
 
     /// Whether the id array matches the members.
-    pub(super) fn are_ids_right(&self) -> bool {
+    pub(super) fn ids_match(&self) -> bool {
         let ids = self.iter().map(|member| member.id);
         ids.eq(self.ids().iter().copied())
     }
@@ -166,10 +166,10 @@ mod tests {
         assert_eq!(members.remove(3), member(5));
         members[0].capacity = 9;
         assert_eq!(members.ids(), [1, 2, 3, 6, 7].map(NodeId));
-        assert!(members.are_ids_right());
+        assert!(members.ids_match());
         assert_eq!(before.ids(), [1, 3, 5].map(NodeId), "a clone stays");
         assert_eq!(before.into_vec(), [1, 3, 5].map(member));
         members[0].id = NodeId(8);
-        assert!(!members.are_ids_right(), "and is refused");
+        assert!(!members.ids_match(), "and is refused");
     }
 }

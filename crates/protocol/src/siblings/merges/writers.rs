@@ -66,7 +66,7 @@ impl Writers {
                 self.last.remove(&sequence);
                 (writer, sum)
             }
-            None => (self.another(), 0),
+            None => (self.new_writer(), 0),
         };
         let counted = (self.counts, sum.saturating_add(amount));
         counter.0.insert(writer, counted);
@@ -78,7 +78,7 @@ impl Writers {
     }
 
     /// A new writer id: the prefix, then the sequence number of its first increment.
-    fn another(&self) -> Incarnation {
+    fn new_writer(&self) -> Incarnation {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&self.own);
         id[8..].copy_from_slice(&self.counts.to_be_bytes());
