@@ -284,7 +284,7 @@ impl Bucket {
         match tokio::time::timeout_at(deadline, look).await {
             Ok(Ok(true)) => Ok(()),
             Ok(Ok(false)) => Err(unknown),
-            Ok(Err(untold)) => Err(untold),
+            Ok(Err(error)) => Err(error),
             Err(_) => {
                 let why = format!(
                     "{unknown} in the cached view, and the lookup timed out after {limit_ms} ms"
@@ -390,7 +390,7 @@ impl Bucket {
         options: &ReadOptions,
         head_only: bool,
     ) -> Result<Read> {
-        let (start, floor) = self.in_order(start);
+        let (start, floor) = self.with_floor(start);
         if start.bucket().mode == Mode::Strong {
             return Box::pin(self.read_strong(start, options, head_only, floor)).await;
         }
@@ -407,11 +407,11 @@ impl Bucket {
             let span = tracing::debug_span!("annulet.read", bucket = %self.name);
             done = run(span, self.client.shared(), operation, deadline_ms).await?;
         }
-        Ok(self.shown(&start, done))
+        Ok(self.record_read(&start, done))
     }
 
     /// Records a read in the session, and converts its result.
-    fn shown(&self, start: &OpContext, done: ReadDone) -> Read {
+    fn record_read(&self, start: &OpContext, done: ReadDone) -> Read {
         if let Some(head) = &done.head {
             self.note(start, By::Read, || Known::Version(head.version));
         }
@@ -419,7 +419,7 @@ impl Bucket {
     }
 
     /// The read as its session or near cache requires it, and the oldest state that it may return.
-    fn in_order(&self, start: OpContext) -> (OpContext, Option<Known>) {
+    fn with_floor(&self, start: OpContext) -> (OpContext, Option<Known>) {
         match &self.session {
             Some(session) => session.prepare(start),
             None => {

@@ -31,7 +31,7 @@ use std::time::Duration;
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// How long `close` waits for requests in flight, and how often it polls.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
-const DRAIN_LOOK: Duration = Duration::from_millis(1);
+const DRAIN_POLL: Duration = Duration::from_millis(1);
 /// The most nodes that are queried concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
@@ -463,7 +463,7 @@ impl Client {
                 {
                     break;
                 }
-                tokio::time::sleep(DRAIN_LOOK).await;
+                tokio::time::sleep(DRAIN_POLL).await;
             }
         };
         if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
@@ -543,13 +543,13 @@ impl Client {
     async fn probe(&self, address: &str) -> (&'static str, Option<String>) {
         let answer = self.ask_any(address, "/readyz", PROBE_MAX).await;
         let answer = answer.and_then(|(status, body)| match (status, body.as_ref()) {
-            (StatusCode::SERVICE_UNAVAILABLE, NOT_YET) => {
+            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STARTING) => {
                 Ok(("starting", Some(String::from(STARTING))))
             }
-            (StatusCode::SERVICE_UNAVAILABLE, NO_MORE) => {
+            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_STOPPING) => {
                 Ok(("stopping", Some(String::from(STOPPING))))
             }
-            (StatusCode::SERVICE_UNAVAILABLE, NO_DISK) => {
+            (StatusCode::SERVICE_UNAVAILABLE, NOT_READY_DISK) => {
                 Ok(("stopping", Some(String::from(STUCK))))
             }
             (StatusCode::OK, READY_FULL) => Ok(("full", Some(String::from(FULL)))),
@@ -600,9 +600,9 @@ impl Client {
 }
 
 /// Response bodies of `/readyz`.
-const NOT_YET: &[u8] = b"starting\n";
-const NO_MORE: &[u8] = b"stopping\n";
-const NO_DISK: &[u8] = b"disk does not answer\n";
+const NOT_READY_STARTING: &[u8] = b"starting\n";
+const NOT_READY_STOPPING: &[u8] = b"stopping\n";
+const NOT_READY_DISK: &[u8] = b"disk does not answer\n";
 const READY_FULL: &[u8] = b"ready, disk full\n";
 const READY_FILLING: &[u8] = b"ready, disk filling\n";
 const STARTING: &str = "the node is starting and catching up with its peers";

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 /// Replaces a file atomically, keeping its permissions. If `path` is a symbolic link, its target is
 /// replaced. With `sync`, the contents are fsynced before the rename.
-pub(crate) fn replace(path: &Path, contents: &[u8], lasts: bool) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, contents: &[u8], sync: bool) -> io::Result<()> {
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(&path).ok();
     if old.as_ref().is_some_and(|old| !old.is_file()) {
         // Never rename over a special file such as `/dev/null`.
         return fs::write(path, contents);
     }
-    let (new, file) = begin(&path)?;
-    let written = write(file, contents, old, lasts);
+    let (new, file) = create_temporary(&path)?;
+    let written = write(file, contents, old, sync);
     let replaced = written.and_then(|()| fs::rename(&new, &path));
     replaced.inspect_err(|_| {
         // Otherwise each attempt would leave a file behind, on a disk that may be full.
@@ -24,7 +24,7 @@ pub(crate) fn replace(path: &Path, contents: &[u8], lasts: bool) -> io::Result<(
 
 /// Creates a temporary file beside `path`, under the first free name. A process id would not be
 /// unique, because containers can share a directory.
-fn begin(path: &Path) -> io::Result<(PathBuf, File)> {
+fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     let mut number = 0u64;
     loop {
         let mut new = path.to_owned().into_os_string();
@@ -37,12 +37,12 @@ fn begin(path: &Path) -> io::Result<(PathBuf, File)> {
     }
 }
 
-fn write(mut file: File, contents: &[u8], old: Option<Metadata>, lasts: bool) -> io::Result<()> {
+fn write(mut file: File, contents: &[u8], old: Option<Metadata>, sync: bool) -> io::Result<()> {
     if let Some(old) = old {
         file.set_permissions(old.permissions())?;
     }
     file.write_all(contents)?;
-    match lasts {
+    match sync {
         true => file.sync_all(),
         false => Ok(()),
     }
@@ -82,7 +82,7 @@ mod tests {
     fn what_another_one_begins_beside_a_file_is_left_alone() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("view.cache");
-        let (other, file) = begin(&path).unwrap();
+        let (other, file) = create_temporary(&path).unwrap();
         replace(&path, b"new", false).unwrap();
         write(file, b"newer", None, false).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");

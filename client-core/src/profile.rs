@@ -113,7 +113,7 @@ impl Profile {
         let user = directories::ProjectDirs::from("", "", "annulet")
             .map(|folders| folders.config_dir().join("profile.toml"));
         match local.chain(user).find(|path| path.is_file()) {
-            Some(path) if is_strangers(&path) => Err(invalid(format!(
+            Some(path) if may_be_planted(&path) => Err(invalid(format!(
                 "the profile {} belongs to another user and is in a world-writable directory: if \
                  you trust it, pass its path explicitly or set {PROFILE_VARIABLE} to it",
                 path.display()
@@ -187,7 +187,7 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Writes the profile to a file, atomically and durably replacing any existing one.
+    /// Writes the profile to a file. An existing file stays until the new one is on disk.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -234,14 +234,14 @@ impl Profile {
 
 /// Whether a profile found by searching may have been planted by another user.
 #[cfg(unix)]
-fn is_strangers(profile: &Path) -> bool {
+fn may_be_planted(profile: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let look = |path: Option<&Path>| path?.symlink_metadata().ok();
     let folder = profile.parent();
     match (look(folder), look(folder.and_then(Path::parent))) {
         (Some(folder), Some(place)) => {
             let user = nix::unistd::geteuid().as_raw();
-            is_trap(folder.uid(), place.mode(), user)
+            is_untrusted(folder.uid(), place.mode(), user)
         }
         _ => false,
     }
@@ -249,7 +249,7 @@ fn is_strangers(profile: &Path) -> bool {
 
 /// On other systems, no directory above a user's own is world-writable.
 #[cfg(not(unix))]
-fn is_strangers(_: &Path) -> bool {
+fn may_be_planted(_: &Path) -> bool {
     false
 }
 
@@ -257,7 +257,7 @@ fn is_strangers(_: &Path) -> bool {
 /// world-writable directory, any user can plant a profile that programs in its subdirectories find.
 /// That profile would choose where their data goes, and which file the view overwrites.
 #[cfg(unix)]
-fn is_trap(owner: u32, mode: u32, user: u32) -> bool {
+fn is_untrusted(owner: u32, mode: u32, user: u32) -> bool {
     mode & 0o002 != 0 && owner != user && owner != 0
 }
 
@@ -331,12 +331,12 @@ mod tests {
     fn what_somebody_else_has_left_where_everybody_can_write_is_a_trap() {
         let (root, us, other) = (0, 1_000, 1_001);
         let (temporary, own) = (0o41777, 0o40755);
-        assert!(is_trap(other, temporary, us));
-        assert!(is_trap(other, temporary, root));
-        assert!(!is_trap(us, temporary, us));
-        assert!(!is_trap(root, temporary, us));
+        assert!(is_untrusted(other, temporary, us));
+        assert!(is_untrusted(other, temporary, root));
+        assert!(!is_untrusted(us, temporary, us));
+        assert!(!is_untrusted(root, temporary, us));
         assert!(
-            !is_trap(other, own, us),
+            !is_untrusted(other, own, us),
             "a folder that is shared on purpose"
         );
     }

@@ -234,14 +234,14 @@ impl Client {
         let ready = self.shared().ready().await;
         ready.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         let longest = self.view().table.list_length;
-        let usual = match longest {
-            0 => USUAL_REPLICAS,
-            longest => USUAL_REPLICAS.min(longest),
+        let default_replicas = match longest {
+            0 => DEFAULT_REPLICAS,
+            longest => DEFAULT_REPLICAS.min(longest),
         };
-        let made = self.change(spec.command(&name, usual)?).await;
-        let is_there = |error: &Error| error.kind() == ErrorKind::Conflict;
-        if made.as_ref().err().is_none_or(is_there) {
-            self.shared().look_again(&name).await;
+        let made = self.change(spec.command(&name, default_replicas)?).await;
+        let is_conflict = |error: &Error| error.kind() == ErrorKind::Conflict;
+        if made.as_ref().err().is_none_or(is_conflict) {
+            self.shared().forget_missing(&name).await;
         }
         made
     }
@@ -417,7 +417,7 @@ impl Client {
         let (called_us, limit) = (shared.clock.mono_us(), shared.config.timeout);
         shared.has_newer_view(&self.view(), called_us, limit).await;
         let found = self.find_bucket(name).await;
-        let found = found.map_err(|untold| untold.with_outcome(Outcome::NotApplied))?;
+        let found = found.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
         found.ok_or_else(|| invalid(format!("the cluster has no bucket `{name}`")))
     }
 
@@ -445,7 +445,7 @@ impl Client {
 }
 
 /// The default replication factor.
-const USUAL_REPLICAS: u8 = 3;
+const DEFAULT_REPLICAS: u8 = 3;
 
 /// The setting for which a command needs a feature level, and that level.
 fn required_level(command: &BucketCommand) -> Option<(&'static str, u32)> {

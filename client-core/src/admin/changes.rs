@@ -20,15 +20,15 @@ type Decode<R> = fn(&[u8]) -> std::result::Result<R, DecodeError>;
 
 /// The timeouts of a metadata request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Timeouts {
     /// For all attempts together.
-    pub(crate) whole: Duration,
+    pub(crate) total: Duration,
     /// For one node.
     pub(crate) server: Duration,
 }
 
-const CHANGE: Patience = Patience {
-    whole: CHANGE_MAX,
+const CHANGE: Timeouts = Timeouts {
+    total: CHANGE_MAX,
     server: SERVER_MAX,
 };
 /// The timeout for connecting to one node.
@@ -57,7 +57,7 @@ pub(crate) async fn make_within<R>(
     path: &'static str,
     body: Bytes,
     decode: Decode<R>,
-    patience: Patience,
+    timeouts: Timeouts,
 ) -> Result<R> {
     let view = shared.view();
     let mut addresses: Vec<_> = view.members.iter().map(|m| m.address.clone()).collect();
@@ -67,18 +67,18 @@ pub(crate) async fn make_within<R>(
         let dialer = Arc::clone(&shared.dialer);
         async move { dialer.open(&address, Frames::Short, CONNECT_MAX).await }
     };
-    let post = |connection| post(connection, path, body.clone(), (decode, patience.server));
-    make_at(addresses, patience.whole, open, post).await
+    let post = |connection| post(connection, path, body.clone(), (decode, timeouts.server));
+    make_at(addresses, timeouts.total, open, post).await
 }
 
 /// The outcome so far of a change that no node has confirmed.
-struct Course {
+struct Submission {
     outcome: Outcome,
     /// The error of the last node tried.
     last: Option<Error>,
 }
 
-impl Course {
+impl Submission {
     fn new() -> Self {
         Self {
             outcome: Outcome::NotApplied,
@@ -129,36 +129,36 @@ where
     Opening: Future<Output = std::result::Result<C, SendFailure>>,
     Posting: Future<Output = std::result::Result<R, SendFailure>>,
 {
-    let mut course = Course::new();
+    let mut submission = Submission::new();
     let asking = async {
         for address in addresses {
-            let before = course.outcome;
+            let before = submission.outcome;
             let reply = match open(address.clone()).await {
                 Ok(connection) => {
                     // A timeout from here on leaves the outcome unknown.
-                    course.outcome = Outcome::Unknown;
+                    submission.outcome = Outcome::Unknown;
                     post(connection).await
                 }
                 Err(failure) => Err(failure),
             };
             match reply {
                 Ok(reply) => return Ok(reply),
-                Err(failure) => course.failed(before, &address, failure)?,
+                Err(failure) => submission.failed(before, &address, failure)?,
             }
         }
         let unknown = || Error::new(ErrorKind::Unavailable, "no node address is known");
-        Err(course.last.clone().unwrap_or_else(unknown))
+        Err(submission.last.clone().unwrap_or_else(unknown))
     };
     let made = tokio::time::timeout(limit, asking).await;
     made.unwrap_or_else(|_| {
         let mut why = format!("no node committed the change within {} s", limit.as_secs());
-        if let Some(last) = &course.last {
+        if let Some(last) = &submission.last {
             why = format!("{why}: {}", last.message());
         }
         Err(Error::new(ErrorKind::Timeout, why))
     })
     .map_err(|error| match error.is_retryable() {
-        true => error.with_outcome(course.outcome),
+        true => error.with_outcome(submission.outcome),
         false => error,
     })
 }

@@ -55,7 +55,7 @@ impl Client {
         let planning =
             tokio::task::spawn_blocking(move || RebalancePlan::of(&view, &changes, &stored));
         match planning.await {
-            Ok(Ok(forecast)) => Ok(forecast),
+            Ok(Ok(plan)) => Ok(plan),
             Ok(Err(error)) => Err(refused(&error)),
             Err(error) => Err(Error::new(ErrorKind::Internal, error.to_string())),
         }

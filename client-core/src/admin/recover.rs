@@ -1,7 +1,7 @@
 //! Forced reconfiguration: restarts the metadata log after a majority of the metadata voters is
 //! permanently lost.
 
-use crate::admin::changes::{Patience, make_within};
+use crate::admin::changes::{Timeouts, make_within};
 use crate::client::Client;
 use crate::system;
 use annulet_coordinator::Result;
@@ -13,8 +13,8 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// Recovery waits several times for unreachable nodes, of which there may be thousands.
-const PATIENCE: Patience = Patience {
-    whole: Duration::from_secs(300),
+const TIMEOUTS: Timeouts = Timeouts {
+    total: Duration::from_secs(300),
     server: Duration::from_secs(RECOVERY_SECONDS_MAX),
 };
 
@@ -76,9 +76,9 @@ impl Client {
         };
         let body = Bytes::from(codec::encode(&request));
         let decode = codec::decode_recover_reply;
-        let reply = make_within(shared, "/v1/recover", body, decode, PATIENCE).await?;
-        if let RecoverOutcome::Done(anew) = &reply.outcome
-            && let Err(why) = shared.refresh(anew.epoch.ordinal()).await
+        let reply = make_within(shared, "/v1/recover", body, decode, TIMEOUTS).await?;
+        if let RecoverOutcome::Done(reconfiguration) = &reply.outcome
+            && let Err(why) = shared.refresh(reconfiguration.epoch.ordinal()).await
         {
             // A later call will fetch it.
             tracing::debug!(%why, "failed to fetch the view after a forced reconfiguration");

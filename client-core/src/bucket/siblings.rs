@@ -127,7 +127,7 @@ impl Bucket {
         head_only: bool,
     ) -> Result<SiblingsDone> {
         refuse_stale(options)?;
-        let (start, floor) = self.in_order(start);
+        let (start, floor) = self.with_floor(start);
         let deadline_ms = start.deadline_ms;
         let span = tracing::debug_span!("annulet.read", bucket = %self.name, level = %start.level);
         let mut operation = SiblingsRead::new(start.clone(), head_only)?;
@@ -232,7 +232,7 @@ impl Bucket {
             }
             None => {
                 // The delete keeps its level, because its read has a separate one.
-                let (_, floor) = self.in_order(start.clone());
+                let (_, floor) = self.with_floor(start.clone());
                 let operation = SiblingsDelete::delete(start.clone(), floor)?;
                 let done = run(span, shared, operation, deadline_ms).await?;
                 self.note_context(&start, &done.context);

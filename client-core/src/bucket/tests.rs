@@ -159,10 +159,10 @@ async fn what_a_session_has_forgotten_is_read_at_quorum() {
         };
         let start = bucket.begin_read(Bytes::from_static(KEY), &one).await;
         let mut start = start.expect("sound");
-        let (forgotten, floor) = bucket.in_order(start.clone());
+        let (forgotten, floor) = bucket.with_floor(start.clone());
         assert_eq!((forgotten.level, floor), (Level::Quorum, None), "{mode}");
         start.hash = KeyHash(1);
-        let (remembered, floor) = bucket.in_order(start);
+        let (remembered, floor) = bucket.with_floor(start);
         assert_eq!(remembered.level, Level::One, "{mode}");
         assert_eq!(floor, Some(version(Stamp(5))), "{mode}");
     }

@@ -148,7 +148,7 @@ impl Bucket {
         start: &OpContext,
         at_ms: Option<u64>,
     ) -> Result<(TouchOperation, OpContext)> {
-        let (reading, floor) = self.in_order(start.reading());
+        let (reading, floor) = self.with_floor(start.reading());
         let touch = TouchOperation::touch(reading.clone(), start.clone(), at_ms)?;
         let touch = match floor {
             Some(floor) => touch.at_least(floor),

@@ -22,23 +22,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How long one holder can block waiters. It is reached only if the replicas are unreachable, or
 /// the application abandons an operation.
-const TURN_MAX: Duration = Duration::from_secs(1);
+const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// How long an update keeps its lock between the read and the commit. The update may have been
 /// abandoned, and garbage-collected languages drop it late.
-const THINKING_MAX: Duration = Duration::from_millis(20);
+const LOAN_MAX: Duration = Duration::from_millis(20);
 
 /// The lock queues of the keys in use. Keys with the same hash share a queue, which is harmless.
 #[derive(Debug, Default)]
 pub(crate) struct KeyLocks {
-    queues: Mutex<HashMap<KeyHash, Wanted>>,
+    queues: Mutex<HashMap<KeyHash, QueueEntry>>,
     /// The calls that wait for or hold a distributed lock, before they queue here to write.
     pub(crate) leases: leases::Leases,
 }
 
 /// A queue, and the number of operations that hold or wait for its lock.
 #[derive(Debug, Default)]
-struct Wanted {
+struct QueueEntry {
     queue: Arc<Queue>,
     by: usize,
 }
@@ -95,7 +95,7 @@ impl KeyLocks {
         let mut queues = self.queues();
         let wanted = queues.entry(hash).or_default();
         if wanted.queue.turn.is_closed() {
-            *wanted = Wanted::default();
+            *wanted = QueueEntry::default();
         }
         wanted.by += 1;
         KeyLock {
@@ -107,7 +107,7 @@ impl KeyLocks {
     }
 
     /// A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
-    fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, Wanted>> {
+    fn queues(&self) -> MutexGuard<'_, HashMap<KeyHash, QueueEntry>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -127,7 +127,7 @@ impl Queue {
         let mut next = std::pin::pin!(Arc::clone(&self.turn).acquire_owned());
         loop {
             let ended = self.ended.load(Ordering::Relaxed);
-            match tokio::time::timeout(TURN_MAX, &mut next).await {
+            match tokio::time::timeout(HOLD_MAX, &mut next).await {
                 Ok(turn) => return turn.ok(),
                 Err(_) if self.ended.load(Ordering::Relaxed) == ended => {
                     self.turn.close();
@@ -140,12 +140,12 @@ impl Queue {
 }
 
 impl KeyLock {
-    /// Keeps the lock while the application computes a value, for at most [`THINKING_MAX`].
+    /// Keeps the lock while the application computes a value, for at most [`LOAN_MAX`].
     pub(crate) fn lend(self, runtime: &Handle) -> Lent {
         let lent = Arc::new(Mutex::new(Some(self)));
         let watched = Lent(Arc::clone(&lent));
         runtime.spawn(async move {
-            tokio::time::sleep(THINKING_MAX).await;
+            tokio::time::sleep(LOAN_MAX).await;
             drop(watched);
         });
         Lent(lent)

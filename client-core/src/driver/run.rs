@@ -22,16 +22,16 @@ struct Cell<C: Coordinator> {
 }
 
 /// A message to the waiting caller.
-enum Told<T> {
+enum CallerEvent<T> {
     Done(Result<T>),
     /// The caller must set its timer earlier, and then wait on this receiver.
-    Sooner(oneshot::Receiver<Told<T>>),
+    Sooner(oneshot::Receiver<CallerEvent<T>>),
 }
 
 struct State<C: Coordinator> {
     machine: C,
     /// `None` once the result has been sent.
-    done: Option<oneshot::Sender<Told<C::Done>>>,
+    done: Option<oneshot::Sender<CallerEvent<C::Done>>>,
     /// The earliest scheduled wake-up. 0 means that the caller is about to set its timer.
     armed_ms: u64,
     /// Whether the caller or a timer keeps the operation alive until then. Messages in flight do
@@ -50,7 +50,7 @@ where
     }
 
     /// Turns the coordinator's effects into actions, and schedules its next wake-up.
-    fn settle(
+    fn apply_effects(
         self: &Arc<Self>,
         state: &mut State<C>,
         effects: Effects<C::Done>,
@@ -72,7 +72,7 @@ where
                 Effect::Complete(result) => {
                     if let Some(done) = state.done.take() {
                         // The caller may have been cancelled.
-                        let _ = done.send(Told::Done(result));
+                        let _ = done.send(CallerEvent::Done(result));
                     }
                 }
             }
@@ -88,7 +88,7 @@ where
             if let Some(before) = state.done.take() {
                 let (done, rest) = oneshot::channel();
                 state.done = Some(done);
-                let _ = before.send(Told::Sooner(rest));
+                let _ = before.send(CallerEvent::Sooner(rest));
                 return;
             }
             state.is_kept |= idle;
@@ -121,12 +121,12 @@ where
         // caller's timer, and must not change the caller's result.
         if response.is_err() && state.done.is_some() && now.mono_ms >= self.deadline_ms {
             let effects = state.machine.handle_timer(core, now);
-            self.settle(&mut state, effects, out);
+            self.apply_effects(&mut state, effects, out);
         }
         let effects = state
             .machine
             .handle_response(core, now, from, epoch, response);
-        self.settle(&mut state, effects, out);
+        self.apply_effects(&mut state, effects, out);
     }
 
     /// This can only postpone a timer, so the operation reschedules at its next wake-up.
@@ -137,7 +137,7 @@ where
     fn view(self: Arc<Self>, core: &mut Core, now: Now, view: &Arc<View>, out: &mut Vec<Out>) {
         let mut state = self.lock();
         let effects = state.machine.handle_view(core, now, view);
-        self.settle(&mut state, effects, out);
+        self.apply_effects(&mut state, effects, out);
     }
 
     fn wake(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
@@ -145,13 +145,13 @@ where
         state.is_kept = state.done.is_some();
         state.armed_ms = if state.is_kept { 0 } else { u64::MAX };
         let effects = state.machine.handle_timer(core, now);
-        self.settle(&mut state, effects, out);
+        self.apply_effects(&mut state, effects, out);
     }
 
     fn hurry(self: Arc<Self>, core: &mut Core, now: Now, out: &mut Vec<Out>) {
         let mut state = self.lock();
         let effects = state.machine.hurry(core, now);
-        self.settle(&mut state, effects, out);
+        self.apply_effects(&mut state, effects, out);
     }
 
     fn is_waiting(&self, now_ms: u64, node: NodeId, attempt: Attempt) -> bool {
@@ -174,8 +174,8 @@ where
     C: Coordinator + Send + 'static,
     C::Done: Send,
 {
-    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
-    wait(attended, result).instrument(span)
+    let (guard, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    wait(guard, result).instrument(span)
 }
 
 /// Like [`run`], for a batch whose parts deliver their own results. `given_up` yields the indexes
@@ -191,26 +191,26 @@ where
     C: Parts + Send + 'static,
     C::Done: Send,
 {
-    let (attended, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
-    let cell = Arc::clone(&attended.cell);
-    let parted = shared.note_parted(Arc::downgrade(&cell) as Weak<dyn Target>);
+    let (guard, result) = span.in_scope(|| begin(shared, machine, deadline_ms));
+    let cell = Arc::clone(&guard.cell);
+    let parted = shared.register_batch(Arc::downgrade(&cell) as Weak<dyn Target>);
     let cancel = given_up.for_each(move |number| {
         let (mut state, mut out) = (cell.lock(), Vec::new());
         let effects = state.machine.cancel_part(number);
-        cell.settle(&mut state, effects, &mut out);
+        cell.apply_effects(&mut state, effects, &mut out);
         drop(state);
         shared.carry_out(out);
         ready(())
     });
-    let told = async move {
+    let finished = async move {
         let _parted = parted;
         tokio::select! {
             biased;
             () = cancel.then(|()| pending()) => {}
-            _ = wait(attended, result) => {}
+            _ = wait(guard, result) => {}
         }
     };
-    told.instrument(span)
+    finished.instrument(span)
 }
 
 /// Starts an operation. Returns its guard and the receiver of its result.
@@ -218,7 +218,7 @@ fn begin<C>(
     shared: &Arc<Shared>,
     machine: C,
     deadline_ms: u64,
-) -> (Attended<C>, oneshot::Receiver<Told<C::Done>>)
+) -> (CallerGuard<C>, oneshot::Receiver<CallerEvent<C::Done>>)
 where
     C: Coordinator + Send + 'static,
     C::Done: Send,
@@ -230,7 +230,7 @@ where
         armed_ms: 0,
         is_kept: true,
     };
-    let attended = Attended {
+    let guard = CallerGuard {
         cell: Arc::new(Cell {
             state: Mutex::new(state),
             deadline_ms,
@@ -238,37 +238,37 @@ where
         shared: Arc::clone(shared),
         over: false,
     };
-    attended.start();
-    (attended, result)
+    guard.start();
+    (guard, result)
 }
 
 async fn wait<C>(
-    mut attended: Attended<C>,
-    mut result: oneshot::Receiver<Told<C::Done>>,
+    mut guard: CallerGuard<C>,
+    mut result: oneshot::Receiver<CallerEvent<C::Done>>,
 ) -> Result<C::Done>
 where
     C: Coordinator + Send + 'static,
     C::Done: Send,
 {
     loop {
-        let wake_ms = attended.arm();
+        let wake_ms = guard.arm();
         tokio::select! {
             biased;
-            told = &mut result => match told {
-                Ok(Told::Sooner(rest)) => result = rest,
-                Ok(Told::Done(done)) => {
-                    attended.over = true;
+            event = &mut result => match event {
+                Ok(CallerEvent::Sooner(rest)) => result = rest,
+                Ok(CallerEvent::Done(done)) => {
+                    guard.over = true;
                     return done;
                 }
                 Err(_) => {
-                    attended.over = true;
+                    guard.over = true;
                     let why = "an operation ended without a result";
                     return Err(Error::new(ErrorKind::Internal, why));
                 }
             },
-            () = tokio::time::sleep_until(attended.shared.clock.instant(wake_ms)) => {
-                let target = Arc::clone(&attended.cell) as Arc<dyn Target>;
-                attended.shared.wake(target);
+            () = tokio::time::sleep_until(guard.shared.clock.instant(wake_ms)) => {
+                let target = Arc::clone(&guard.cell) as Arc<dyn Target>;
+                guard.shared.wake(target);
             }
         }
     }
@@ -276,7 +276,7 @@ where
 
 /// The guard of an operation whose caller waits. Dropping it before the result cancels the
 /// operation.
-struct Attended<C: Coordinator + Send + 'static>
+struct CallerGuard<C: Coordinator + Send + 'static>
 where
     C::Done: Send,
 {
@@ -285,7 +285,7 @@ where
     over: bool,
 }
 
-impl<C: Coordinator + Send + 'static> Attended<C>
+impl<C: Coordinator + Send + 'static> CallerGuard<C>
 where
     C::Done: Send,
 {
@@ -296,7 +296,7 @@ where
             let mut core = self.shared.core();
             let mut state = self.cell.lock();
             let effects = state.machine.start(&mut core, now);
-            self.cell.settle(&mut state, effects, &mut out);
+            self.cell.apply_effects(&mut state, effects, &mut out);
         }
         self.shared.carry_out(out);
     }
@@ -313,7 +313,7 @@ where
     }
 }
 
-impl<C: Coordinator + Send + 'static> Drop for Attended<C>
+impl<C: Coordinator + Send + 'static> Drop for CallerGuard<C>
 where
     C::Done: Send,
 {
@@ -324,7 +324,8 @@ where
             // The caller's timer is gone, so background work needs its own wake-ups.
             state.armed_ms = u64::MAX;
             state.is_kept = false;
-            self.cell.settle(&mut state, Effects::new(), &mut out);
+            self.cell
+                .apply_effects(&mut state, Effects::new(), &mut out);
         } else {
             let questions = state.machine.cancel().into_iter();
             out.extend(questions.map(|(node, attempt)| {
@@ -429,9 +430,9 @@ mod tests {
             is_over: false,
         };
         let (deadline_ms, nobody) = (shared.clock.mono_ms() + 10_000, stream::empty());
-        let told = run_parts(Span::none(), shared, machine, deadline_ms, nobody);
+        let finished = run_parts(Span::none(), shared, machine, deadline_ms, nobody);
         silent.client.close().await;
-        assert_eq!(told.now_or_never(), Some(()));
+        assert_eq!(finished.now_or_never(), Some(()));
     }
 
     #[tokio::test]
@@ -453,22 +454,22 @@ mod tests {
             state: Mutex::new(state),
             deadline_ms: shared.clock.mono_ms() + 10_000,
         });
-        let attended = Attended {
+        let guard = CallerGuard {
             cell: Arc::clone(&cell),
             shared: Arc::clone(shared),
             over: false,
         };
-        attended.start();
-        attended.arm();
+        guard.start();
+        guard.arm();
         let mut out = Vec::new();
         let failure = Err(SendFailure::NotSent(String::new()));
         let (now, from) = (shared.clock.now(), (NodeId(1), Attempt::default()));
         cell.respond(&mut shared.core(), now, from, None, failure, &mut out);
         assert!(out.is_empty(), "nobody else wakes it");
-        let Ok(Told::Sooner(rest)) = result.try_recv() else {
+        let Ok(CallerEvent::Sooner(rest)) = result.try_recv() else {
             panic!("the caller was not told");
         };
-        wait(attended, rest).await.expect("it ends by its timer");
+        wait(guard, rest).await.expect("it ends by its timer");
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use crate::net::dialer::Dialer;
 use crate::net::host::{ConnectionSlot, Host};
 use crate::net::pool::Pool;
 use crate::net::target::{Out, Sent, Sleeper, Target};
-use crate::net::views::{self, Told};
+use crate::net::views::{self, FetchedView};
 use crate::statistics::Counters;
 use crate::system::Clock;
 use crate::watch::WatchTasks;
@@ -45,7 +45,7 @@ const RELOAD_AGAIN: Duration = Duration::from_secs(5);
 /// How often the view cache is rewritten, if the view has changed.
 const SAVE_AGAIN: Duration = Duration::from_secs(60);
 /// The minimum interval between view refreshes that unanswered requests trigger.
-const LOOK_AGAIN_MS: u64 = 1_000;
+const SILENCE_REFRESH_MS: u64 = 1_000;
 
 /// One client's configuration, coordinator state, current view and connection pool.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub(crate) struct Shared {
     pub(crate) updates: Arc<KeyLocks>,
     pub(crate) writes: Arc<KeyLocks>,
     /// The pending wake-ups of background operations.
-    later: Mutex<Later>,
+    later: Mutex<Wakeups>,
     /// The reason for closing, once the client is closed.
     closed: OnceLock<&'static str>,
 }
@@ -95,7 +95,7 @@ pub(crate) struct Shared {
 /// The wake-up times of operations that continue after returning their result. One task serves them
 /// all, because a timer each would cost more than most of them do, and no caller is waiting.
 #[derive(Debug, Default)]
-struct Later {
+struct Wakeups {
     entries: Vec<(u64, Sleeper)>,
     is_watched: bool,
     /// Running batches, by address. Some of their parts may already be in the background. Their
@@ -103,24 +103,24 @@ struct Later {
     parted: HashMap<usize, Sleeper>,
 }
 
-/// See [`Shared::note_parted`].
-pub(crate) struct Parted<'a> {
+/// See [`Shared::register_batch`].
+pub(crate) struct BatchGuard<'a> {
     shared: &'a Shared,
     address: usize,
 }
 
-impl Drop for Parted<'_> {
+impl Drop for BatchGuard<'_> {
     fn drop(&mut self) {
         self.shared.later().parted.remove(&self.address);
     }
 }
 
 /// The capacity that the wake-up list keeps when it is empty.
-const LATER_KEPT: usize = 1_024;
+const WAKEUPS_CAPACITY: usize = 1_024;
 /// The number of channels that `carry_out` caches.
 const CHANNELS_KNOWN: usize = 6;
 /// How often due wake-ups are checked.
-const LATER: Duration = Duration::from_millis(20);
+const WAKEUP_TICK: Duration = Duration::from_millis(20);
 /// A wake-up within this many milliseconds gets an exact timer, because other clients wait for the
 /// release of a parked turn.
 const SOON_MS: u64 = 2;
@@ -195,7 +195,7 @@ impl Shared {
     }
 
     /// Replaces the empty view by the first one of the cluster.
-    pub(super) fn install_first(self: &Arc<Self>, Told { from, view, time }: Told) {
+    pub(super) fn install_first(self: &Arc<Self>, FetchedView { from, view, time }: FetchedView) {
         self.dialer.note_first_view(&from, &view);
         let view = Arc::new(view);
         {
@@ -319,10 +319,10 @@ impl Shared {
 
     /// Includes a batch in [`hurry`](Self::hurry) until the returned guard is dropped, because some
     /// of its parts may continue in the background.
-    pub(crate) fn note_parted(&self, target: Weak<dyn Target>) -> Parted<'_> {
+    pub(crate) fn register_batch(&self, target: Weak<dyn Target>) -> BatchGuard<'_> {
         let address = target.as_ptr().addr();
         self.later().parted.insert(address, Sleeper::Kept(target));
-        Parted {
+        BatchGuard {
             shared: self,
             address,
         }
@@ -351,7 +351,7 @@ impl Shared {
     /// Wakes operations as they become due, until none is left.
     async fn watch(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(LATER).await;
+            tokio::time::sleep(WAKEUP_TICK).await;
             let now_ms = self.clock.mono_ms();
             let (due, last): (Vec<_>, bool) = {
                 let mut later = self.later();
@@ -361,7 +361,7 @@ impl Shared {
                 if last {
                     // Their next wake-ups start a new task.
                     later.is_watched = false;
-                    later.entries.shrink_to(LATER_KEPT);
+                    later.entries.shrink_to(WAKEUPS_CAPACITY);
                 }
                 (due, last)
             };
@@ -375,7 +375,7 @@ impl Shared {
     }
 
     /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
-    fn later(&self) -> MutexGuard<'_, Later> {
+    fn later(&self) -> MutexGuard<'_, Wakeups> {
         self.later.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -457,7 +457,7 @@ impl Host for Shared {
     fn hear_nothing(self: &Arc<Self>, asked_ms: u64) {
         let now_ms = self.clock.mono_ms();
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);
-        let is_soon = heard_ms >= asked_ms.max(1) || now_ms < heard_ms + LOOK_AGAIN_MS;
+        let is_soon = heard_ms >= asked_ms.max(1) || now_ms < heard_ms + SILENCE_REFRESH_MS;
         if is_soon || self.refreshing.try_lock().is_err() {
             return;
         }
@@ -535,7 +535,7 @@ mod tests {
     async fn a_client_whose_servers_have_all_moved_asks_its_seeds() {
         let (client, seed) = crate::testing::gone().await;
         // As long ago as it takes.
-        tokio::time::sleep(Duration::from_millis(LOOK_AGAIN_MS)).await;
+        tokio::time::sleep(Duration::from_millis(SILENCE_REFRESH_MS)).await;
         let bucket = client.bucket("b");
         let asked = tokio::time::timeout(Duration::from_secs(2), seed.accept());
         let (_, asked) = tokio::join!(bucket.get("k"), asked);

@@ -12,7 +12,7 @@ use super::options::{ReadOptions, WriteOptions};
 use super::runtime::{Begun, Call, Done, begin, begin_together};
 use crate::bucket::RawEntry;
 use crate::bucket::route::Kind;
-pub(super) use crate::bucket::route::group::Place;
+pub(super) use crate::bucket::route::group::GroupPosition;
 use crate::bucket::route::group::{self, Caller};
 use crate::options::{self, Entry, Written};
 use annulet_coordinator::Result;
@@ -160,7 +160,7 @@ impl AutoBatch {
             .extend(self.gets.drain(..).map(Group::begun));
     }
 
-    fn add_get(&mut self, bucket: Bucket, gets: Gets, member: Member<Gets>) -> Place {
+    fn add_get(&mut self, bucket: Bucket, gets: Gets, member: Member<Gets>) -> GroupPosition {
         let mut open = self.gets.iter_mut();
         if let Some(group) = open.find(|group| group.takes(&bucket, &gets)) {
             return group.add(member);
@@ -169,12 +169,12 @@ impl AutoBatch {
             self.close();
         }
         let mut group = Group::new(bucket, gets);
-        let place = group.add(member);
+        let position = group.add(member);
         self.gets.push(group);
-        place
+        position
     }
 
-    fn add_put(&mut self, bucket: Bucket, puts: Puts, member: Member<Puts>) -> Place {
+    fn add_put(&mut self, bucket: Bucket, puts: Puts, member: Member<Puts>) -> GroupPosition {
         let other = self.puts.take_if(|group| !group.takes(&bucket, &puts));
         self.operations.extend(other.map(Group::begun));
         let group = self.puts.get_or_insert_with(|| Group::new(bucket, puts));
@@ -212,7 +212,7 @@ impl<K: Kind> Group<K> {
         self.bucket.is(bucket) && self.calls.takes(kind)
     }
 
-    fn add(&mut self, (request, tell): Member<K>) -> Place {
+    fn add(&mut self, (request, tell): Member<K>) -> GroupPosition {
         self.calls.add(request, Done::new(tell))
     }
 

@@ -3,7 +3,7 @@
 //! A forked process lacks its parent's threads, so it gets a new runtime. The parent's state is
 //! leaked, because a missing thread may hold any of its locks.
 
-use super::auto_batch::{AutoBatch, Place, Tell};
+use super::auto_batch::{AutoBatch, GroupPosition, Tell};
 use super::completions::Completions;
 use super::process::{not_ours, process};
 use annulet_coordinator::{Error, ErrorKind, Result};
@@ -23,18 +23,18 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 /// How often a blocked caller is asked whether to keep waiting.
-pub(super) const LOOK: Duration = Duration::from_millis(50);
+pub(super) const WAIT_POLL: Duration = Duration::from_millis(50);
 /// The longest time that an awaiting thread drives the runtime inline.
-const MOMENT: Duration = Duration::from_millis(1);
+const INLINE_MAX: Duration = Duration::from_millis(1);
 /// The number of operations that skip the inline path after one was too slow for it.
-const SLOW_ONES: usize = 64;
+const INLINE_SKIPS: usize = 64;
 /// How long after the last blocking caller the background thread resumes driving the runtime.
 const QUIET: Duration = Duration::from_millis(1);
 
 /// The runtime of this process. It has no lock, because one could be held during a fork.
-static RUNTIME: ArcSwapOption<Owned> = ArcSwapOption::const_empty();
+static RUNTIME: ArcSwapOption<ProcessRuntime> = ArcSwapOption::const_empty();
 
-struct Owned {
+struct ProcessRuntime {
     /// The process that it belongs to.
     process: u32,
     /// Single-threaded: one thread completes operations faster than a binding starts them, and
@@ -46,7 +46,7 @@ struct Owned {
     /// The number of running operations whose callers do not drive the runtime.
     under_way: AtomicUsize,
     /// The background thread is driving the runtime, or waiting to.
-    is_kept: AtomicBool,
+    is_background: AtomicBool,
     /// Asks the background thread to stop driving.
     aside: Notify,
     /// A caller is driving the runtime, or recently was.
@@ -54,16 +54,16 @@ struct Owned {
     /// Asks the background thread to resume driving.
     ask: SyncSender<()>,
     /// An awaiting thread is driving the runtime inline.
-    is_lent: AtomicBool,
+    is_inline: AtomicBool,
     /// The number of operations that will still skip the inline path.
-    slow_ones: AtomicUsize,
+    inline_skips: AtomicUsize,
 }
 
 /// An operation, including the call of its callback.
 pub(super) type Begun = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The runtime of this process, which is created on first use.
-fn current() -> Result<Arc<Owned>> {
+fn current() -> Result<Arc<ProcessRuntime>> {
     let process = process();
     loop {
         let found = RUNTIME.load_full();
@@ -74,11 +74,11 @@ fn current() -> Result<Arc<Owned>> {
             // Leak the parent's runtime: dropping it would wait for threads that do not exist.
             std::mem::forget(Arc::clone(owned));
         }
-        let (owned, keeper) = Owned::start(process)?;
+        let (owned, background) = ProcessRuntime::start(process)?;
         let before = RUNTIME.compare_and_swap(&found, Some(Arc::clone(&owned)));
         // If another thread won the race, this runtime is dropped and the loop finds the winner's.
         if before.as_ref().map(Arc::as_ptr) == found.as_ref().map(Arc::as_ptr) {
-            let _ = keeper.send(owned);
+            let _ = background.send(owned);
         }
     }
 }
@@ -90,7 +90,7 @@ pub(super) fn sleep(duration: Duration) -> Result<tokio::time::Sleep> {
     Ok(tokio::time::sleep(duration))
 }
 
-impl Owned {
+impl ProcessRuntime {
     /// Creates a runtime and its background thread. Sending the runtime through the returned
     /// channel makes the thread drive it.
     fn start(process: u32) -> Result<(Arc<Self>, Sender<Arc<Self>>)> {
@@ -99,15 +99,15 @@ impl Owned {
             .enable_all()
             .build()
             .map_err(no_threads)?;
-        let (keeper, kept) = channel::<Arc<Self>>();
+        let (background, kept) = channel::<Arc<Self>>();
         let (ask, asked) = sync_channel(1);
         let thread = std::thread::Builder::new().name("annulet".into());
-        let keep = move || {
+        let run_background = move || {
             if let Ok(owned) = kept.recv() {
-                owned.keep(&asked);
+                owned.run_background(&asked);
             }
         };
-        thread.spawn(keep).map_err(no_threads)?;
+        thread.spawn(run_background).map_err(no_threads)?;
 
         let is_waiting = Arc::new(Notify::new());
         let (wake, asks) = (Arc::clone(&is_waiting), ask.clone());
@@ -122,20 +122,20 @@ impl Owned {
             runtime,
             begun,
             under_way: AtomicUsize::new(0),
-            is_kept: AtomicBool::new(false),
+            is_background: AtomicBool::new(false),
             aside: Notify::new(),
             is_driven: AtomicBool::new(false),
             ask,
-            is_lent: AtomicBool::new(false),
-            slow_ones: AtomicUsize::new(0),
+            is_inline: AtomicBool::new(false),
+            inline_skips: AtomicUsize::new(0),
         });
-        Ok((owned, keeper))
+        Ok((owned, background))
     }
 
     /// The background thread: drives the runtime whenever no caller does.
-    fn keep(&self, asked: &Receiver<()>) {
+    fn run_background(&self, asked: &Receiver<()>) {
         loop {
-            self.is_kept.store(true, SeqCst);
+            self.is_background.store(true, SeqCst);
             self.runtime.block_on(async {
                 self.aside.notified().await;
                 // Other operations must not depend on a blocking caller for progress.
@@ -143,7 +143,7 @@ impl Owned {
                     self.aside.notified().await;
                 }
             });
-            self.is_kept.store(false, SeqCst);
+            self.is_background.store(false, SeqCst);
             while self.is_driven.swap(false, SeqCst) && asked.recv_timeout(QUIET).is_err() {}
         }
     }
@@ -153,7 +153,7 @@ impl Owned {
     fn drive<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         self.is_driven.store(true, SeqCst);
         let is_free = self.under_way.load(SeqCst) == 0;
-        if is_free && self.is_kept.load(SeqCst) {
+        if is_free && self.is_background.load(SeqCst) {
             self.aside.notify_one();
         }
         let limited = async {
@@ -171,36 +171,36 @@ impl Owned {
     /// Drives the runtime inline on the awaiting thread, if no other operation is running. Handing
     /// over and being woken takes longer than most operations do. Returns `None` if the operation
     /// must be handed over, as it is when it takes longer than a millisecond.
-    fn lend<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let slow_one = |left: usize| left.checked_sub(1);
+    fn drive_inline<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let skip_one = |left: usize| left.checked_sub(1);
         let is_slow = self
-            .slow_ones
-            .fetch_update(SeqCst, SeqCst, slow_one)
+            .inline_skips
+            .fetch_update(SeqCst, SeqCst, skip_one)
             .is_ok();
         let is_free = self.under_way.load(SeqCst) == 0 && Handle::try_current().is_err();
-        if is_slow || !is_free || self.is_lent.swap(true, SeqCst) {
+        if is_slow || !is_free || self.is_inline.swap(true, SeqCst) {
             return None;
         }
-        let done = self.drive(MOMENT, work);
-        self.is_lent.store(false, SeqCst);
+        let done = self.drive(INLINE_MAX, work);
+        self.is_inline.store(false, SeqCst);
         if done.is_none() {
-            self.slow_ones.store(SLOW_ONES, SeqCst);
+            self.inline_skips.store(INLINE_SKIPS, SeqCst);
         }
         done
     }
 }
 
 /// Counts a running operation that its caller does not drive.
-struct UnderWay(Arc<Owned>);
+struct RunningGuard(Arc<ProcessRuntime>);
 
-impl UnderWay {
-    fn new(owned: &Arc<Owned>) -> Self {
+impl RunningGuard {
+    fn new(owned: &Arc<ProcessRuntime>) -> Self {
         owned.under_way.fetch_add(1, SeqCst);
         Self(Arc::clone(owned))
     }
 }
 
-impl Drop for UnderWay {
+impl Drop for RunningGuard {
     fn drop(&mut self) {
         self.0.under_way.fetch_sub(1, SeqCst);
     }
@@ -235,7 +235,7 @@ pub struct Call {
 pub(super) enum Runs {
     Alone(AbortHandle),
     /// In a group of an [`AutoBatch`].
-    Together(Place),
+    Together(GroupPosition),
 }
 
 impl Call {
@@ -253,7 +253,7 @@ impl Call {
         if self.process == process() {
             match &self.runs {
                 Runs::Alone(abort) => abort.abort(),
-                Runs::Together(place) => place.give_up(),
+                Runs::Together(position) => position.give_up(),
             }
             // It may not have started yet, and never would if its event loop has exited.
             go();
@@ -273,8 +273,8 @@ pub fn begin<T: Send + 'static>(
 ) -> Result<Call> {
     let owned = current()?;
     let mut done = Done::new(done);
-    let (operation, abort) = abortable(unbroken(operation));
-    let under_way = UnderWay::new(&owned);
+    let (operation, abort) = abortable(catch_panic(operation));
+    let under_way = RunningGuard::new(&owned);
     let operation: Begun = Box::pin(async move {
         let _under_way = under_way;
         if let Ok(result) = operation.await {
@@ -290,11 +290,11 @@ pub fn begin<T: Send + 'static>(
 
 /// Like [`begin`], for a call that `join` adds to a group.
 pub(super) fn begin_together<T>(
-    join: impl FnOnce(&mut AutoBatch, Tell<T>) -> Place,
+    join: impl FnOnce(&mut AutoBatch, Tell<T>) -> GroupPosition,
     done: impl FnOnce(Result<T>) + Send + 'static,
 ) -> Result<Call> {
     let owned = current()?;
-    let under_way = UnderWay::new(&owned);
+    let under_way = RunningGuard::new(&owned);
     let tell = Box::new(move |result| {
         drop(under_way);
         done(result);
@@ -324,7 +324,7 @@ pub fn spawn<T: Send + 'static>(
     operation: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<Task<T>> {
     let owned = current()?;
-    let (operation, abort) = abortable(unbroken(operation));
+    let (operation, abort) = abortable(catch_panic(operation));
     let operation = async move { operation.await.unwrap_or_else(|_| Err(Error::given_up())) };
     Ok(Task {
         process: owned.process,
@@ -349,9 +349,9 @@ pub fn wait<T>(
         Ok(owned) => owned,
         Err(error) => return Some(Err(error)),
     };
-    let mut operation = Box::pin(unbroken(operation));
+    let mut operation = Box::pin(catch_panic(operation));
     loop {
-        if let Some(result) = owned.drive(LOOK, operation.as_mut()) {
+        if let Some(result) = owned.drive(WAIT_POLL, operation.as_mut()) {
             return Some(result);
         }
         let goes_on = go_on();
@@ -369,9 +369,9 @@ pub fn wait<T>(
 }
 
 /// Turns a panic of the operation into an `Internal` error, so that it never reaches a binding.
-async fn unbroken<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
+async fn catch_panic<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
     let result = AssertUnwindSafe(operation).catch_unwind().await;
-    result.unwrap_or_else(|_| Err(fault()))
+    result.unwrap_or_else(|_| Err(panicked()))
 }
 
 /// The future of a spawned operation. Dropping it cancels the operation.
@@ -383,7 +383,10 @@ pub struct Task<T> {
 }
 
 enum Work<T> {
-    Ready(Arc<Owned>, Pin<Box<dyn Future<Output = Result<T>> + Send>>),
+    Ready(
+        Arc<ProcessRuntime>,
+        Pin<Box<dyn Future<Output = Result<T>> + Send>>,
+    ),
     Running(JoinHandle<Result<T>>),
 }
 
@@ -404,15 +407,15 @@ impl<T: Send + 'static> Future for Task<T> {
         let mut handle = match self.work.take() {
             Some(Work::Running(handle)) => handle,
             Some(Work::Ready(owned, mut operation)) => {
-                if let Some(result) = owned.lend(operation.as_mut()) {
+                if let Some(result) = owned.drive_inline(operation.as_mut()) {
                     return Poll::Ready(result);
                 }
-                let under_way = UnderWay::new(&owned);
+                let under_way = RunningGuard::new(&owned);
                 let handle = owned.runtime.spawn(async move {
                     let _under_way = under_way;
                     operation.await
                 });
-                if !owned.is_kept.load(SeqCst) {
+                if !owned.is_background.load(SeqCst) {
                     // A full channel already holds a request.
                     let _ = owned.ask.try_send(());
                 }
@@ -477,7 +480,7 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
     fn drop(&mut self) {
         let result = self.result.take();
         let result = result.unwrap_or_else(|| match std::thread::panicking() {
-            true => Err(fault()),
+            true => Err(panicked()),
             false => Err(Error::given_up()),
         });
         if let Some(tell) = self.tell.take() {
@@ -486,7 +489,7 @@ impl<T, F: FnOnce(Result<T>)> Drop for Done<T, F> {
     }
 }
 
-fn fault() -> Error {
+fn panicked() -> Error {
     let why = "an operation panicked: report this bug with the printed panic message";
     Error::new(ErrorKind::Internal, why)
 }
@@ -559,7 +562,7 @@ mod tests {
     fn what_has_done_its_share_of_a_turn_goes_on_after_a_look() {
         let part = async {
             tokio::task::yield_now().await;
-            std::thread::sleep(LOOK * 2);
+            std::thread::sleep(WAIT_POLL * 2);
             // More than one turn allows, and more than the next one does.
             for _ in 0..10_000 {
                 tokio::task::consume_budget().await;
@@ -675,8 +678,8 @@ mod tests {
         let thread = || std::thread::current().id();
         let quick = || spawn(async move { Ok(thread()) }).expect("it is begun");
         // Other tests may have slow ones under way.
-        let is_lent = |_| awaited(quick()) == Ok(thread());
-        assert!((0..100_000).any(is_lent), "each was handed over");
+        let is_inline = |_| awaited(quick()) == Ok(thread());
+        assert!((0..100_000).any(is_inline), "each was handed over");
         let (release, released) = tokio::sync::oneshot::channel();
         let slow = spawn(released.map(move |_| Ok(thread())));
         let mut slow = slow.expect("it is begun");
@@ -685,7 +688,7 @@ mod tests {
         let done_by = awaited(slow);
         assert!(done_by.is_ok_and(|done_by| done_by != thread()));
         // The next ones are not held up by it, and each is done.
-        for _ in 0..2 * SLOW_ONES {
+        for _ in 0..2 * INLINE_SKIPS {
             assert!(awaited(quick()).is_ok());
         }
     }

@@ -3,7 +3,7 @@
 use super::client::Owned;
 use super::options::duration;
 use super::process::{not_ours, process};
-use super::runtime::{Call, LOOK, sleep};
+use super::runtime::{Call, WAIT_POLL, sleep};
 use crate::WatchEvent;
 use annulet_coordinator::{Error, ErrorKind, Result};
 use futures_util::FutureExt;
@@ -95,7 +95,7 @@ impl Next {
             if let Poll::Ready(result) = self.poll_unpin(&mut Context::from_waker(&waker)) {
                 return Some(result);
             }
-            _ = woken.recv_timeout(LOOK);
+            _ = woken.recv_timeout(WAIT_POLL);
             let is_wanted = keep_waiting();
             if parent != process() {
                 // A signal handler has forked. Dropping these would take the parent's locks.

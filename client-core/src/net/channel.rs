@@ -11,10 +11,10 @@
 use super::connection::Body;
 use super::host::Host;
 use super::link::Link;
-use super::queue::{Batch, Queue, is_told, size};
+use super::queue::{Batch, Queue, is_notification, size};
 use super::target::{Pending, Sent, Target};
 use super::transport::Transport;
-use super::under_way::UnderWay;
+use super::under_way::InFlightRequests;
 use crate::statistics::add;
 use annulet_coordinator::client::Heard;
 use annulet_coordinator::policy::admission::Class;
@@ -76,7 +76,7 @@ pub(crate) struct NodeChannel {
     queue: Mutex<Queue>,
     link: Arc<Link>,
     /// The cancellable requests in flight.
-    under_way: UnderWay,
+    under_way: InFlightRequests,
     /// A moving average of the reply bytes per message.
     reply_bytes: AtomicU64,
     /// Whether the last request took less than [`QUICK_US`] per completed message.
@@ -102,7 +102,7 @@ impl NodeChannel {
             class,
             queue: Mutex::default(),
             link,
-            under_way: UnderWay::default(),
+            under_way: InFlightRequests::default(),
             reply_bytes: AtomicU64::new(0),
             is_quick: AtomicBool::new(false),
             distance_us: AtomicU64::new(0),
@@ -128,7 +128,7 @@ impl NodeChannel {
             return;
         }
         queue.push(host.clock().mono_ms(), pending);
-        self.sign_on(host, queue);
+        self.start_worker(host, queue);
     }
 
     /// Sends a long poll over the channel's connection. It bypasses the queue, the latency
@@ -195,7 +195,7 @@ impl NodeChannel {
         let mut queue = self.lock();
         let batch = queue.take(host.clock().mono_ms(), self.batch_max());
         // Messages that were held back may now be enough for more workers.
-        self.sign_on(host, queue);
+        self.start_worker(host, queue);
         batch
     }
 
@@ -227,9 +227,9 @@ impl NodeChannel {
     }
 
     /// Starts another worker if there is work for it.
-    fn sign_on(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
+    fn start_worker(self: &Arc<Self>, host: &Arc<impl Host>, mut queue: MutexGuard<'_, Queue>) {
         let distance_us = self.distance_us.load(Ordering::Relaxed);
-        if queue.signs_on(requests_max(self.class, distance_us)) {
+        if queue.adds_worker(requests_max(self.class, distance_us)) {
             drop(queue);
             let work = Arc::clone(self).work(Arc::clone(host));
             host.runtime().spawn(work);
@@ -240,7 +240,9 @@ impl NodeChannel {
     async fn send(self: &Arc<Self>, host: &Arc<impl Host>, batch: Vec<Pending>) {
         let (body, budget_ms) = request(host, &batch);
         let limit = Duration::from_millis(u64::from(budget_ms)) + GRACE;
-        let told = batch.iter().filter(|next| is_told(&next.send.operation));
+        let told = batch
+            .iter()
+            .filter(|next| is_notification(&next.send.operation));
         let told = told.count();
         // Frees the keys and values.
         let sent: Vec<Sent> = batch.into_iter().map(Sent::from).collect();
@@ -354,13 +356,13 @@ impl NodeChannel {
         if silent {
             add(&host.counters().unanswered, count_of(&sent));
         }
-        let is_stranger = matches!(
+        let is_unauthorized = matches!(
             failure,
             SendFailure::Rejected(error, _) if error.kind() == ErrorKind::Unauthorized
         );
         // A node rejects a certificate only after the client considers the connection open. Without
         // backoff, every request would cost a futile handshake.
-        if is_stranger {
+        if is_unauthorized {
             self.link.back_off_if_closed(host, failure);
         }
         let refused = match failure {
@@ -379,7 +381,7 @@ impl NodeChannel {
                 core.note_failure(self.node);
             }
         });
-        if silent || is_stranger {
+        if silent || is_unauthorized {
             host.hear_nothing(sent_ms);
         }
     }

@@ -8,7 +8,7 @@
     reason = "this is the client's socket module"
 )]
 
-use super::silence::{Signs, UnderWay, silence};
+use super::silence::{Activity, RequestGuard, silence};
 use super::socket::Socket;
 use annulet_coordinator::SendFailure;
 use annulet_coordinator::{Error, ErrorKind};
@@ -135,7 +135,7 @@ impl std::fmt::Display for Route<'_> {
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
     authority: Arc<str>,
-    signs: Arc<Signs>,
+    activity: Arc<Activity>,
     /// Why the connection ended, once it has.
     ended: watch::Receiver<Option<Ended>>,
     /// Whether TLS resumed an earlier session.
@@ -180,8 +180,8 @@ impl Connection {
             .max_local_error_reset_streams(None)
             .handshake(stream)
             .await?;
-        let signs = Arc::new(Signs::default());
-        let silent = silence(connection.ping_pong(), Arc::clone(&signs), SILENT_MAX);
+        let activity = Arc::new(Activity::default());
+        let silent = silence(connection.ping_pong(), Arc::clone(&activity), SILENT_MAX);
         let (end, ended) = watch::channel(None);
         tokio::spawn(async move {
             let error = tokio::select! {
@@ -202,7 +202,7 @@ impl Connection {
         Ok(Self {
             sender,
             authority,
-            signs,
+            activity,
             ended,
             resumed,
         })
@@ -300,7 +300,7 @@ impl Connection {
             .header(http::header::CONTENT_LENGTH, unsent)
             .body(())
             .map_err(|e| SendFailure::NotSent(format!("malformed request: {e}")))?;
-        let _under_way = UnderWay::new(&self.signs);
+        let _under_way = RequestGuard::new(&self.activity);
         // A fresh clone is always ready.
         let mut sender = self.sender.clone();
         let (response, upload) = match sender.send_request(request, unsent == 0) {
@@ -310,7 +310,7 @@ impl Connection {
         let (head, body) = self.send_body(upload, body, response).await?.into_parts();
         let length = announced(&head);
         let mut hear = || {
-            self.signs.note_heard();
+            self.activity.note_heard();
             arrives(length);
         };
         hear();

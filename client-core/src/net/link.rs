@@ -104,7 +104,7 @@ impl Link {
         if let Ok(mut state) = self.state.try_lock()
             && state.known(host).is_none()
         {
-            self.rest(host, &mut state, AWAY_MS_MAX, why);
+            self.back_off(host, &mut state, AWAY_MS_MAX, why);
         }
     }
 
@@ -137,7 +137,7 @@ impl Link {
     ) -> Result<Transport, SendFailure> {
         let mut state = self.state.lock().await;
         if self.is_reset.swap(false, Ordering::Relaxed) {
-            (state.connection, state.away_until_ms) = (None, 0);
+            (state.connection, state.backoff_until_ms) = (None, 0);
             state.lacks_frames = false;
         }
         if let Some(known) = state.known(host) {
@@ -202,16 +202,16 @@ impl Link {
                         (10u64 << state.failures.min(7)).min(AWAY_MS_MAX)
                     }
                 };
-                self.rest(host, &mut state, whole_ms, &why);
+                self.back_off(host, &mut state, whole_ms, &why);
                 Err(why)
             }
         }
     }
 
     /// Starts a backoff with jitter, between half of `whole_ms` and all of it.
-    fn rest(&self, host: &Arc<impl Host>, state: &mut State, whole_ms: u64, why: &SendFailure) {
+    fn back_off(&self, host: &Arc<impl Host>, state: &mut State, whole_ms: u64, why: &SendFailure) {
         let wait_ms = whole_ms / 2 + host.jitter(self.node) % (whole_ms / 2 + 1);
-        state.away_until_ms = host.clock().mono_ms() + wait_ms;
+        state.backoff_until_ms = host.clock().mono_ms() + wait_ms;
         state.why = Some(why.clone());
     }
 }
@@ -227,7 +227,7 @@ struct State {
     /// as idle, because the node may otherwise have restarted.
     lacks_frames: bool,
     failures: u32,
-    away_until_ms: u64,
+    backoff_until_ms: u64,
     why: Option<SendFailure>,
 }
 
@@ -240,9 +240,9 @@ impl State {
         if let Some(connection) = self.connection.as_ref().filter(|open| !open.is_closed()) {
             return Some(Ok(connection.clone()));
         }
-        let is_away = host.clock().mono_ms() < self.away_until_ms;
+        let is_backing_off = host.clock().mono_ms() < self.backoff_until_ms;
         let unknown = || SendFailure::NotSent("no connection".into());
-        is_away.then(|| Err(self.why.clone().unwrap_or_else(unknown)))
+        is_backing_off.then(|| Err(self.why.clone().unwrap_or_else(unknown)))
     }
 }
 

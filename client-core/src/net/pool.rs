@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 /// When the pool is full and all connections are busy, a new one polls for an idle one at this
-/// interval, up to `BUSY_LOOKS` times.
-const BUSY_LOOK: Duration = Duration::from_millis(5);
-const BUSY_LOOKS: usize = 4;
+/// interval, up to `BUSY_POLLS` times.
+const BUSY_POLL: Duration = Duration::from_millis(5);
+const BUSY_POLLS: usize = 4;
 
 /// The client's entry for one node.
 #[derive(Debug)]
@@ -163,11 +163,11 @@ impl Pool {
     /// process does not quickly run out of file descriptors.
     pub(crate) async fn slot(&self, host: &Arc<impl Host>) -> ConnectionSlot {
         let _one_at_a_time = self.turn.lock().await;
-        for _ in 0..BUSY_LOOKS {
+        for _ in 0..BUSY_POLLS {
             if self.has_room(host) {
                 break;
             }
-            tokio::time::sleep(BUSY_LOOK).await;
+            tokio::time::sleep(BUSY_POLL).await;
         }
         Arc::clone(&self.slots)
     }

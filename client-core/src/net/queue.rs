@@ -98,7 +98,7 @@ impl Queue {
     /// How long the oldest ready message has waited.
     pub(super) fn waits_ms(&self, now_ms: u64) -> u64 {
         // Notifications wait deliberately, to share a request.
-        let asks = |(_, next): &&Waiting| !is_told(&next.send.operation);
+        let asks = |(_, next): &&Waiting| !is_notification(&next.send.operation);
         let oldest = self.ready.messages.iter().find(asks);
         oldest.map_or(0, |(since_ms, _)| now_ms.saturating_sub(*since_ms))
     }
@@ -147,14 +147,14 @@ impl Queue {
     ///
     /// Notifications do not start a worker while a request is in flight, because that request's
     /// worker will pick them up. A request that is ahead does not count, since it may be slow.
-    pub(super) fn signs_on(&mut self, workers_max: usize) -> bool {
+    pub(super) fn adds_worker(&mut self, workers_max: usize) -> bool {
         let may_go_ahead = !self.is_ahead_under_way && !self.ahead.is_empty();
         let is_idle = self.workers == usize::from(self.is_ahead_under_way);
-        let goes = |(_, next): &Waiting| is_idle || !is_told(&next.send.operation);
-        let signs_on =
+        let goes = |(_, next): &Waiting| is_idle || !is_notification(&next.send.operation);
+        let adds_worker =
             self.workers < workers_max && (may_go_ahead || self.ready.messages.iter().any(goes));
-        self.workers += usize::from(signs_on);
-        signs_on
+        self.workers += usize::from(adds_worker);
+        adds_worker
     }
 
     /// Takes the next batch of about `most` messages. If there is none, the calling worker is
@@ -223,7 +223,7 @@ fn gather(waiting: &mut Line, now_ms: u64, most: usize) -> Vec<Pending> {
 }
 
 /// Whether a message is a notification, whose response no operation waits for.
-pub(super) fn is_told(operation: &Operation) -> bool {
+pub(super) fn is_notification(operation: &Operation) -> bool {
     matches!(operation, Operation::Spread(_))
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Recent activity on a connection.
 #[derive(Debug, Default)]
-pub(super) struct Signs {
+pub(super) struct Activity {
     /// The number of requests in flight.
     under_way: AtomicUsize,
     /// Whether a request was sent, and whether data arrived, since the last check.
@@ -16,7 +16,7 @@ pub(super) struct Signs {
     heard: AtomicBool,
 }
 
-impl Signs {
+impl Activity {
     /// Records that data arrived.
     pub(super) fn note_heard(&self) {
         self.heard.store(true, Relaxed);
@@ -24,17 +24,17 @@ impl Signs {
 }
 
 /// Counts a request as in flight until it is dropped.
-pub(super) struct UnderWay<'a>(&'a Signs);
+pub(super) struct RequestGuard<'a>(&'a Activity);
 
-impl<'a> UnderWay<'a> {
-    pub(super) fn new(signs: &'a Signs) -> Self {
-        signs.under_way.fetch_add(1, Relaxed);
-        signs.sent.store(true, Relaxed);
-        Self(signs)
+impl<'a> RequestGuard<'a> {
+    pub(super) fn new(activity: &'a Activity) -> Self {
+        activity.under_way.fetch_add(1, Relaxed);
+        activity.sent.store(true, Relaxed);
+        Self(activity)
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         self.0.under_way.fetch_sub(1, Relaxed);
     }
@@ -42,16 +42,16 @@ impl Drop for UnderWay<'_> {
 
 /// Completes once the peer is dead: it sent nothing for `most` despite a request, and then did not
 /// answer a ping within `most` either.
-pub(super) async fn silence(pings: Option<PingPong>, signs: Arc<Signs>, most: Duration) {
+pub(super) async fn silence(pings: Option<PingPong>, activity: Arc<Activity>, most: Duration) {
     let Some(mut pings) = pings else {
         // Another task owns the pings.
         return std::future::pending().await;
     };
     loop {
         tokio::time::sleep(most).await;
-        let sent = signs.sent.swap(false, Relaxed);
-        let is_asked = sent || signs.under_way.load(Relaxed) > 0;
-        if signs.heard.swap(false, Relaxed) || !is_asked {
+        let sent = activity.sent.swap(false, Relaxed);
+        let is_asked = sent || activity.under_way.load(Relaxed) > 0;
+        if activity.heard.swap(false, Relaxed) || !is_asked {
             continue;
         }
         let mut pong = std::pin::pin!(pings.ping(Ping::opaque()));
@@ -61,7 +61,7 @@ pub(super) async fn silence(pings: Option<PingPong>, signs: Arc<Signs>, most: Du
                 // The connection reports its own error.
                 Ok(Err(_)) => std::future::pending().await,
                 // The pong is queued behind a large response.
-                Err(_) if signs.heard.swap(false, Relaxed) => {}
+                Err(_) if activity.heard.swap(false, Relaxed) => {}
                 Err(_) => return,
             }
         }
@@ -79,7 +79,7 @@ mod tests {
 
     /// A connection in memory: whether it becomes silent, and the other side, which answers while
     /// it is polled.
-    async fn connected(signs: Arc<Signs>) -> (JoinHandle<()>, impl Future<Output = ()>) {
+    async fn connected(activity: Arc<Activity>) -> (JoinHandle<()>, impl Future<Output = ()>) {
         let (here, there) = tokio::io::duplex(1 << 16);
         let server = tokio::spawn(h2::server::handshake(there));
         let (sender, mut client) = h2::client::handshake(here).await.expect("a connection");
@@ -90,29 +90,29 @@ mod tests {
         });
         let mut server = server.await.expect("it goes on").expect("a connection");
         let served = async move { while server.accept().await.is_some() {} };
-        let silent = tokio::spawn(silence(pings, signs, MOST));
+        let silent = tokio::spawn(silence(pings, activity, MOST));
         (silent, served)
     }
 
     #[tokio::test]
     async fn who_was_asked_and_answers_not_even_a_ping_is_silent() {
-        let signs = Arc::new(Signs::default());
+        let activity = Arc::new(Activity::default());
         // The request is over long before it is looked.
-        drop(UnderWay::new(&signs));
-        let (silent, _stopped) = connected(Arc::clone(&signs)).await;
+        drop(RequestGuard::new(&activity));
+        let (silent, _stopped) = connected(Arc::clone(&activity)).await;
         let noticed = tokio::time::timeout(PATIENCE, silent).await;
         noticed.expect("it is noticed").expect("it goes on");
     }
 
     #[tokio::test]
     async fn who_answers_pings_or_is_asked_nothing_is_not() {
-        let signs = Arc::new(Signs::default());
-        let (mut silent, served) = connected(Arc::clone(&signs)).await;
+        let activity = Arc::new(Activity::default());
+        let (mut silent, served) = connected(Arc::clone(&activity)).await;
         let is_noticed = async |silent: &mut JoinHandle<()>| {
             tokio::time::timeout(5 * MOST, silent).await.is_ok()
         };
         assert!(!is_noticed(&mut silent).await, "nothing was asked");
-        let _under_way = UnderWay::new(&signs);
+        let _under_way = RequestGuard::new(&activity);
         tokio::spawn(served);
         assert!(!is_noticed(&mut silent).await, "pings are answered");
     }

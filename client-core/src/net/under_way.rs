@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 /// The cancellable requests in flight on one channel.
 #[derive(Debug, Default)]
-pub(super) struct UnderWay(Mutex<Vec<Entry>>);
+pub(super) struct InFlightRequests(Mutex<Vec<Entry>>);
 
 #[derive(Debug)]
 struct Entry {
@@ -17,7 +17,7 @@ struct Entry {
     given_up: Arc<Notify>,
 }
 
-impl UnderWay {
+impl InFlightRequests {
     /// Registers a request. The result is notified when the request should be cancelled.
     pub(super) fn note(&self, sent: &[Sent]) -> Arc<Notify> {
         let given_up = Arc::new(Notify::new());

@@ -49,7 +49,7 @@ pub(crate) enum Known {
 
 /// A view that a node returned.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct FetchedView {
     /// The node's address.
     pub(crate) from: String,
     pub(crate) view: View,
@@ -69,7 +69,7 @@ pub(crate) async fn fetch(
     (next_after, limit): (Duration, Duration),
     known: Known,
     wanted: impl Fn(&str, &View) -> bool,
-) -> Result<Told> {
+) -> Result<FetchedView> {
     let nobody = match servers.is_empty() {
         true => "no node address is known",
         false => "no node responded",
@@ -92,9 +92,9 @@ pub(crate) async fn fetch(
         }
         tokio::select! {
             answer = asked.join_next() => match answer {
-                Some(Ok(Ok(told))) if wanted(&told.from, &told.view) => return Ok(told),
-                Some(Ok(Ok(told))) => {
-                    let why = format!("a node is still at epoch {}", told.view.epoch);
+                Some(Ok(Ok(fetched))) if wanted(&fetched.from, &fetched.view) => return Ok(fetched),
+                Some(Ok(Ok(fetched))) => {
+                    let why = format!("a node is still at epoch {}", fetched.view.epoch);
                     last = Error::new(ErrorKind::Unavailable, why);
                 }
                 // Keep `Unauthorized`: it comes from one node only, but explains more.
@@ -133,7 +133,7 @@ async fn ask(
     limit: Duration,
     known: Known,
     arrives: watch::Sender<()>,
-) -> Result<Told> {
+) -> Result<FetchedView> {
     let fail = |failure: SendFailure| match failure {
         SendFailure::NotSent(why) => Error::new(ErrorKind::Unavailable, why),
         SendFailure::Unanswered(why) => {
@@ -155,14 +155,14 @@ async fn ask(
         }
         _ => None,
     };
-    let told = |view, time| Told {
+    let fetched = |view, time| FetchedView {
         from: address.clone(),
         view,
         time,
     };
     let note_arrival = || arrives.send_replace(());
     let (body, time) = match (followed, known, &mut connection) {
-        (Some(view), Known::Current(_), _) => return Ok(told(view, None)),
+        (Some(view), Known::Current(_), _) => return Ok(fetched(view, None)),
         (Some(view), _, Transport::Http(connection)) => {
             let (tag, clock) = (codec::view_tag(&codec::encode(&view)), Clock::start());
             let got = connection.get_if_changed(("/v1/view", &tag), note_arrival);
@@ -170,7 +170,7 @@ async fn ask(
             let time = time_ms.map(|time_ms| (time_ms, clock));
             match body {
                 Some(body) => (body, time),
-                None => return Ok(told(view, time)),
+                None => return Ok(fetched(view, time)),
             }
         }
         (_, _, connection) => {
@@ -186,7 +186,7 @@ async fn ask(
             format!("invalid view from {address}: {e}"),
         )
     })?;
-    Ok(told(view, time))
+    Ok(fetched(view, time))
 }
 
 /// Updates a view by applying the epochs after it. `None` if this node cannot supply them, or there

@@ -165,15 +165,17 @@ impl Progress {
         // If no plan can be computed, no moves are pending.
         let still_to_do = RebalancePlan::of(view, &[], &stored(members)).ok();
         let moves: Vec<_> = {
-            let told = told(members);
+            let copy_states = copy_states(members);
             let joint = view.table.joint.iter();
-            joint.map(|joint| of_move(view, joint, &told)).collect()
+            joint
+                .map(|joint| of_move(view, joint, &copy_states))
+                .collect()
         };
         let arriving = moves.iter().flat_map(|one| &one.owners);
         let arriving = arriving.filter(|owner| owner.is_new);
         let there: f64 = arriving.filter_map(|owner| owner.copied).sum();
         let left = |count: fn(&RebalancePlan) -> u64| still_to_do.as_ref().map_or(0, count);
-        let moving = left(|forecast| forecast.moving);
+        let moving = left(|plan| plan.moving);
         let replicas_left = (moving as f64 - there).max(0.0);
         let bytes = still_to_do.as_ref().and_then(|one| one.moving_bytes);
         let part_left = replicas_left / (moving as f64).max(1.0);
@@ -187,8 +189,8 @@ impl Progress {
             moves,
             replicas_left,
             bytes_left: bytes.map(|bytes| (bytes as f64 * part_left) as u64),
-            reordered_left: left(|forecast| forecast.reordered),
-            dropped_left: left(|forecast| forecast.dropped),
+            reordered_left: left(|plan| plan.reordered),
+            dropped_left: left(|plan| plan.dropped),
             bytes_per_second: reports().next().map(|_| bytes_per_second),
             seconds_left: (ppm_per_second > 0 || replicas_left == 0.0)
                 .then_some(seconds.ceil() as u64),
@@ -218,19 +220,19 @@ impl Progress {
 
 /// Each node's reported progress, by partition and epoch. Only reports for the epoch of the
 /// partition's current preference lists count.
-type Told = BTreeMap<NodeId, BTreeMap<(u32, u64), CopyState>>;
+type CopyStates = BTreeMap<NodeId, BTreeMap<(u32, u64), CopyState>>;
 
-fn told(members: &[MemberStatus]) -> Told {
-    let told = members.iter().filter_map(|member| {
+fn copy_states(members: &[MemberStatus]) -> CopyStates {
+    let copy_states = members.iter().filter_map(|member| {
         let report = member.report.as_ref()?;
         let copies = report.copies.iter();
         let copies = copies.map(|state| ((state.partition, state.since), *state));
         Some((member.id, copies.collect()))
     });
-    told.collect()
+    copy_states.collect()
 }
 
-fn of_move(view: &View, joint: &Joint, told: &Told) -> MoveProgress {
+fn of_move(view: &View, joint: &Joint, copy_states: &CopyStates) -> MoveProgress {
     let since = view.table.lists_epoch(joint.partition);
     let current: BTreeSet<_> = current_lists(view, joint.partition)
         .into_iter()
@@ -238,7 +240,7 @@ fn of_move(view: &View, joint: &Joint, told: &Told) -> MoveProgress {
         .collect();
     let next: BTreeSet<_> = next_lists(view, joint).into_iter().flatten().collect();
     let owner = |id: NodeId| {
-        let state = told
+        let state = copy_states
             .get(&id)
             .and_then(|of| of.get(&(joint.partition, since)));
         ReplicaProgress {

@@ -4,7 +4,7 @@
 //! the groups once the other runnable tasks have had their turn, so no call waits for a timer.
 //! Any other write, and `close`, starts them first, which keeps the order of the calls.
 
-use super::group::{Caller, Group, Place};
+use super::group::{Caller, Group, GroupPosition};
 use super::kinds::LimitedRead;
 use super::{Kind, lock};
 use crate::bucket::Bucket;
@@ -89,14 +89,14 @@ impl<T: Send + 'static> Caller<T> for oneshot::Sender<Result<T>> {
 /// A call in flight. Dropping it cancels its request, if that is in a group.
 struct Call<'a> {
     gather: &'a Gather,
-    place: Option<Place>,
+    position: Option<GroupPosition>,
 }
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
         self.gather.in_flight.fetch_sub(1, Ordering::Relaxed);
-        if let Some(place) = &self.place {
-            place.give_up();
+        if let Some(position) = &self.position {
+            position.give_up();
         }
     }
 }
@@ -112,7 +112,7 @@ impl Bucket {
         let others = gather.in_flight.fetch_add(1, Ordering::Relaxed);
         let mut call = Call {
             gather,
-            place: None,
+            position: None,
         };
         // A call that is traced keeps its own span.
         let may_join = others >= CALLS_MIN
@@ -124,14 +124,14 @@ impl Bucket {
             true => self.join(kind, request),
             false => Err(request),
         };
-        let (place, result) = match joined {
+        let (position, result) = match joined {
             Ok(joined) => joined,
             // Boxed, so that a gathered call does not carry this state.
             Err(request) => return Box::pin(kind.run_one(self, request)).await,
         };
-        call.place = Some(place);
+        call.position = Some(position);
         let result = result.await;
-        call.place = None;
+        call.position = None;
         result.unwrap_or_else(|_| Err(self.lost("the request")))
     }
 
@@ -157,7 +157,7 @@ impl Bucket {
             None => return Err(request),
         };
         let (sender, result) = oneshot::channel();
-        let place = groups[at].1.add(request, sender);
+        let position = groups[at].1.add(request, sender);
         if K::SIDE == Side::Write {
             gather.has_writes.store(true, Ordering::Release);
         }
@@ -167,12 +167,15 @@ impl Bucket {
                 .runtime
                 .spawn(Starter(Some(self.client.clone())).run());
         }
-        Ok((place, result))
+        Ok((position, result))
     }
 }
 
 type Joined<K> = std::result::Result<
-    (Place, oneshot::Receiver<Result<<K as Kind>::Output>>),
+    (
+        GroupPosition,
+        oneshot::Receiver<Result<<K as Kind>::Output>>,
+    ),
     <K as Kind>::Request,
 >;
 

@@ -27,7 +27,7 @@ impl<T, C: Caller<T>> Sink<T> for Vec<Option<C>> {
 pub(crate) struct Group<K: Kind, C> {
     kind: K,
     members: Vec<(K::Request, C)>,
-    given_up: Arc<GivenUp>,
+    given_up: Arc<Cancellations>,
 }
 
 impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
@@ -44,10 +44,10 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
         self.members.len() < KEYS_MAX && self.kind == *kind
     }
 
-    pub(crate) fn add(&mut self, request: K::Request, caller: C) -> Place {
-        let (group, place) = (Arc::clone(&self.given_up), self.members.len());
+    pub(crate) fn add(&mut self, request: K::Request, caller: C) -> GroupPosition {
+        let (group, position) = (Arc::clone(&self.given_up), self.members.len());
         self.members.push((request, caller));
-        Place { group, place }
+        GroupPosition { group, position }
     }
 
     /// Its writes get their timestamps during the first poll, in the order of the calls.
@@ -55,11 +55,13 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
         // Nothing at all is sent for calls that were cancelled before this.
         let gone = self.given_up.take();
         let members = self.members.into_iter().enumerate();
-        let members = members.filter(|(place, _)| !gone.contains(place));
-        let members = members.map(|(place, (request, caller))| (place, request, Some(caller)));
-        let (places, requests, callers): (Vec<_>, Vec<_>, Vec<_>) = members.collect();
-        let given_up = self.given_up.places();
-        let given_up = given_up.filter_map(|place| ready(places.binary_search(&place).ok()));
+        let members = members.filter(|(position, _)| !gone.contains(position));
+        let members =
+            members.map(|(position, (request, caller))| (position, request, Some(caller)));
+        let (positions, requests, callers): (Vec<_>, Vec<_>, Vec<_>) = members.collect();
+        let given_up = self.given_up.positions();
+        let given_up =
+            given_up.filter_map(|position| ready(positions.binary_search(&position).ok()));
         Box::pin(bucket.submit(&self.kind, requests.into_iter(), callers, given_up)).await;
     }
 }
@@ -67,18 +69,18 @@ impl<K: Kind, C: Caller<K::Output>> Group<K, C> {
 /// The indexes of a group's cancelled calls. This is not a channel, because dropping a channel
 /// wakes a task, and a forked process drops its parent's state.
 #[derive(Debug, Default)]
-struct GivenUp {
-    places: Mutex<Vec<usize>>,
+struct Cancellations {
+    positions: Mutex<Vec<usize>>,
     has_more: Notify,
 }
 
-impl GivenUp {
+impl Cancellations {
     fn take(&self) -> Vec<usize> {
-        std::mem::take(&mut lock(&self.places))
+        std::mem::take(&mut lock(&self.positions))
     }
 
     /// An endless stream of the cancelled indexes.
-    fn places(&self) -> impl Stream<Item = usize> + Send + '_ {
+    fn positions(&self) -> impl Stream<Item = usize> + Send + '_ {
         let next = move |()| async move {
             self.has_more.notified().await;
             Some((stream::iter(self.take()), ()))
@@ -89,19 +91,22 @@ impl GivenUp {
 
 /// A call's position in its group, by which it is cancelled.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
-    group: Arc<GivenUp>,
-    place: usize,
+pub(crate) struct GroupPosition {
+    group: Arc<Cancellations>,
+    position: usize,
 }
 
-impl Place {
+impl GroupPosition {
     pub(crate) fn give_up(&self) {
-        let GivenUp { places, has_more } = &*self.group;
-        let mut places = lock(places);
-        if !places.contains(&self.place) {
-            places.push(self.place);
+        let Cancellations {
+            positions,
+            has_more,
+        } = &*self.group;
+        let mut positions = lock(positions);
+        if !positions.contains(&self.position) {
+            positions.push(self.position);
         }
-        drop(places);
+        drop(positions);
         has_more.notify_one();
     }
 }

@@ -229,7 +229,7 @@ impl Kind for WriteOptions {
         let starts = begun.iter_mut().flatten().map(|(start, _)| start);
         let mut starts: Vec<_> = starts.collect();
         let paced = bucket.pace_writes(&mut starts, self.timeout, load);
-        let (paced, gone) = heeding(paced, cancelled.as_mut(), &mut tell).await;
+        let (paced, gone) = wait_cancellable(paced, cancelled.as_mut(), &mut tell).await;
         let paced = match paced {
             Ok(paced) => paced,
             Err(error) => return fail(count, &error, tell),
@@ -269,7 +269,7 @@ async fn read_batch(
         let paced = bucket.pace_read(&mut start, options.timeout, count).await?;
         Ok::<_, Error>((start, paced))
     };
-    let (begun, gone) = heeding(begun, cancelled.as_mut(), &mut tell).await;
+    let (begun, gone) = wait_cancellable(begun, cancelled.as_mut(), &mut tell).await;
     let (start, paced) = match begun {
         Ok(begun) => begun,
         Err(error) => return fail(count, &error, tell),
@@ -285,7 +285,7 @@ async fn read_batch(
 /// Waits until a batch may start, and meanwhile answers the requests that are cancelled. Returns
 /// their indexes too. Only automatic batches have such requests, and their sink ignores a second
 /// result.
-async fn heeding<R, T>(
+async fn wait_cancellable<R, T>(
     waiting: impl Future<Output = R>,
     mut cancelled: Pin<&mut impl Stream<Item = usize>>,
     tell: &mut Tell<T>,

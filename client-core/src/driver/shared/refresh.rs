@@ -94,7 +94,7 @@ impl Shared {
     }
 
     /// Removes a bucket that now exists from the negative cache.
-    pub(crate) async fn look_again(&self, bucket: &str) {
+    pub(crate) async fn forget_missing(&self, bucket: &str) {
         self.missed.lock().await.forget(bucket);
     }
 
@@ -130,7 +130,7 @@ impl Shared {
                     return Ok(true);
                 }
             }
-            let told = shared.refresh_from_keepers(&wanted).await;
+            let told = shared.refresh_from_voters(&wanted).await;
             if shared.core().has_bucket(&wanted) {
                 return Ok(true);
             }
@@ -146,7 +146,7 @@ impl Shared {
     ///
     /// # Errors
     /// If no node has it and no majority of the voters confirms that, so it may be new.
-    async fn refresh_from_keepers(self: &Arc<Self>, bucket: &str) -> Result<()> {
+    async fn refresh_from_voters(self: &Arc<Self>, bucket: &str) -> Result<()> {
         let one_at_a_time = self.refreshing.lock().await;
         let view = self.view();
         let keepers = &view.tip.keepers;

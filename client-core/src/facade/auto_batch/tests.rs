@@ -22,7 +22,7 @@ fn silent() -> (Silent, Bucket) {
 #[derive(Default)]
 struct Calls {
     turn: AutoBatch,
-    places: Vec<Place>,
+    positions: Vec<GroupPosition>,
     told: Vec<Receiver<Error>>,
 }
 
@@ -43,8 +43,8 @@ impl Calls {
             ..Default::default()
         };
         let member = (key.into(), self.tell());
-        let place = self.turn.add_get(bucket.clone(), gets, member);
-        self.places.push(place);
+        let position = self.turn.add_get(bucket.clone(), gets, member);
+        self.positions.push(position);
     }
 
     fn put(&mut self, bucket: &Bucket, key: &'static str, timeout_ms: u64) {
@@ -53,8 +53,8 @@ impl Calls {
             ..Default::default()
         };
         let member = ((key.into(), Some("v".into())), self.tell());
-        let place = self.turn.add_put(bucket.clone(), puts, member);
-        self.places.push(place);
+        let position = self.turn.add_put(bucket.clone(), puts, member);
+        self.positions.push(position);
     }
 
     /// Lets them run; how many operations they are.
@@ -66,15 +66,17 @@ impl Calls {
     }
 
     /// What the call of this place is told, once.
-    fn error(&self, place: usize) -> Error {
-        let error = self.told[place].recv_timeout(PATIENCE).expect("it is told");
-        let again = self.told[place].recv_timeout(PATIENCE);
+    fn error(&self, position: usize) -> Error {
+        let error = self.told[position]
+            .recv_timeout(PATIENCE)
+            .expect("it is told");
+        let again = self.told[position].recv_timeout(PATIENCE);
         assert_eq!(again, Err(RecvTimeoutError::Disconnected));
         error
     }
 
     fn kinds(&self) -> Vec<ErrorKind> {
-        let kind = |place| self.error(place).kind();
+        let kind = |position| self.error(position).kind();
         (0..self.told.len()).map(kind).collect()
     }
 }
@@ -103,16 +105,16 @@ fn one_is_given_up_without_the_others_before_or_after_they_have_begun() {
         (0..count).for_each(|_| add(&mut calls, &bucket, "a", 60_000));
         // It is over once the others have begun.
         add(&mut calls, &bucket, "", 30);
-        calls.places[0].give_up();
+        calls.positions[0].give_up();
         calls.go();
         assert_eq!(calls.error(0), Error::given_up());
         assert_eq!(calls.error(count).kind(), InvalidInput);
-        for place in (1..count).rev() {
+        for position in (1..count).rev() {
             let waits = |told: &Receiver<_>| told.try_recv().is_err();
-            assert!(calls.told[1..=place].iter().all(waits));
-            calls.places[place].give_up();
-            calls.places[place].give_up();
-            assert_eq!(calls.error(place), Error::given_up());
+            assert!(calls.told[1..=position].iter().all(waits));
+            calls.positions[position].give_up();
+            calls.positions[position].give_up();
+            assert_eq!(calls.error(position), Error::given_up());
         }
         assert_eq!(silent.client.statistics().errors, 1);
     }
@@ -199,9 +201,9 @@ fn what_cannot_go_together_is_refused_as_it_is_by_itself() {
         put.begin(calls.tell()).expect("it is begun");
     }
     go();
-    let refused = [0, 1].map(|place| calls.error(place).kind());
+    let refused = [0, 1].map(|position| calls.error(position).kind());
     assert_eq!(refused, [InvalidInput; 2]);
-    let outcomes = [2, 3].map(|place| calls.error(place));
+    let outcomes = [2, 3].map(|position| calls.error(position));
     let is_refused = |error: &Error| error.kind() != Timeout;
     assert!(outcomes.iter().all(is_refused), "{outcomes:?}");
     assert_eq!(outcomes[0].outcome(), Some(Outcome::NotApplied));

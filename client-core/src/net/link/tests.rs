@@ -13,7 +13,7 @@ impl Link {
 
     pub(in crate::net) async fn backoff(&self) -> (u64, Option<SendFailure>) {
         let state = self.state.lock().await;
-        (state.away_until_ms, state.why.clone())
+        (state.backoff_until_ms, state.why.clone())
     }
 }
 

@@ -125,21 +125,21 @@ fn what_a_server_is_only_told_goes_with_the_next_request() {
     };
     let mut queue = queue(VIEW, 0);
     queue.push(0, told(0));
-    assert!(queue.signs_on(2), "there is no other request");
+    assert!(queue.adds_worker(2), "there is no other request");
     assert_eq!(next(&mut queue), Some((vec![0], false)));
     queue.push(0, told(1));
-    assert!(!queue.signs_on(2), "who sends that one comes back");
+    assert!(!queue.adds_worker(2), "who sends that one comes back");
     assert_eq!(queue.waits_ms(100), 0, "it waits for company");
     queue.push(0, message(2, 1, 1));
-    assert!(queue.signs_on(2));
+    assert!(queue.adds_worker(2));
     assert_eq!(next(&mut queue), Some((vec![1, 2], false)));
 
     let mut queue = super::tests::queue(5, 0);
     queue.push(0, message(0, 6, 1));
-    assert!(queue.signs_on(2));
+    assert!(queue.adds_worker(2));
     assert_eq!(next(&mut queue), Some((vec![0], true)));
     queue.push(0, told(1));
-    assert!(queue.signs_on(2), "nothing waits for what is ahead");
+    assert!(queue.adds_worker(2), "nothing waits for what is ahead");
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn what_is_ahead_goes_apart_and_one_request_at_a_time() {
     queue.push(0, message(4, 6, 1));
     assert_eq!(next(&mut queue), Some((vec![1, 3], false)));
     assert_eq!(queue.waits_ms(100), 0, "what is held back does not count");
-    assert!(!queue.signs_on(3), "there is nothing for another worker");
+    assert!(!queue.adds_worker(3), "there is nothing for another worker");
     assert_eq!(next(&mut queue), None);
     queue.ahead_is_over();
     assert_eq!(next(&mut queue), Some((vec![4], true)));
@@ -192,7 +192,10 @@ fn nothing_is_held_apart_before_the_server_has_answered_nor_once_it_knows() {
     queue.note_known(5, 1);
     assert_eq!(next(&mut queue), Some((vec![3, 4, 5], true)));
     queue.note_known(6, 1);
-    assert!(queue.signs_on(3), "what was held back is there for others");
+    assert!(
+        queue.adds_worker(3),
+        "what was held back is there for others"
+    );
     assert_eq!(next(&mut queue), Some((vec![2, 6], false)));
     queue.ahead_is_over();
     assert_eq!(next(&mut queue), Some((vec![7], true)));
@@ -225,8 +228,8 @@ struct Work {
 }
 
 impl Work {
-    fn sign_on(&mut self) {
-        while self.queue.signs_on(2) {
+    fn start_worker(&mut self) {
+        while self.queue.adds_worker(2) {
             self.go_on();
         }
     }
@@ -248,7 +251,7 @@ impl Work {
             self.queue.ahead_is_over();
         }
         self.go_on();
-        self.sign_on();
+        self.start_worker();
     }
 }
 
@@ -263,7 +266,7 @@ proptest! {
                 0..3 => {
                     work.queue.push(u64::from(count), message(count, epoch, bucket));
                     count += 1;
-                    work.sign_on();
+                    work.start_worker();
                 }
                 3 if !work.under_way.is_empty() => work.queue.note_known(epoch, bucket),
                 _ => work.returns(bucket as usize),
