@@ -50,20 +50,20 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 
-/// Pages of copies in the write lane. Those that are there together share a sync, which takes as
-/// long for many as for one.
+/// The most streamed pages in the write stage. They share a sync, which takes as long for many as
+/// for one.
 const PAGES_WRITTEN_MAX: u32 = 8;
-/// The same beside clients: one that is written, one that is next.
+/// The limit while clients are active: one page being written, and one queued.
 const PAGES_BESIDE_MAX: u32 = 2;
-/// How long to wait after the write lane had no room.
+/// The backoff after the write stage was full.
 const FULL: Duration = Duration::from_secs(1);
 
 /// A longer forwarding lag is reported as a problem.
 const FORWARDING_LAG_MS: u64 = 10_000;
 
-/// A part of the upkeep.
+/// A background task.
 type Part = for<'a> fn(&'a Arc<State>) -> BoxFuture<'a, ()>;
-/// All of them, by their names in the log.
+/// All tasks, with their names in the log.
 const PARTS: &[(&str, Part)] = &[
     ("health", |state| Box::pin(health::run(state))),
     ("deliver", |state| Box::pin(hints::replay::run(state))),
@@ -91,22 +91,21 @@ pub(crate) struct Background {
     courier: Mutex<Replayer>,
     copier: Mutex<Streamer>,
     pace: Mutex<RateMeter>,
-    /// What pages of copies go through.
     pub(crate) gate: rebalance::throttle::StreamThrottle,
-    /// Pages whose records are written at a time: so many are ahead of what a client writes.
+    /// Limits the pages being written, which bounds the work ahead of a client write.
     written: Written,
-    /// Held by who lists what was set aside.
+    /// Held while quarantined hints are read.
     listing: Arc<tokio::sync::Mutex<()>>,
     /// Held during a requested compaction, so that further requests take no thread.
     compacting: Arc<tokio::sync::Mutex<()>>,
-    /// What was said last about a stop of this server.
+    /// The cached result of the last safe-to-stop check.
     pub(crate) stop: safe_to_stop::Last,
     pub(crate) repair: repair::anti_entropy::Shared,
     pub(crate) delegate: delegate::Delegate,
     pub(crate) meters: size_limits::Meters,
 }
 
-/// How many pages are written at a time.
+/// Limits the pages that are written at a time.
 #[derive(Debug)]
 struct Written(Semaphore);
 
@@ -117,7 +116,7 @@ impl Default for Written {
 }
 
 impl Written {
-    /// Waits until a page may be written, which it may while this is held. `None`: never.
+    /// Waits for a permit to write one page. `None` if the semaphore is closed.
     async fn turn(&self, has_clients: bool) -> Option<SemaphorePermit<'_>> {
         let places = match has_clients {
             true => PAGES_WRITTEN_MAX / PAGES_BESIDE_MAX,
@@ -152,17 +151,17 @@ impl Background {
         }
     }
 
-    /// A panic elsewhere does not tear it, so a poisoned lock is still good.
+    /// A panic cannot leave it inconsistent, so a poisoned lock is still usable.
     fn courier(&self) -> MutexGuard<'_, Replayer> {
         self.courier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How far copies are. A page is taken or not, so a poisoned lock is still good.
+    /// The streaming progress. Each page is applied atomically, so a poisoned lock is still usable.
     pub(crate) fn copier(&self) -> MutexGuard<'_, Streamer> {
         self.copier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How fast copies are. It is for people only, so a poisoned lock is still good.
+    /// The streaming rate. It is only reported, so a poisoned lock is still usable.
     fn pace(&self) -> MutexGuard<'_, RateMeter> {
         self.pace.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -192,8 +191,8 @@ pub(crate) async fn run(state: Arc<State>) -> &'static str {
     ended.and_then(Result::ok).unwrap_or("background")
 }
 
-/// Notes what was found out, however long the write lane is full. If the store fails, nothing more
-/// is noted, and the server ends.
+/// Applies background writes, retrying while the write stage is full. A store failure is ignored
+/// here, because it stops the node.
 async fn note(state: &State, mutations: Vec<Mutation>) {
     if mutations.is_empty() {
         return;
@@ -203,8 +202,8 @@ async fn note(state: &State, mutations: Vec<Mutation>) {
     }
 }
 
-/// Does something with the store on a thread that may wait for the disk. `None`: the runtime ends.
-/// A panic of the work continues in the caller.
+/// Runs `work` on a blocking thread. `None`: the runtime is shutting down. A panic in `work`
+/// propagates to the caller.
 pub(crate) async fn in_store<T: Send + 'static>(
     state: &Arc<State>,
     work: impl FnOnce(&State) -> T + Send + 'static,
@@ -216,10 +215,10 @@ pub(crate) async fn in_store<T: Send + 'static>(
     }
 }
 
-/// How this server is, for people.
+/// This node's status report.
 ///
 /// # Errors
-/// What the store says.
+/// If the node is shutting down.
 pub(crate) async fn status(state: &Arc<State>) -> Result<StatusReply, StoreError> {
     let report = in_store(state, |state| {
         let view = state.view();
@@ -268,14 +267,14 @@ fn node_health(state: &State) -> NodeHealth {
     health
 }
 
-/// What is kept for others, for people.
+/// The report on this node's hints.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError> {
     let turn = Arc::clone(&state.upkeep.listing).lock_owned().await;
     let report = in_store(state, move |state| {
-        // It goes on if the caller does not wait.
+        // The lock stays held even if the caller is cancelled.
         let _turn = turn;
         let store = Plain(state.pipeline.engine());
         let tally = Tally::of(&store)?;
@@ -299,11 +298,11 @@ pub(crate) async fn report(state: &Arc<State>) -> Result<HintsReport, StoreError
     report.await.unwrap_or_else(ends)
 }
 
-/// The first of what was set aside.
+/// The first quarantined hints.
 fn list_aside(store: &impl Store) -> Result<Vec<HintAside>, StoreError> {
     let keys = store::set_aside(store, ASIDE_LISTED_MAX)?;
     let listed = keys.iter().filter_map(|key| {
-        // One by one: each may be as long as a record can be.
+        // One at a time, because each may be as large as a record.
         let kept = store::read(store, std::slice::from_ref(key)).pop()?;
         aside(key, kept.ok()??)
     });

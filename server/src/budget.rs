@@ -1,18 +1,18 @@
-//! Bounds on what is under way: memory, operations, bytes in a queue.
+//! Limits on work in flight: memory, operations and queued bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// So much may be taken at a time.
+/// A non-blocking counting semaphore.
 #[derive(Debug)]
 pub(crate) struct Budget {
     used: AtomicUsize,
     most: usize,
-    /// The budget of all, if this is for one of them.
+    /// The parent budget, if this one is from [`Self::for_one`].
     whole: Option<Arc<Budget>>,
 }
 
-/// A part of a budget; given back when dropped.
+/// A part of a budget, released when dropped.
 #[derive(Debug)]
 pub(crate) struct Share {
     budget: Arc<Budget>,
@@ -25,22 +25,20 @@ impl Budget {
         Arc::new(Self { used, most, whole })
     }
 
-    /// For one of many who take of this budget: it leaves free at least half of what it has. So it
-    /// gets two thirds where it is alone, and there is room for others however many hold all that
-    /// they can.
+    /// A child budget for one consumer, which must leave half as much free as it holds. A lone
+    /// consumer gets two thirds, and room remains however many take all that they can.
     pub(crate) fn for_one(self: &Arc<Self>) -> Arc<Self> {
         let (used, whole) = (AtomicUsize::new(0), Some(self.clone()));
         let most = self.most;
         Arc::new(Self { used, most, whole })
     }
 
-    /// What is taken now.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Takes a part, or `None` if there is no room. A part larger than the whole budget is given
-    /// while nothing else is taken, so that nothing waits for ever.
+    /// Takes a share, or returns `None` if it does not fit. An unused budget grants any amount, so
+    /// that an oversized request does not starve.
     pub(crate) fn take(self: &Arc<Self>, amount: usize) -> Option<Share> {
         let alone = |used: usize| used == 0;
         self.claim(amount, alone).then(|| Share {
@@ -49,7 +47,7 @@ impl Budget {
         })
     }
 
-    /// Takes a part although there may be no room: of what cannot be turned away any more.
+    /// Takes a share even beyond the limit, for work that can no longer be refused.
     pub(crate) fn take_anyway(self: &Arc<Self>, amount: usize) -> Share {
         self.claim(amount, |_| true);
         Share {
@@ -77,7 +75,7 @@ impl Budget {
 }
 
 impl Share {
-    /// Takes more of the same budget; `false` if there is no room, then nothing changes.
+    /// Enlarges the share. Returns `false`, and changes nothing, if that does not fit.
     pub(crate) fn grow(&mut self, more: usize) -> bool {
         let grown = self.budget.claim(more, |_| false);
         if grown {

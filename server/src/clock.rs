@@ -1,4 +1,4 @@
-//! The only place of this crate that asks the machine for the time.
+//! The only module of this crate that reads the system's clocks.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the module that clippy.toml sends callers to"
@@ -16,12 +16,12 @@ pub(crate) fn now_ms() -> u64 {
     since.map_or(0, |since| since.as_millis() as u64)
 }
 
-/// The steady clock.
+/// The monotonic clock.
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Time since an instant of the steady clock.
+/// The time since an instant of the monotonic clock.
 pub(crate) fn since(start: Instant) -> Duration {
     now().saturating_duration_since(start)
 }

@@ -1,6 +1,6 @@
-//! The cluster file: the members of a cluster, and the buckets that it begins with. It is where the
-//! chain of epochs begins: once that has gone on, only the addresses in it still count.
-//! It must be the same on every server; servers compare their views and warn if it is not.
+//! The cluster file, which lists a cluster's initial members and buckets. It defines the first
+//! epoch of the metadata log, and after the next epoch only its addresses are still used. It must
+//! be the same on every node: nodes compare their views, and warn if they differ.
 
 use crate::config::is_address;
 use annulet_protocol::bucket::{Bucket, Durability, Mode};
@@ -15,35 +15,35 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Name of the bucket that exists without being listed.
+/// The name of the bucket that exists without being listed.
 pub const DEFAULT_BUCKET: &str = "default";
-/// Its number.
+/// The number of the default bucket.
 pub const DEFAULT_BUCKET_NUMBER: u32 = 1;
 
 /// The file's content.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterFile {
-    /// The cluster, 32 hexadecimal digits: the id that its certificates carry, never changed.
+    /// The cluster's permanent id, which its certificates carry: 32 hexadecimal digits.
     pub cluster: ClusterId,
-    /// Its name for people.
+    /// The cluster's display name.
     #[serde(default)]
     pub name: String,
-    /// The number of the first epoch. Until the chain has gone on from it, the file may be changed,
-    /// and this is to be raised with every change; but once data is stored, nothing by which keys
-    /// get other owners, and no bucket may be missing.
+    /// The number of the first epoch. The file may be edited until the log has a later epoch, and
+    /// each edit must raise this number. Once data is stored, an edit must not change the replicas
+    /// of any key or remove a bucket.
     #[serde(default = "default_epoch")]
     pub epoch: u64,
-    /// Seed of the key hash, below 2^63. It must never change: all data would be in other places.
+    /// The seed of the key hash, below 2^63. It must never change, because it places all keys.
     #[serde(default)]
     pub seed: u64,
-    /// Longest value in bytes that the servers take.
+    /// The largest value that nodes accept, in bytes.
     #[serde(default = "default_value_bytes_max")]
     pub value_bytes_max: u32,
-    /// Equal arcs that the ring is cut into, a power of two.
+    /// The number of partitions, a power of two.
     #[serde(default = "default_partitions")]
     pub partitions: u32,
-    /// Owners of each arc in each region, 1 to 7; no bucket can have more replicas.
+    /// The maximum replication factor per region, 1 to 7.
     #[serde(default = "default_list_length")]
     pub list_length: u8,
     /// The highest feature level that this node reports. It is not part of the view. At 1 no epoch
@@ -51,7 +51,7 @@ pub struct ClusterFile {
     /// purged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level_max: Option<u32>,
-    /// The servers.
+    /// The nodes.
     #[serde(default, rename = "member")]
     pub members: Vec<MemberEntry>,
     /// The buckets; one named `default` exists even if it is not listed.
@@ -63,17 +63,17 @@ pub struct ClusterFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberEntry {
-    /// The id of its store, 16 hexadecimal digits. A server that lost its data gets a new one.
+    /// The node's id, 16 hexadecimal digits. A node that lost its data gets a new one.
     pub id: NodeId,
     /// Host and port that clients and peers connect to.
     pub address: String,
     /// Its share of the data, relative to the others', at least 1.
     #[serde(default = "default_capacity")]
     pub capacity: u32,
-    /// What fails together with it: a rack, an availability zone.
+    /// Its failure domain, such as a rack or availability zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// Its datacentre. Every region holds a full set of replicas.
+    /// Its region. Every region holds a full set of replicas.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
 }
@@ -82,35 +82,35 @@ pub struct MemberEntry {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BucketEntry {
-    /// Unique in the cluster, and never used again for another bucket.
+    /// Unique in the cluster, and never reused for another bucket.
     pub number: u32,
-    /// What users call it, 1 to 64 characters.
+    /// The bucket's name, 1 to 64 characters.
     pub name: String,
-    /// How concurrent writes are settled. Never changes.
+    /// How concurrent writes are resolved. Never changes.
     #[serde(default = "default_mode")]
     pub mode: Mode,
-    /// Owners of each key in each region, 1 to 7. Never changes.
+    /// The replication factor per region, 1 to 7. Never changes.
     #[serde(default = "default_replicas")]
     pub replicas: u8,
     /// When a write is acknowledged. Never changes.
     #[serde(default = "default_durability")]
     pub durability: Durability,
-    /// Level of reads that name none.
+    /// The default consistency level of reads.
     #[serde(default = "default_level")]
     pub read_level: Level,
-    /// Level of writes that name none.
+    /// The default consistency level of writes.
     #[serde(default = "default_level")]
     pub write_level: Level,
-    /// How long a value lives if its writer does not say, in milliseconds.
+    /// The default TTL, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// What readers make of concurrent values, in a bucket of mode `siblings`. Never changes.
+    /// The built-in merge that readers apply in a `siblings` bucket. Never changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub merge: Option<Merge>,
 }
 
 impl ClusterFile {
-    /// A cluster with the usual settings and no bucket but the default one.
+    /// A cluster with the default settings and only the default bucket.
     pub fn new(cluster: ClusterId, name: impl Into<String>, members: Vec<MemberEntry>) -> Self {
         Self {
             cluster,
@@ -126,39 +126,39 @@ impl ClusterFile {
         }
     }
 
-    /// Reads a file.
+    /// Reads and validates a cluster file.
     ///
     /// # Errors
-    /// Names the file, the place in it and what is wrong there.
+    /// Names the file and the invalid entry.
     pub fn read(path: &Path) -> Result<Self, String> {
         let named = |why: String| format!("cluster file `{}`: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
         Self::parse(&text).map_err(named)
     }
 
-    /// Reads the text of a file.
+    /// Parses and validates the text of a cluster file.
     ///
     /// # Errors
-    /// Names the place in it and what is wrong there.
+    /// Names the invalid entry.
     pub fn parse(text: &str) -> Result<Self, String> {
         let file: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         file.validate()?;
         Ok(file)
     }
 
-    /// The text of the file.
+    /// Serializes the file as TOML.
     ///
     /// # Errors
-    /// If it could not be read again.
+    /// If the content is invalid.
     pub fn to_text(&self) -> Result<String, String> {
         self.validate()?;
         toml::to_string(self).map_err(|error| error.to_string())
     }
 
-    /// The view that every server of this file has.
+    /// Computes the view that the file describes, which is the same on every node.
     ///
     /// # Errors
-    /// Says what cannot be.
+    /// If the content is invalid.
     pub fn view(&self) -> Result<View, String> {
         self.validate()?;
         let members = self.members.iter().map(MemberEntry::member).collect();
@@ -186,12 +186,12 @@ impl ClusterFile {
         plan.view()
     }
 
-    /// The member of this address.
+    /// The member with this address.
     pub fn member_at(&self, address: &str) -> Option<&MemberEntry> {
         self.members.iter().find(|member| member.address == address)
     }
 
-    /// What only shows when entries are compared; the view's own rules are checked by the view.
+    /// Checks the file's own rules. The view checks the rest.
     fn validate(&self) -> Result<(), String> {
         if self.members.is_empty() {
             return Err("no [[member]] is listed; at least one is required".into());
@@ -244,7 +244,7 @@ impl ClusterFile {
 }
 
 impl MemberEntry {
-    /// A member with nothing special about it.
+    /// A member with the default settings.
     #[cfg(test)]
     pub(crate) fn plain(id: u64) -> Self {
         Self {
@@ -284,7 +284,7 @@ impl BucketEntry {
     }
 }
 
-/// Refuses a second entry of the same value.
+/// Refuses duplicate values.
 fn no_two<T: Ord + std::fmt::Display>(
     what: &str,
     values: impl Iterator<Item = T>,

@@ -1,4 +1,4 @@
-//! How one server is set up: the file of `annulet serve --config FILE`.
+//! A node's configuration, as read by `annulet serve --config FILE`.
 
 pub mod environment;
 pub mod size;
@@ -19,21 +19,21 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// One server's settings. A file gives them as TOML under the same names; what it does not know is
-/// an error, and paths in it are taken from its own folder.
+/// A node's settings. The TOML file uses the same names. An unknown setting is an error, and paths
+/// are relative to the file's directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Folder of this server's data; made if it is missing. One server, one folder.
+    /// The data directory, created if missing. Nodes cannot share one.
     pub data: PathBuf,
-    /// Host and port to listen on. Port 0 takes a free one; then `advertise` is needed.
+    /// The `host:port` to listen on. Port 0 picks a free port, and requires `advertise`.
     pub listen: String,
-    /// Host and port that clients and peers connect to. By it a server finds itself in the cluster
-    /// file. `None`: the same as `listen`.
+    /// The `host:port` that clients and peers connect to, which also identifies this node in the
+    /// cluster file. Defaults to `listen`.
     #[serde(default)]
     pub advertise: Option<String>,
-    /// The cluster file: members and buckets, the same on every server. One of this, `peers`,
-    /// `join` and `bootstrap` is needed.
+    /// The cluster file, which lists members and buckets and is the same on every node. Exactly one
+    /// of `cluster`, `peers`, `join` and `bootstrap` is required.
     #[serde(default)]
     pub cluster: Option<PathBuf>,
     /// The advertised addresses of the cluster's nodes. A node without data joins through them, in
@@ -41,36 +41,34 @@ pub struct Config {
     /// if none has data.
     #[serde(default)]
     pub peers: Vec<String>,
-    /// Addresses of servers of the cluster that this one joins. With data of its own it is a member
-    /// already, and looks there only for others that it does not find any more.
+    /// Addresses of running nodes through which to join. A node that has data uses them only to
+    /// find peers whose addresses have changed.
     #[serde(default)]
     pub join: Vec<String>,
-    /// Whether this server begins a cluster, of which it is the first member. With data of its own
-    /// it only goes on.
+    /// Whether to found a new cluster as its first member. Ignored if the node has data.
     #[serde(default)]
     pub bootstrap: bool,
-    /// The member that leaves once this server, which joins, can take its place: one that is to be
-    /// taken out of service, or whose data is lost.
+    /// The retired or lost member to decommission once this node has joined.
     #[serde(default)]
     pub replace: Option<NodeId>,
-    /// Its share of the data when it joins, relative to the others', at least 1.
+    /// This node's share of the data relative to other nodes, at least 1. Read only at the join.
     #[serde(default = "default_capacity")]
     pub capacity: u32,
-    /// What fails together with it: a rack, an availability zone. As it is when it joins.
+    /// This node's failure domain, such as a rack or availability zone. Read only at the join.
     #[serde(default)]
     pub zone: String,
-    /// Its datacentre. As it is when it joins.
+    /// This node's region. Read only at the join.
     #[serde(default)]
     pub region: String,
-    /// Longest value in bytes that the cluster takes which this server founds by `peers` or
-    /// `bootstrap`, up to 64 MiB. It never changes. `None`: 16 MiB.
+    /// The largest value in bytes, for a cluster that this node founds with `peers` or `bootstrap`.
+    /// It cannot be changed later. Defaults to 16 MiB, and is at most 64 MiB.
     #[serde(default, deserialize_with = "size::optional")]
     pub value_bytes_max: Option<u32>,
-    /// Certificate of the cluster's authority, PEM.
+    /// The cluster's CA certificate, as PEM.
     pub ca: PathBuf,
-    /// This server's certificate chain with role `peer`, PEM.
+    /// This node's certificate chain with role `peer`, as PEM.
     pub cert: PathBuf,
-    /// The private key of `cert`, PEM.
+    /// The private key of `cert`, as PEM.
     pub key: PathBuf,
     /// The cluster's id, for a node whose certificate is from another issuer and does not name it.
     #[serde(default)]
@@ -78,27 +76,26 @@ pub struct Config {
     /// Roles for certificates without an `annulet://` name. The first entry that matches applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub identity: Vec<Identity>,
-    /// Memory for what was read or written lately, from 1 MiB. More memory, fewer reads from disk;
-    /// it fills as data is used. `None`: an eighth of the memory of the machine, or of the
-    /// container, and at least 64 MiB.
+    /// The cache size, at least 1 MiB. The cache fills as data is used. Defaults to an eighth of
+    /// the machine's or container's memory, and at least 64 MiB.
     #[serde(default, deserialize_with = "size::optional")]
     pub cache_bytes: Option<usize>,
-    /// Memory for writes that are not yet in sorted files, from 4 MiB. More memory, fewer and
-    /// larger files, longer recovery.
+    /// The memory for memtables, at least 4 MiB. More gives fewer and larger files, but slower
+    /// crash recovery.
     #[serde(default = "default_write_buffer_bytes")]
     #[serde(deserialize_with = "size::bytes")]
     pub write_buffer_bytes: usize,
     /// How values over 4 KiB are compressed on disk. Existing files stay readable after a change.
     #[serde(default)]
     pub blob_compression: Compression,
-    /// Whether data may be read and written without a certificate. For closed networks only;
-    /// endpoints between servers demand one all the same.
+    /// Whether data may be read and written without a certificate. Use it only on closed networks.
+    /// Peer endpoints always require a certificate.
     #[serde(default)]
     pub open_data: bool,
     /// Whether clients may upgrade a connection to frames. Otherwise they use HTTP/2.
     #[serde(default = "default_frames")]
     pub frames: bool,
-    /// Bounds.
+    /// Resource limits and timings.
     #[serde(default)]
     pub limits: Limits,
 }
@@ -116,95 +113,91 @@ pub enum Compression {
     Zstd,
 }
 
-/// Bounds on what one server takes on at a time. What is over one is refused with a hint when to
-/// come back; nothing queues without end.
+/// A node's resource limits and timings. Work over a limit is refused with a suggested retry delay,
+/// so no queue grows without bound.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Limits {
-    /// Open connections, from 1. When there are so many and another one comes, one that is idle is
-    /// closed: first those without a certificate of the cluster, of these the one that has had no
-    /// request for longest. While all have requests under way, more wait in the system's backlog.
-    /// Each takes some 45 KiB of memory while it is idle. Fewer are taken where the process may not
-    /// open so many files.
+    /// The most open connections, at least 1. At the limit, a new connection evicts an idle one:
+    /// unauthenticated ones first, then the least recently used. If none is idle, it waits in the
+    /// listen backlog. An idle connection takes about 45 KiB of memory. The limit is lowered if the
+    /// process has too few file descriptors.
     pub connections: usize,
-    /// Concurrent requests of one connection, from 1. Without a certificate of the cluster it has
+    /// The most concurrent requests per connection, at least 1. An unauthenticated connection gets
     /// at most 16, unless [`Config::open_data`] is set.
     pub streams: u32,
-    /// Operations queued for the writer, and as many for the readers, from 1. More bear larger
-    /// bursts, and let latency grow longer before clients are told.
+    /// The most queued writes, and separately reads, at least 1. A higher limit absorbs larger
+    /// bursts, but lets latency grow further before requests are refused.
     pub operations_queued: usize,
-    /// Bytes of keys and values queued for the writer, from 1 MiB.
+    /// The most bytes of keys and values queued for writing, at least 1 MiB.
     #[serde(deserialize_with = "size::bytes")]
     pub write_bytes_queued: usize,
-    /// Bytes of requests and replies in memory, from twice the longest request. Those of one
-    /// connection have two thirds at most.
+    /// The most bytes of requests and replies in memory, at least twice the largest request. One
+    /// connection can use two thirds of it.
     #[serde(deserialize_with = "size::bytes")]
     pub message_bytes: usize,
-    /// Threads that read from disk, 1 to 64, and as many for pages of scans and copies. What is in
-    /// memory is read without them.
+    /// Threads for disk reads, 1 to 64. As many again serve scans and streaming. Cached reads use
+    /// neither pool.
     pub reader_threads: usize,
     /// Threads that check, merge and encode writes, 1 to 64. Each takes a share of the keys.
     pub write_shards: usize,
     /// Threads for flushes and compactions, 2 to 64.
     pub background_jobs: usize,
-    /// Data files kept open, from 64. Where data has more files, some reads open one first. `None`:
-    /// one for each 128 KiB of the cache, as far as the process may open so many beside its
-    /// connections, and at least 512.
+    /// The most open data files, at least 64. With more files, some reads must open one first.
+    /// Defaults to one per 128 KiB of cache, as far as file descriptors allow, and at least 512.
     pub open_files: Option<u32>,
-    /// Longest TLS handshake, in milliseconds.
+    /// The TLS handshake timeout, in milliseconds.
     pub handshake_ms: u64,
-    /// Longest time for the headers of a request, and for its body, in milliseconds. Over HTTP/1.1
-    /// the time for the headers begins with the answer before. An answer has as long to be taken,
-    /// and up to twice that; a long one has it for each 64 KiB.
+    /// The timeout for a request's headers, and for its body, in milliseconds. Over HTTP/1.1 the
+    /// header timeout starts at the previous reply. A client has between one and two times as long
+    /// to read each 64 KiB of a reply.
     pub request_ms: u64,
-    /// How long a connection without a request stays open, in milliseconds. Clients of this
-    /// project close theirs after a minute; where the server is quicker, a request may meet a
-    /// connection that is just being closed, and costs another try.
+    /// The idle timeout of a connection, in milliseconds. Annulet's clients close theirs after a
+    /// minute. With a shorter timeout, a request may race with the close and need a retry.
     pub idle_ms: u64,
-    /// How long a stopping server waits for requests under way, in milliseconds.
+    /// How long a stopping node waits for requests in flight, in milliseconds.
     pub stop_ms: u64,
-    /// How often certificate files are looked at for changes, in milliseconds.
+    /// The interval between checks for changed certificate files, in milliseconds.
     pub certificates_ms: u64,
     /// The pause between two rounds of heartbeats, in milliseconds.
     pub hello_ms: u64,
-    /// Room on disk below which no new values are taken, in bytes. What the store has taken already
-    /// is written out and compacted in it, so it should be several times `write_buffer_bytes`.
+    /// The free disk space below which new values are refused, in bytes. Flushes and compactions
+    /// use it, so it should be several times `write_buffer_bytes`.
     #[serde(deserialize_with = "size::bytes")]
     pub disk_reserve_bytes: u64,
-    /// Part of the disk in use from which the server says that it is filling up, in percent.
+    /// The disk usage from which the node reports that its disk is filling, in percent.
     pub disk_soft_percent: u32,
-    /// Bytes of a file that is given up where the disk is full at the start, so that the store can
-    /// open; 0: none.
+    /// The size of the ballast file, which is deleted to start on a full disk. 0 disables it.
     #[serde(deserialize_with = "size::bytes")]
     pub disk_ballast_bytes: u64,
-    /// Bytes on disk that records kept for servers that are away may take.
+    /// The most bytes of stored hints.
     #[serde(deserialize_with = "size::bytes")]
     pub hint_bytes: u64,
-    /// Bytes a second that copies to and from this server may move at whatever clients notice, from
-    /// 1,000,000. Above that they move as fast as clients hardly notice.
+    /// The minimum streaming rate to and from this node, in bytes a second, at least 1,000,000.
+    /// Streaming runs faster as long as client latency barely rises.
     #[serde(deserialize_with = "size::bytes")]
     pub copy_bytes_per_second_min: u64,
     /// The minimum rate for partitions that have lost a replica, in bytes a second. It has no
     /// effect below `copy_bytes_per_second_min`.
     #[serde(deserialize_with = "size::bytes")]
     pub rebuild_bytes_per_second_min: u64,
-    /// How often what is kept for others is looked at, in milliseconds.
+    /// The interval between checks for hints to deliver, in milliseconds.
     pub deliver_ms: u64,
-    /// How long a client has to send on what was minted here before this server does, in
+    /// How long a client has to replicate a `siblings` write before the coordinating node does, in
     /// milliseconds.
     pub spread_after_ms: u64,
     /// The pause between two anti-entropy passes, in milliseconds. A node with more than eight
     /// peers lengthens it in proportion.
     pub repair_ms: u64,
-    /// Time between two steps of the look at all that is stored, in milliseconds.
+    /// The pause between two steps of the sweep, in milliseconds.
     pub sweep_ms: u64,
     /// The shortest pause between two searches for dead data to compact, in milliseconds. A full
     /// disk is searched every second.
     pub reclaim_ms: u64,
     /// How long the value of an expired record stays on disk, in milliseconds.
     pub expired_kept_ms: u64,
-    /// How long a damaged record is left alone before it is fetched from its other owners, in
-    /// milliseconds. Less than the longest timeout of any client can lose its last write.
+    /// The delay before a corrupt record is repaired from the other replicas, in milliseconds. A
+    /// delay below the longest client timeout can lose the record's last write.
     pub damage_wait_ms: u64,
 }
 
@@ -245,7 +238,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Each limit that has a range: its name, what it is, the least and the most.
+    /// The name, value, minimum and maximum of each limit that has a range.
     fn ranges(&self) -> impl Iterator<Item = (&'static str, usize, usize, usize)> {
         let time = |name, ms: u64, least| (name, ms as usize, least, TIME_MS_MAX);
         let files = self.open_files;
@@ -296,7 +289,7 @@ impl Limits {
     }
 }
 
-/// Where the certificates are.
+/// The paths of a node's TLS files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
     /// See [`Config::ca`].
@@ -320,7 +313,7 @@ fn default_write_buffer_bytes() -> usize {
 }
 
 impl Config {
-    /// A server with the usual settings. What is missing is where it finds its cluster: one of
+    /// Creates a configuration with the default settings. The caller must still set one of
     /// [`Config::cluster`], [`Config::peers`], [`Config::join`] and [`Config::bootstrap`].
     pub fn new(data: impl Into<PathBuf>, listen: impl Into<String>, tls: TlsFiles) -> Self {
         Self {
@@ -353,7 +346,7 @@ impl Config {
     /// Reads a configuration file.
     ///
     /// # Errors
-    /// Names the file and the place in it that cannot be.
+    /// Names the file and the invalid setting.
     pub fn read(path: &Path) -> Result<Self, String> {
         Self::read_with(path, &Environment::default())
     }
@@ -399,18 +392,20 @@ impl Config {
         Ok(config)
     }
 
-    /// Reads the text of a file, with paths as they stand there.
+    /// Parses and validates a configuration. Paths are left as written.
     ///
     /// # Errors
-    /// Names the place in it that cannot be.
+    /// Names the invalid setting.
     pub fn parse(text: &str) -> Result<Self, String> {
         let config: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         config.validate()?;
         Ok(config)
     }
 
+    /// Checks the ranges of the settings, and that they fit together.
+    ///
     /// # Errors
-    /// Says which setting is out of range, and the range.
+    /// Names the invalid setting and what is allowed.
     pub fn validate(&self) -> Result<(), String> {
         let cache = self.cache_bytes;
         let cache = cache.map(|bytes| ("cache_bytes", bytes, 1 << 20, usize::MAX));
@@ -464,7 +459,7 @@ impl Config {
         })
     }
 
-    /// What says which cluster it is of, and as what it joins it.
+    /// Checks the settings for finding and joining the cluster.
     fn validate_membership(&self) -> Result<(), String> {
         let ways = [
             self.cluster.is_some(),
@@ -523,12 +518,11 @@ impl Config {
         }
     }
 
-    /// Host and port that others know this server by.
+    /// The `host:port` that clients and peers connect to.
     pub fn advertised(&self) -> &str {
         self.advertise.as_deref().unwrap_or(&self.listen)
     }
 
-    /// Bounds on the use of the disk.
     pub(crate) fn disk_bounds(&self) -> Bounds {
         Bounds {
             reserve_bytes: self.limits.disk_reserve_bytes,
@@ -537,7 +531,7 @@ impl Config {
         }
     }
 
-    /// Where the certificates are.
+    /// The paths of the TLS files.
     pub fn tls_files(&self) -> TlsFiles {
         TlsFiles {
             ca: self.ca.clone(),
@@ -547,13 +541,13 @@ impl Config {
     }
 }
 
-/// Whether it is a host and a port.
+/// Whether it has the form `host:port`.
 pub(crate) fn is_address(address: &str) -> bool {
     let parts = address.rsplit_once(':');
     parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
-/// Whether it says where to listen and not whom to connect to.
+/// Whether it has a wildcard host or port 0, which cannot be connected to.
 fn is_any(address: &str) -> bool {
     let socket = address.parse::<SocketAddr>();
     let any = socket.is_ok_and(|socket| socket.ip().is_unspecified());
@@ -568,7 +562,7 @@ const NOT_JOINING: &str = "`replace` requires `join` or `peers`";
 /// The most addresses in `peers` or `join`.
 pub const PEERS_MAX: usize = 64;
 
-/// Longest of the times that can be set: an hour.
+/// The upper limit of time settings: one hour.
 const TIME_MS_MAX: usize = 3_600_000;
 
 #[cfg(test)]

@@ -1,29 +1,29 @@
-//! How many files and connections the process may have open.
+//! Divides the process's file descriptors between connections and data files.
 
 use crate::config::Limits;
 use crate::peers::link::IDLE_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// For the log, the listener, identity files, greetings and what libraries open.
+/// Reserved for the log, the listener, identity files, heartbeats and libraries.
 const SPARE: usize = 64;
 
-/// Data files that are kept open at least, unless it is configured.
+/// The lower bound of the default number of open data files.
 const DATA_FILES_LEAST: u32 = 512;
-/// The same at most.
+/// Its upper bound.
 const DATA_FILES_MOST: u32 = 1 << 20;
-/// Part of the cache for which one data file is kept open. An open one takes some 16 KiB of memory,
-/// mostly for the tops of its index and filter, which stay in the cache: an eighth of it at most.
+/// The cache bytes per open data file. Each pins about 16 KiB of index and filter, so open files
+/// take at most an eighth of the cache.
 const CACHE_BYTES_EACH: usize = 128 << 10;
 
-/// Most members that are asked at a time where all of them are.
+/// The most concurrent requests when all members are asked.
 pub(crate) const QUESTIONS_MAX: usize = 1_024;
 
-/// As many files as a process may open on macOS, which says that there is no limit.
+/// The real limit on macOS, which reports no hard limit.
 const UNSAID: u64 = 10_240;
 
-/// Lets this process open as many files as the system allows it to. Systems start programs with
-/// room for a thousand or so, for the sake of old ones that cannot bear more, and a server has a
-/// file open for each connection. Call it once, when a program starts; what cannot be raised stays.
+/// Raises this process's open file limit to the hard limit. The usual default of about 1,000 is too
+/// low, because each connection takes a descriptor. Call it once at startup. A failure is logged,
+/// and leaves the limit unchanged.
 pub fn raise_open_files() {
     if let Some(raised) = raised(getrlimit(Resource::Nofile))
         && let Err(error) = setrlimit(Resource::Nofile, raised)
@@ -32,7 +32,7 @@ pub fn raise_open_files() {
     }
 }
 
-/// What the limit may be raised to; `None`: it is as high as it may be.
+/// The raised limit, or `None` if it is already at its maximum.
 fn raised(limit: Rlimit) -> Option<Rlimit> {
     let most = limit.maximum.unwrap_or(UNSAID);
     let is_lower = limit.current.is_some_and(|now| now < most);
@@ -42,14 +42,13 @@ fn raised(limit: Rlimit) -> Option<Rlimit> {
     })
 }
 
-/// Data files that the store keeps open: as configured, or as many as there is room for.
+/// The number of data files that the store keeps open: as configured, or else the default.
 pub(crate) fn data_files(limits: &Limits, cache_bytes: usize) -> u32 {
     let usual = || usual_data_files(open_files(), limits.connections, cache_bytes);
     limits.open_files.unwrap_or_else(usual)
 }
 
-/// Half of what connections leave of the files that the process may open, as far as the cache has
-/// room for what they take.
+/// Half of the descriptors that connections leave, bounded by the cache size.
 fn usual_data_files(most: usize, connections: usize, cache_bytes: usize) -> u32 {
     let others = connections.saturating_add(IDLE_MAX + SPARE);
     let room = most.saturating_sub(others) / 2;
@@ -59,7 +58,7 @@ fn usual_data_files(most: usize, connections: usize, cache_bytes: usize) -> u32 
     DATA_FILES_LEAST.max(files as u32)
 }
 
-/// How many files this process may have open.
+/// The process's open file limit.
 fn open_files() -> usize {
     let most = getrlimit(Resource::Nofile).current;
     most.map_or(usize::MAX, |most| {
@@ -67,14 +66,14 @@ fn open_files() -> usize {
     })
 }
 
-/// How many members may be asked at a time, over a connection each: a sixteenth of the files that
-/// may be open, which [`connections`] leaves free.
+/// How many members may be asked at a time, with one connection each. It is a sixteenth of the open
+/// file limit, which [`connections`] leaves free.
 pub(crate) fn questions() -> usize {
     (open_files() / 16).clamp(1, QUESTIONS_MAX)
 }
 
-/// Connections to accept: as configured, or fewer where the process may not open so many files.
-/// Accepting more would starve the store of descriptors, and a store that cannot open a file fails.
+/// The connection limit: as configured, or lower if descriptors are short. More connections would
+/// starve the store, which fails if it cannot open a file.
 pub(crate) fn connections(limits: &Limits) -> usize {
     let room = connection_slots(limits);
     if room < limits.connections {
@@ -90,7 +89,7 @@ pub(crate) fn connections(limits: &Limits) -> usize {
 
 /// The same number, without the warning.
 pub(crate) fn connection_slots(limits: &Limits) -> usize {
-    // More data files than these are kept open only where connections leave room for them.
+    // The default exceeds this minimum only with descriptors that connections do not need.
     let data_files = limits.open_files.unwrap_or(DATA_FILES_LEAST) as usize;
     let reserved = data_files + IDLE_MAX + SPARE + questions();
     let room = open_files().saturating_sub(reserved).max(1);

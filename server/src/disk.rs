@@ -1,4 +1,4 @@
-//! Room on disk: when a server takes no more, and how it comes up although there is none left.
+//! Free disk space: when a node refuses writes, and how it starts on a full disk.
 //!
 //! Below the reserve of free space, a node refuses new values, while deletes, repairs and outbound
 //! streaming continue. The store needs the reserve to flush and compact. Repairs may use only half
@@ -17,25 +17,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The file that is given up where the disk is full.
+/// The name of the ballast file.
 const BALLAST: &str = "ballast";
 /// With this much free space above the reserve, a measurement is valid for [`AMPLE_MS`]. No disk
 /// writes that much in that time.
 const AMPLE_BYTES: u64 = 1 << 30;
 const AMPLE_MS: u64 = 10;
 
-/// Bounds on the use of the disk.
+/// The disk usage thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    /// Room below which nothing new is taken, in bytes.
+    /// The free space below which new values are refused.
     pub(crate) reserve_bytes: u64,
-    /// Part of the disk in use from which the server says that it is filling up, in percent.
+    /// The usage from which the disk counts as filling.
     pub(crate) soft_percent: u32,
-    /// Bytes of the ballast; 0: none.
+    /// The size of the ballast file, or 0 for none.
     pub(crate) ballast_bytes: u64,
 }
 
-/// The disk under a data folder.
+/// The filesystem of a data directory.
 #[derive(Debug)]
 pub(crate) struct Disk {
     folder: PathBuf,
@@ -44,18 +44,17 @@ pub(crate) struct Disk {
     ample_until_ms: AtomicU64,
 }
 
-/// How much room there is.
+/// A filesystem's free and total space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Room {
-    /// Bytes that may still be written.
+    /// The bytes available to this process.
     pub(crate) free: u64,
-    /// Bytes that are written or may be: not those that only root may use, or nobody here.
+    /// Used plus available bytes, without reserved blocks.
     pub(crate) total: u64,
 }
 
 impl Room {
-    /// That of a filesystem with so many blocks, of which some are `free`, and some of these may be
-    /// written.
+    /// Converts block counts. `available` is the part of `free` that this process may use.
     fn of(block_bytes: u64, blocks: u64, free: u64, available: u64) -> Self {
         let written = blocks.saturating_sub(free);
         let bytes = |blocks: u64| blocks.saturating_mul(block_bytes);
@@ -75,10 +74,10 @@ impl Disk {
         }
     }
 
-    /// Before the store is opened: makes room for that where there is none.
+    /// Deletes the ballast if the disk is nearly full. Call it before opening the store.
     ///
     /// # Errors
-    /// If the filesystem cannot be asked, or does not give the ballast back.
+    /// If the free space cannot be measured, or the ballast cannot be deleted.
     pub(crate) fn make_room(&self) -> io::Result<()> {
         let ballast = self.folder.join(BALLAST);
         if self.room()?.free < self.bounds.ballast_bytes && ballast.exists() {
@@ -90,7 +89,7 @@ impl Disk {
         Ok(())
     }
 
-    /// After the store was opened: lays the ballast by, where there is room for it.
+    /// Creates the ballast if there is space for it. Call it after opening the store.
     pub(crate) fn take_ballast(&self) {
         let Bounds {
             reserve_bytes,
@@ -99,7 +98,7 @@ impl Disk {
         } = self.bounds;
         let ballast = self.folder.join(BALLAST);
         let room = self.room().map_or(0, |room| room.free);
-        // One that a server began to lay by as it died is shorter, and of no use.
+        // A crash during creation leaves a short file, which is recreated.
         let is_there = fs::metadata(&ballast).is_ok_and(|file| file.len() >= ballast_bytes);
         if ballast_bytes == 0 || is_there || room < reserve_bytes.saturating_add(ballast_bytes) {
             return;
@@ -111,15 +110,15 @@ impl Disk {
         if let Err(error) = laid {
             tracing::warn!(%error, "failed to create the ballast file; the store may not open if \
                                     the disk fills up");
-            // It is of no use half.
+            // A partial ballast is useless.
             let _ = fs::remove_file(ballast);
         }
     }
 
-    /// How much room there is now.
+    /// Measures the space.
     ///
     /// # Errors
-    /// If the filesystem cannot be asked.
+    /// If `statvfs` fails.
     pub(crate) fn room(&self) -> io::Result<Room> {
         let found = statvfs(&self.folder)?;
         Ok(Room::of(
@@ -130,8 +129,8 @@ impl Disk {
         ))
     }
 
-    /// What the room means. A filesystem that cannot be asked is not held to be full: its writes
-    /// will tell.
+    /// Classifies the free space. If it cannot be measured, the disk counts as `Ok`, and a full
+    /// disk shows as failed writes.
     pub(crate) fn state(&self) -> DiskState {
         self.room().map_or(DiskState::Ok, |room| self.judge(room))
     }
@@ -141,22 +140,22 @@ impl Disk {
         self.is_below(self.bounds.reserve_bytes, clock::mono_ms(), || self.room())
     }
 
-    /// Whether there is room for repairs. A filesystem that cannot be asked has some.
+    /// Whether there is space for repair writes. True if it cannot be measured.
     pub(crate) fn takes_repairs(&self) -> bool {
         let least = self.bounds.reserve_bytes / 2;
         !self.is_below(least, clock::mono_ms(), || self.room())
     }
 
-    /// Whether there is room for what an owner lacks that stays one. Moves wait for it that make
-    /// room, so it may use more of the reserve than repairs, which would leave it nothing.
+    /// Whether there is space to catch up on ranges that this node already holds. Moves that free
+    /// space wait for that, so it may use more of the reserve than repairs can.
     pub(crate) fn takes_copies(&self) -> bool {
-        // Files have to be merged meanwhile.
+        // The rest is needed for compaction.
         let least = self.bounds.reserve_bytes / 8 * 3;
         !self.room().is_ok_and(|room| room.free < least)
     }
 
-    /// The bytes that can be written before the disk counts as filling up or full. A filesystem
-    /// that cannot be asked has none.
+    /// The bytes that can be written before the disk counts as filling or full. 0 if the space
+    /// cannot be measured.
     pub(crate) fn spare_bytes(&self) -> u64 {
         let Room { free, total } = self.room().unwrap_or_default();
         let above_soft = total / 100 * u64::from(100u32.saturating_sub(self.bounds.soft_percent));

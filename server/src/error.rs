@@ -1,58 +1,58 @@
-//! Why a server does not start, or stops. Every message says what to do.
+//! Startup errors and fatal errors. Every message says what to do.
 
 use annulet_protocol::ids::{ClusterId, NodeId};
 use annulet_replica::metadata::incarnation::Objection;
 use annulet_replica::metadata::open::OpenError;
 use std::path::PathBuf;
 
-/// What to do where the data of a server is of no use any more. A new id in the cluster file would
-/// make an empty server an owner of all that the old one had acknowledged.
+/// The advice for a node whose data is unusable. A new id in the cluster file would make an empty
+/// node a replica of everything that the old one had acknowledged.
 const REPLACE: &str = "move the data directory away and replace the node: start it with `--join \
                        ADDRESS --replace ID` and without a cluster file (`annulet cluster status` \
                        shows its ID and the ADDRESS of other nodes)";
 
-/// Why a server does not start, or stopped by itself.
+/// Why a node failed to start, or stopped by itself.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServerError {
     /// A setting is out of range.
     #[error("{0}")]
     Config(String),
-    /// The cluster file cannot be read, or describes what cannot be.
+    /// The cluster file is unreadable or invalid.
     #[error("{0}")]
     ClusterFile(String),
-    /// The cluster file does not list this server.
+    /// The cluster file does not list this node.
     #[error(
         "the cluster file does not list this node's address `{address}`, only: {members}; set \
          `advertise` to a listed address, or add this node to the file"
     )]
     NotAMember {
-        /// The address that this server advertises.
+        /// The address that this node advertises.
         address: String,
         /// The addresses that are listed.
         members: String,
     },
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
     /// The certificates cannot be used.
     #[error("{0}")]
     Tls(String),
-    /// The address cannot be listened on.
+    /// The listen address cannot be bound.
     #[error("cannot listen on `{address}`: {source}; set `listen` to a free address of this host")]
     Listen {
         /// The address.
         address: String,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The system did not give what a server needs: threads, signals.
+    /// The operating system refused a resource, such as a thread or a signal handler.
     #[error("cannot start: {0}")]
     System(#[from] std::io::Error),
-    /// The chain of epochs in the data folder cannot be gone on with.
+    /// The metadata log in the data directory cannot be loaded.
     #[error("cannot load the metadata log: {0}")]
     Chain(#[from] OpenError),
-    /// The others decided what this server's chain does not hold.
+    /// This node's metadata log has diverged from the cluster's.
     #[error(
         "this node's metadata log has diverged from the cluster's: {0}. The node must not serve \
          requests. Most likely its cluster file differs from the other nodes' file; give it the \
@@ -60,25 +60,25 @@ pub enum ServerError {
         replace = REPLACE
     )]
     Forked(String),
-    /// No server of the cluster gives the view.
+    /// No `join` address provided the view.
     #[error(
         "cannot get the cluster's view from any `join` address: {0}. Give the address of a running \
          node, and check that this node's certificate belongs to the same cluster"
     )]
     NoSeed(String),
-    /// It cannot join as it is set up.
+    /// The node cannot join with its configuration.
     #[error("this node cannot join: {0}")]
     Refused(String),
-    /// It was a member, and has left.
+    /// The node has left the cluster.
     #[error(
         "node {node} has left the cluster, so its data directory can no longer be used. To join as \
          a new node, start with an empty data directory"
     )]
     Left {
-        /// The member that it was.
+        /// Its former id.
         node: NodeId,
     },
-    /// The others have seen its member with data that is not here.
+    /// A peer reports that this node's store was lost or rolled back.
     #[error(
         "refusing to serve as node {node}: {why}. Acknowledged writes may be missing. If the data \
          of {node} still exists, start the node with that data. If it is lost, replace the node: \
@@ -86,11 +86,11 @@ pub enum ServerError {
          cluster file. (To start a new cluster instead, empty the data directories of all nodes.)"
     )]
     Lost {
-        /// The member that it would be.
+        /// This node's id.
         node: NodeId,
-        /// What the others know.
+        /// How the store differs from the one that the peer knows.
         why: Objection,
-        /// The address of a server that knows it.
+        /// The address of that peer.
         by: String,
     },
     /// A write or sync failed while serving. Nothing was acknowledged after it.
@@ -109,7 +109,7 @@ pub enum ServerError {
     TaskDied(&'static str),
 }
 
-/// Why a data folder cannot be used.
+/// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FolderError {
@@ -120,7 +120,7 @@ pub enum FolderError {
         folder.display()
     )]
     Locked {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
     },
     /// It belongs to another cluster.
@@ -130,28 +130,28 @@ pub enum FolderError {
         folder.display()
     )]
     ForeignCluster {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The cluster of the folder.
+        /// The directory's cluster.
         theirs: ClusterId,
-        /// The cluster of this server.
+        /// This node's cluster.
         ours: ClusterId,
     },
-    /// It belongs to another server of the cluster.
+    /// It belongs to another node of the cluster.
     #[error(
         "data directory `{}` belongs to node {theirs}, but this node's address belongs to node \
          {ours}; correct the address or the id in the cluster file, or use this node's directory",
         folder.display()
     )]
     ForeignNode {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The member of the folder.
+        /// The directory's node.
         theirs: NodeId,
-        /// The member that this server is.
+        /// This node.
         ours: NodeId,
     },
-    /// It was copied to where it is.
+    /// It is a copy of a data directory, and may be stale.
     #[error(
         "data directory `{}` is a copy, so it may lack writes that node {node} acknowledged later, \
          and must not be served: start with an empty directory and replace the node (`--join \
@@ -161,26 +161,26 @@ pub enum FolderError {
         folder.display()
     )]
     Copied {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The member that it belongs to.
+        /// The node that it belongs to.
         node: NodeId,
     },
-    /// A newer program wrote it.
+    /// A newer version wrote it.
     #[error(
         "data directory `{}` has format {found}, but this version supports formats up to {known}; \
          run the newer version that wrote it",
         folder.display()
     )]
     NewerFormat {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// The folder's format.
+        /// The directory's format.
         found: u32,
-        /// The newest format that this program knows.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// Its identity is missing or damaged, although it has data.
+    /// It has data, but its identity file is missing or corrupt.
     #[error(
         "data directory `{}` has data but no readable identity ({why}); restore `identity.toml` if \
          you have it. Otherwise some data may be lost too: {replace}",
@@ -188,9 +188,9 @@ pub enum FolderError {
         replace = REPLACE
     )]
     Identity {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: String,
     },
     /// The store in it cannot be opened.
@@ -202,9 +202,9 @@ pub enum FolderError {
         replace = REPLACE
     )]
     Store {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What the store says.
+        /// The store's error.
         why: String,
     },
     /// There is too little free space to migrate it to the current format.
@@ -217,7 +217,7 @@ pub enum FolderError {
         free >> 20
     )]
     MigrationSpace {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
         /// Bytes that the migration needs.
         needed: u64,
@@ -233,17 +233,17 @@ pub enum FolderError {
         replace = REPLACE
     )]
     MigrationUnreadable {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
         /// The store's error.
         why: String,
     },
-    /// The folder cannot be made, read or written.
+    /// It cannot be created, read or written.
     #[error("data directory `{}`: {source}", folder.display())]
     Io {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }

@@ -1,38 +1,39 @@
-//! The one port: HTTPS for clients and peers.
+//! The HTTPS endpoints, for clients and peers on one port.
 //!
-//! | endpoint | who | answer |
+//! | endpoint | role | answer |
 //! |---|---|---|
 //! | `POST /v1/ops` | any role; anyone if data is open | a reply to a request |
 //! | `GET /v1/frames` | the same | 101, and then requests and replies as frames |
 //! | `POST /v1/changes` | the same | the changed keys of a bucket, once there are any |
-//! | `GET /v1/view` | the same | the view, compressed if the caller takes zstd |
+//! | `GET /v1/view` | the same | the view, compressed if the caller accepts zstd |
 //! | `GET /v1/chain?after=N&hash=H` | the same | the records that follow an epoch |
-//! | `POST /v1/buckets` | admin | a bucket that was made, changed or deleted |
-//! | `POST /v1/members` | admin; a peer that joins | a member that was admitted or changed |
-//! | `POST /v1/recover` | admin | what was found of the chain, and whether it was begun anew |
+//! | `POST /v1/buckets` | admin | the created, changed or deleted bucket |
+//! | `POST /v1/members` | admin; a peer that joins | the admitted or changed member |
+//! | `POST /v1/recover` | admin | the report of a forced reconfiguration |
 //! | `POST /v1/compact` | admin | the space in use before and after a full compaction |
-//! | `GET /v1/hints` | client, admin, peer; anyone if data is open | what is kept for others |
 //! | `POST /v1/hints/quarantine` | admin | a page of quarantined hints, after discarding some |
-//! | `GET /v1/status` | the same | how much is held, and how far copies are |
+//! | `GET /v1/hints` | client, admin, peer; anyone if data is open | the stored hints |
+//! | `GET /v1/status` | the same | stored bytes and rebalance progress |
 //! | `GET /v1/summary` | the same | the state of all nodes, from a survey |
 //! | `GET /v1/safe-to-stop` | the same | 200, or 409 with reasons to wait |
 //! | `GET /v1/repair` | the same | repair lag, purge delays and bucket sizes |
 //! | `POST /v1/repair/start` | admin | the number of the full repair that it starts |
+//! | `POST /v1/trust-clocks` | admin | 200, after moving safe time to the present |
 //! | `GET /v1/top?ms=N` | admin | the hottest and largest keys of a sample |
-//! | `POST /v1/peer/hello` | peer | a greeting to a greeting |
-//! | `POST /v1/peer/chain` | peer | an answer about the chain of epochs |
+//! | `POST /v1/peer/hello` | peer | this node's heartbeat |
+//! | `POST /v1/peer/chain` | peer | an answer about the metadata log |
 //! | `POST /v1/peer/survey` | peer | the merged answers of a share of the nodes |
 //! | `POST /v1/peer/reads` | peer | when some keys of evicting buckets were last read |
 //! | `GET /metrics` | any role | the metrics as text |
 //! | `GET` or `HEAD` of `/healthz` and `/readyz` | anyone | 200, or 503 while it cannot serve |
 //!
 //! # Layout
-//! - `accept`: connections; `handshake`: their beginning; `room`: how many, and which one goes
-//! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: answers that wait
+//! - `accept`: connections; `handshake`: TLS; `room`: the connection limit and eviction
+//! - `tasks`: the requests of a connection; `coalesce`: its writes; `unread`: stalled replies
 //! - `frames`: connections that were upgraded from HTTP/1.1
-//! - `repoll`: keeps a connection on its thread; `body`: bodies within bounds
-//! - `ops`: requests for data; `metadata`: about the metadata log; `status`: how this server is
-//! - `survey`: how all nodes are; `quarantine`: quarantined hints; `reads`: recent reads
+//! - `repoll`: keeps a connection on its thread; `body`: request bodies
+//! - `ops`: data requests; `metadata`: the metadata log; `status`: this node's status
+//! - `survey`: all nodes' status; `quarantine`: quarantined hints; `reads`: recent reads
 //! - `key_queue`: turns on hot keys; `top`: samples of keys; `changes`: change notices
 //! - `screen`: the operations that a scope permits; `respond`: responses
 //! - `starting`: the answers of a node that does not serve yet
@@ -79,7 +80,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Endpoint {
     Ops,
@@ -190,7 +190,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether its answer rests on the chain of epochs that is stored here.
+    /// Whether its answer depends on this node's metadata log.
     fn is_of_chain(self) -> bool {
         match self {
             Self::Chain | Self::Propose | Self::Buckets | Self::Members | Self::Recover => true,
@@ -202,7 +202,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether a role opens it; `None`: it is open to everyone.
+    /// The roles that may call it, or `None` if it needs no certificate.
     fn roles(self, open_data: bool) -> Option<&'static [Role]> {
         match self {
             Self::Health | Self::Ready => None,
@@ -218,7 +218,7 @@ impl Endpoint {
             Self::Repair | Self::Summary => Self::Status.roles(open_data),
             Self::Changes | Self::Frames => Self::Ops.roles(open_data),
             Self::TrustClocks | Self::Top => Some(&[Role::Admin]),
-            // A server asks to join by itself.
+            // A joining node sends its own request.
             Self::Members => Some(&[Role::Admin, Role::Peer]),
             Self::Hello | Self::Propose | Self::Survey | Self::Reads => Some(&[Role::Peer]),
         }
@@ -228,13 +228,13 @@ impl Endpoint {
 const ANY_ROLE: &[Role] = &[Role::Client, Role::Scoped, Role::Admin, Role::Peer];
 /// Reports name keys and sizes of all buckets.
 const UNSCOPED_ROLES: &[Role] = &[Role::Client, Role::Admin, Role::Peer];
-/// Longest time that a question about the chain waits for a server that has just started.
+/// How long a metadata request waits for a new node's first heartbeats.
 const INTRODUCED: Duration = Duration::from_secs(2);
 
-/// Requests that their clients gave up are counted under this status, as proxies do.
+/// The status under which cancelled requests are counted, as in proxies.
 const GIVEN_UP: u16 = 499;
 
-/// A request that is counted when it is over. One that its client gives up ends wherever it is.
+/// Counts a request when dropped, so that cancelled requests count too.
 struct Counted<'a> {
     metrics: &'a Metrics,
     endpoint: &'static str,
@@ -257,7 +257,6 @@ pub fn is_in_request() -> bool {
     IN_REQUEST.try_with(|()| ()).is_ok()
 }
 
-/// Answers one request.
 pub(crate) async fn handle(
     state: Arc<State>,
     caller: Arc<Caller>,
@@ -299,7 +298,7 @@ async fn answer(
     if let Some(roles) = endpoint.roles(state.open_data) {
         admit(caller, roles)?;
     }
-    // What is here of the chain may lack votes, and epochs, that its member had.
+    // After a disk loss, the local log may lack votes and epochs that this member had.
     if endpoint.is_of_chain() && !state.epochs.introduced(clock::now() + INTRODUCED).await {
         let why = "this node has just started without data and is waiting for its peers";
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
@@ -363,12 +362,11 @@ fn readiness(state: &State) -> Response {
     plain(status, text)
 }
 
-/// Whether another server of the cluster asks.
 fn is_peer(caller: &Caller) -> bool {
     admit(caller, &[Role::Peer]).is_ok()
 }
 
-/// Refuses who may not: 401 to whom a certificate would help, else 403.
+/// Checks the caller's role. Fails with 401 if the certificate is missing or expired, else 403.
 fn admit(caller: &Caller, roles: &[Role]) -> Result<(), Refused> {
     let (status, why) = match caller {
         Caller::Known { role, until_ms, .. } if roles.contains(role) => {
@@ -393,7 +391,7 @@ fn admit(caller: &Caller, roles: &[Role]) -> Result<(), Refused> {
     Err(refusal(status, FailureKind::Unauthorized, why))
 }
 
-/// The view as it was encoded when it took effect.
+/// Serves the view from its cached encoding.
 async fn view(state: &State, headers: &HeaderMap) -> Response {
     let served = state.served();
     let known = headers
@@ -418,7 +416,7 @@ async fn view(state: &State, headers: &HeaderMap) -> Response {
     headers.insert(header::ETAG, served.tag.clone());
     headers.insert(header::VARY, HeaderValue::from_static("accept-encoding"));
     headers.insert("annulet-epoch", HeaderValue::from(served.view.epoch));
-    // Released clients follow it without asking a second node.
+    // Released clients adopt this time without asking a second node.
     let time = state.pipeline.clock().time();
     if time.was_confirmed() {
         let now_ms = time.now_ms(clock::read());
@@ -452,7 +450,7 @@ async fn hello(state: &Arc<State>, request: Request<Arriving>) -> Result<Respons
         refusal(status, kind, "this node is shutting down")
     })?;
     if state.pipeline.is_stuck() {
-        // The others must not wait for what it would decide if it led them: another one does then.
+        // Failing heartbeats lets another voter take over as controller.
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
         return Err(refusal(status, kind, "this node's disk is not responding"));
     }

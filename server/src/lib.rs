@@ -22,7 +22,7 @@
 #![deny(unsafe_code)]
 #![warn(missing_docs)]
 
-// The tests inside share their support with the tests outside, which know the crate by its name.
+// Unit tests share their support code with the integration tests, which use the crate's name.
 #[cfg(test)]
 extern crate self as annulet_server;
 #[cfg(test)]

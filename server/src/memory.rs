@@ -1,21 +1,21 @@
-//! How much memory this machine has, and what of it a server's cache takes.
+//! The default cache size, from the machine's memory.
 
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
 
-/// The cache takes one part of so many: a server is mostly alone on its machine, and the system
-/// caches the same files once more with what is left.
+/// The cache takes this fraction of the memory. A node usually has its machine to itself, and the
+/// page cache uses the rest.
 const PARTS: u64 = 8;
-/// What it takes at least.
+/// The smallest default cache.
 const LEAST: u64 = 64 << 20;
 
-/// Bytes of a server's cache unless it is configured, where so many servers share this machine: a
-/// part of the machine's memory, or of what the process may use of that in its container.
+/// The default cache size in bytes for each of `servers` nodes on this machine. They share an
+/// eighth of the machine's or container's memory, and each gets at least 64 MiB.
 pub fn cache_bytes(servers: usize) -> usize {
     let share = available().unwrap_or(0) / PARTS / servers.max(1) as u64;
     usize::try_from(share.max(LEAST)).unwrap_or(usize::MAX)
 }
 
-/// `None`: the system does not say.
+/// The machine's memory or the cgroup's limit, whichever is lower. `None` if unknown.
 fn available() -> Option<u64> {
     let mut system = System::new().ok()?;
     system.refresh_memory();

@@ -52,16 +52,16 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 /// Why a node with a healthy store must exit.
 #[derive(Clone, Debug)]
 pub(crate) enum Ended {
-    /// The others decided what its chain does not hold.
+    /// Its metadata log has diverged from the cluster's.
     Forked(String),
     /// It cannot join.
     Refused(String),
-    /// It was a member, and is none any more.
+    /// It was removed from the cluster.
     Left,
-    /// The others have seen its member with what is not here.
+    /// Its store was lost or rolled back, according to a peer.
     Lost {
         why: Objection,
-        /// The address of one that has.
+        /// The address of that peer.
         by: String,
     },
 }
@@ -69,26 +69,25 @@ pub(crate) enum Ended {
 /// This node's metadata log and the state of the tasks that maintain it.
 pub(crate) struct Metadata {
     chain: Arc<Mutex<MetadataLog>>,
-    /// Whether something of the chain could not be stored.
+    /// Whether a write of the log failed, so that memory is ahead of the store.
     torn: AtomicBool,
     /// Whether the durable log is still recovering from a torn write-ahead log.
     recovering: AtomicBool,
-    /// Held by who reads the chain for a caller.
+    /// Serializes the reads of the log for remote callers.
     told: Mutex<()>,
     current: Arc<Current>,
-    /// The number of the epoch that the chain begins with.
+    /// The number of the log's first epoch.
     first: u64,
-    /// Held by the one attempt that is under way; the highest ballot that was heard of.
+    /// The highest ballot seen. The proposal in progress holds this lock.
     turn: Mutex<Ballot>,
-    /// Names this life of the server in its ballots.
+    /// Identifies this process in its ballots.
     proposer: Incarnation,
     look_ups: LookUps,
     pub(crate) levels: Levels,
     pub(crate) holds: auto_remove::Holds,
-    /// Whether the others were greeted since the start, and nobody knew the data of this server's
-    /// member to be lost.
+    /// Whether the startup heartbeats are done, and no peer reported this node's store as lost.
     introduced: watch::Sender<bool>,
-    /// Whether others were asked for newer epochs since the start.
+    /// Whether peers have been asked for newer epochs since startup.
     begun: watch::Sender<bool>,
     ended: OnceLock<Ended>,
 }
@@ -119,7 +118,7 @@ impl Metadata {
         }
     }
 
-    /// The view that is acted under, and its bytes.
+    /// The view in effect, with its encoding.
     pub(crate) fn served(&self) -> Arc<ServedView> {
         self.current.load()
     }
@@ -129,16 +128,16 @@ impl Metadata {
         self.current.changes()
     }
 
-    /// The number of the epoch that the chain begins with.
+    /// The number of the log's first epoch.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The chain, while the store has all of it. Beside a store that lacks its end it would look
-    /// like a fork, and others would be told of what is not durable.
+    /// Locks the log, unless it is ahead of the store. That would look like a fork, and peers would
+    /// receive records that are not durable.
     ///
     /// # Errors
-    /// [`Failed`]: the server is about to stop.
+    /// [`Failed`]: the node is about to stop.
     async fn chain(&self) -> Result<OwnedMutexGuard<MetadataLog>, Failed> {
         let chain = Arc::clone(&self.chain).lock_owned().await;
         match self.torn.load(Ordering::Relaxed) {
@@ -147,12 +146,12 @@ impl Metadata {
         }
     }
 
-    /// Why this server must not go on, if so.
+    /// Why this node must exit, if it must.
     pub(crate) fn ended(&self) -> Option<Ended> {
         self.ended.get().cloned()
     }
 
-    /// Whether it is not known here what became of a vote for the next epoch.
+    /// Whether this node has voted for a next epoch whose outcome it does not know.
     pub(crate) async fn is_undecided(&self) -> bool {
         self.chain.lock().await.unfinished().is_some()
     }
@@ -162,25 +161,23 @@ impl Metadata {
         self.recovering.load(Ordering::Acquire)
     }
 
-    /// Whether others were asked for newer epochs after the start.
+    /// Whether peers have been asked for newer epochs since startup.
     pub(crate) fn has_begun(&self) -> bool {
         *self.begun.borrow()
     }
 
-    /// Waits until others were asked for newer epochs after the start, but not beyond `deadline`.
-    /// Says whether they were.
+    /// Waits for [`Self::has_begun`]. Returns `false` if `deadline` passes first.
     pub(crate) async fn begun(&self, deadline: Instant) -> bool {
         is_so(&self.begun, deadline).await
     }
 
-    /// Waits until this server may say what it has of the chain, but not beyond `deadline`. Says
-    /// whether it may.
+    /// Waits until this node may answer for its log. Returns `false` if `deadline` passes first.
     pub(crate) async fn introduced(&self, deadline: Instant) -> bool {
         is_so(&self.introduced, deadline).await
     }
 }
 
-/// Waits until it is so, but not beyond `deadline`. Says whether it is.
+/// Waits until the flag is set. Returns `false` if `deadline` passes first.
 async fn is_so(what: &watch::Sender<bool>, deadline: Instant) -> bool {
     let mut what = what.subscribe();
     if *what.borrow_and_update() {
@@ -191,14 +188,14 @@ async fn is_so(what: &watch::Sender<bool>, deadline: Instant) -> bool {
     waited.is_ok_and(|so| so.is_ok())
 }
 
-/// How often it is looked for what is unfinished.
+/// The interval between checks for an unfinished epoch.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Greets others and asks them for newer epochs, then finishes what is left unfinished, for ever.
+/// Sends the startup heartbeats, fetches missed epochs, and then runs the metadata tasks.
 pub(crate) async fn run(state: Arc<State>) {
     introduce::run(&state).await;
     state.epochs.introduced.send_replace(true);
-    // Not before: who starts at the same time says nothing of its chain until then either.
+    // Only now, because peers that start at the same time do not answer for their logs earlier.
     follow::at_start(&state).await;
     if resync::run(&state).await.is_err() {
         return;
@@ -217,7 +214,7 @@ pub(crate) async fn run(state: Arc<State>) {
     );
 }
 
-/// Finishes what is left unfinished, for ever.
+/// Completes unfinished epochs until the node stops.
 async fn finish(state: &Arc<State>) {
     let mut since = None;
     loop {
@@ -233,11 +230,11 @@ async fn finish(state: &Arc<State>) {
     }
 }
 
-/// Answers a question about the chain, once all that the answer rests on is durable. It runs to its
-/// end even if nobody waits for it any more: what is promised in memory must be on disk.
+/// Answers a question about the log, once the state behind the answer is durable. It cannot be
+/// cancelled, because a promise made in memory must reach the disk.
 ///
 /// # Errors
-/// [`Failed`]: the server is about to stop.
+/// [`Failed`]: the node is about to stop.
 pub(crate) async fn answer(
     state: &Arc<State>,
     question: ChainQuestion,
@@ -252,12 +249,12 @@ pub(crate) async fn answer(
     answering.await.unwrap_or(Err(Failed))
 }
 
-/// Which of the partitions that it is to own this server has copied, whether it has handed over
-/// what it owns no more, and whether it has room for more. What is noted of it is durable.
+/// Reports this node's durable rebalance progress: the partitions that it has streamed, whether it
+/// still has data to hand off, and whether its disk is filling.
 async fn copies(state: &Arc<State>) -> Result<ChainAnswer, Failed> {
     let state = Arc::clone(state);
     let looked = tokio::task::spawn_blocking(move || {
-        // What a later view takes from it may be among the notes already: it says rather too much.
+        // The store may already reflect a later view, so this errs towards reporting pending work.
         let view = state.view();
         let over = state.upkeep.copier().done(&view, state.node);
         let handed = quarantine::may_leave(&Plain(state.pipeline.engine()));
@@ -307,7 +304,7 @@ async fn apply(
     if !batch.is_empty() || served.is_some() {
         let installing = state.pipeline.install(batch, served, changed.unready);
         if let Err(failed) = installing.await {
-            // Before others get the chain.
+            // Set before the lock is released.
             state.epochs.torn.store(true, Ordering::Relaxed);
             return Err(failed);
         }
@@ -326,10 +323,10 @@ fn unreadable(error: &StoreError) -> ChainAnswer {
     ChainAnswer::Refused(format!("the node's store returned an error: {error}"))
 }
 
-/// The records that follow an epoch.
+/// The log records that follow an epoch.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas, StoreError> {
     // Votes and new epochs need the same lock, and wait for one such reader at most.
     let _turn = state.epochs.told.lock().await;
@@ -342,7 +339,7 @@ pub(crate) async fn deltas(state: &Arc<State>, after: EpochId) -> Result<Deltas,
     })
 }
 
-/// What is held here after an epoch, to be offered to a server that ends with it.
+/// An offer of the epochs that follow `after`, for a peer whose log ends there.
 async fn offer_after(state: &Arc<State>, after: EpochId) -> Result<Option<Offer>, StoreError> {
     in_chain(state, move |chain, state| {
         chain.offer_after(&Plain(state.pipeline.engine()), after)
@@ -350,10 +347,10 @@ async fn offer_after(state: &Arc<State>, after: EpochId) -> Result<Option<Offer>
     .await
 }
 
-/// Makes a note durable. It runs to its end even if nobody waits for it any more.
+/// Writes one metadata change durably. It cannot be cancelled.
 ///
 /// # Errors
-/// [`Failed`]: the server is about to stop.
+/// [`Failed`]: the node is about to stop.
 pub(crate) async fn note(state: &Arc<State>, note: Change) -> Result<(), Failed> {
     let state = Arc::clone(state);
     let noting = tokio::spawn(async move {
@@ -364,7 +361,7 @@ pub(crate) async fn note(state: &Arc<State>, note: Change) -> Result<(), Failed>
     noting.await.unwrap_or(Err(Failed))
 }
 
-/// Reads of the chain, on a thread that may wait for the disk.
+/// Reads the log on a blocking thread.
 async fn in_chain<T: Send + 'static>(
     state: &Arc<State>,
     read: impl FnOnce(&MetadataLog, &State) -> Result<T, StoreError> + Send + 'static,
@@ -376,7 +373,7 @@ async fn in_chain<T: Send + 'static>(
     reading.await.unwrap_or_else(|_| Err(ended()))
 }
 
-/// Stops serving, loudly: the others decided what this server's chain does not hold.
+/// Stops the node because its log has diverged from the cluster's.
 fn stop(state: &State, why: String) {
     tracing::error!(
         why,

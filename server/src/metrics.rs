@@ -1,4 +1,4 @@
-//! What the server counts, in Prometheus' text format.
+//! The node's metrics, in Prometheus's text format.
 
 mod about;
 pub(crate) mod buckets;
@@ -34,13 +34,13 @@ pub(crate) struct RefusalLabels {
     pub(crate) kind: &'static str,
 }
 
-/// Why a connection was closed that could have gone on.
+/// Why the node closed a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(crate) struct ClosedLabels {
     pub(crate) why: &'static str,
 }
 
-/// All counters of a server.
+/// All metrics of a node.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
@@ -95,7 +95,7 @@ struct StoreHealth {
     background_errors: Counter,
 }
 
-/// What is kept for servers that are away.
+/// The gauges of stored hints.
 #[derive(Debug, Default)]
 struct Hints {
     waiting: Gauge,
@@ -119,7 +119,7 @@ impl Forwarding {
     }
 }
 
-/// What is looked up when somebody asks.
+/// The gauges that are sampled at each scrape.
 #[derive(Debug, Default)]
 struct Levels {
     reads_queued: Gauge,
@@ -136,7 +136,7 @@ struct Levels {
     disk_total: Gauge,
 }
 
-/// What is under way at the moment of asking.
+/// The queue depths at the time of a scrape.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UnderWay {
     pub(crate) reads_queued: usize,
@@ -192,7 +192,7 @@ impl Metrics {
             levels: Levels::default(),
             store: StoreHealth::default(),
         };
-        // It is, until peers say otherwise.
+        // The clock is trusted until peers disagree with it.
         metrics.clock_trusted.set(1);
         // Prometheus's `rate` needs a sample from before the first refusal.
         for kind in RefusalKind::ALL.iter().map(|kind| kind.as_str()) {
@@ -288,7 +288,6 @@ impl Metrics {
         r.register("damaged_waiting", help, self.damaged_waiting.clone());
     }
 
-    /// Notes what is kept for others.
     pub(crate) fn note_hints(&self, tally: &Tally) {
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let waiting = tally.waiting.values().sum();
@@ -437,7 +436,7 @@ impl Metrics {
         r.register("disk_total_bytes", help, levels.disk_total.clone());
     }
 
-    /// Counts the answers of a reply.
+    /// Counts the refusals in a reply.
     pub(crate) fn count_answers(&self, answers: &[Answer]) {
         for answer in answers {
             if let Answer::Refused(refusal) = answer {
@@ -451,14 +450,13 @@ impl Metrics {
         self.refusals.get_or_create(&RefusalLabels { kind }).inc();
     }
 
-    /// Counts a request.
     pub(crate) fn count_request(&self, endpoint: &'static str, status: u16) {
         self.requests
             .get_or_create(&RequestLabels { endpoint, status })
             .inc();
     }
 
-    /// The exposition.
+    /// Samples the gauges, and encodes all metrics.
     pub(crate) fn text(&self, under_way: UnderWay, usage: Usage, room: Room) -> String {
         let levels = &self.levels;
         for (gauge, value) in [

@@ -1,4 +1,4 @@
-//! The only place of this crate that opens sockets.
+//! The only module of this crate that opens sockets.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is the module that clippy.toml sends callers to"
@@ -10,17 +10,16 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Connections that the system holds for us until we take them.
+/// The listen backlog.
 const BACKLOG: i32 = 1024;
-/// Silence after which the system asks the other end's whether it is there. A machine that has lost
-/// its power or its cable says nothing, and a question would wait for it for all of its time. Since
-/// it is the systems that ask and answer, a slow disk, a busy server and a slow network are no
-/// silence, and idle connections wake nobody. Only a server that reads nothing of a long question
-/// is taken for gone as well.
+/// The idle time before the first TCP keepalive. A host that loses power or its network sends
+/// nothing, so a request would wait for its whole timeout. The kernels exchange the probes, so a
+/// slow disk, node or network does not fail them, and idle connections wake no thread. However, a
+/// node that reads nothing of a large request also counts as dead.
 const PROBED_AFTER: Duration = Duration::from_secs(2);
-/// Time between two such probes: the shortest there is.
+/// The interval between keepalives, which is the shortest possible.
 const PROBED_AGAIN: Duration = Duration::from_secs(1);
-/// So many probes are not answered when a connection ends.
+/// The number of unanswered keepalives that close a connection.
 const PROBES: u32 = 3;
 
 /// Listens on `host:port`; port 0 takes a free one.
@@ -47,7 +46,7 @@ fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // A server that was just stopped can start again at once.
+    // Lets a node restart at once on the same port.
     #[cfg(unix)]
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
@@ -56,11 +55,10 @@ fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Connects to `host:port`. The connection ends soon after the machine there has gone without a
-/// word.
+/// Connects to `host:port`, with keepalives that detect a dead host within seconds.
 ///
 /// # Errors
-/// If nobody answers there.
+/// If the connection cannot be established.
 pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     connect_probed(address, PROBED_AFTER, PROBES).await
 }
@@ -74,7 +72,7 @@ async fn connect_probed(address: &str, after: Duration, probes: u32) -> io::Resu
         .with_interval(PROBED_AGAIN)
         .with_retries(probes);
     socket.set_tcp_keepalive(&keepalive)?;
-    // There are no probes while something that was sent is on its way: it has as long to be taken.
+    // No keepalives are sent while data is unacknowledged, so that gets the same timeout.
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(after + probes * PROBED_AGAIN))?;
     Ok(stream)

@@ -1,14 +1,14 @@
-//! Greetings between servers: whether this server's clock agrees with its peers', whether they were
-//! given the same cluster file, and whether they know where it is.
+//! Heartbeats, by which a node checks that its clock agrees with its peers' clocks, that they have
+//! the same cluster file, and that they know its address.
 //!
 //! `annulet_ring::peers::heartbeat` chooses the peers of each round, no more in a large cluster
 //! than in a small one. No client waits for a heartbeat.
 //!
 //! # Layout
 //! - this file: heartbeats; `time`: cluster time and safe time
-//! - [`introduce`]: the first greetings after the start
+//! - [`introduce`]: the first heartbeats after startup
 //! - [`incarnation`]: the store incarnations that peers remember
-//! - [`link`]: connections to peers; [`moved`]: where members are that the view has elsewhere
+//! - [`link`]: connections to peers; [`moved`]: members whose address in the view is stale
 //! - [`survey`]: questions to many nodes, through a tree of requests
 
 pub(crate) mod incarnation;
@@ -42,34 +42,33 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Most peers that are asked at a time how they are.
+/// The most peers that [`hellos`] asks at a time.
 const ASKED_MAX: usize = 64;
-/// Where greetings are posted.
 const HELLO_PATH: &str = "/v1/peer/hello";
-/// Longest that one greeting may take.
+/// The timeout of one heartbeat.
 const GREETING: Duration = Duration::from_millis(heartbeat::TIMEOUT_MS);
-/// How many rounds an answer counts.
+/// The number of rounds for which a peer's reply is remembered.
 const ROUNDS_KEPT: u32 = 12;
-/// How many rounds a peer counts as being there: as long as nobody takes over what it does.
+/// A peer counts as up for this many rounds after a heartbeat. Then others take over its duties.
 const ROUNDS_THERE: u32 = 3;
-/// Time between two warnings of different cluster files.
+/// The shortest time between two warnings about different cluster files.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
-/// What is known of the peers.
+/// The liveness of this node's peers.
 #[derive(Debug)]
 pub(crate) struct Peers {
     heard: Mutex<BTreeMap<NodeId, Heard>>,
     heartbeats: Mutex<Heartbeats>,
-    /// The overlay of the members that were last asked for.
+    /// The cached overlay.
     overlay: Mutex<Arc<Overlay>>,
     summary: survey::Latest,
-    /// When a disagreement was last warned of.
+    /// The time of the last warning about different cluster files.
     warned: Mutex<Option<Instant>>,
     /// See [`Self::sought_elsewhere`].
     sought_elsewhere: AtomicU64,
-    /// When members greeted this server last.
+    /// When each member last sent a heartbeat to this node.
     greeted: Mutex<BTreeMap<NodeId, Instant>>,
-    /// When this server started.
+    /// When this node started.
     began: Instant,
     every: Duration,
 }
@@ -92,7 +91,7 @@ impl Peer {
     }
 }
 
-/// What a peer said last.
+/// A peer's last reply to a heartbeat.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     at: Instant,
@@ -123,7 +122,7 @@ impl Peers {
         Arc::clone(&overlay)
     }
 
-    /// Whether a peer that is greeted in every round was heard of lately.
+    /// Whether a peer has answered a heartbeat recently. Meaningful for peers of every round.
     pub(crate) fn is_heard(&self, node: NodeId) -> bool {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let there = self.every * ROUNDS_THERE;
@@ -132,7 +131,7 @@ impl Peers {
             .is_some_and(|heard| clock::since(heard.at) < there)
     }
 
-    /// A member has greeted this server. It may become a keeper before it does so again.
+    /// Records a heartbeat from any member, because it may become a voter before its next one.
     pub(crate) fn note_greeting(&self, member: NodeId) {
         let mut greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         greeted.retain(|_, at| clock::since(*at) < self.every * ROUNDS_THERE);
@@ -140,26 +139,26 @@ impl Peers {
         self.heartbeats().handle_contact(member);
     }
 
-    /// Whether a keeper was heard of lately and greets this server, too, as far as there was time
-    /// for that. One that is reached and reaches nobody cannot have anything decided.
+    /// Whether heartbeats with a voter work in both directions, with a grace period after startup.
+    /// A voter that is reachable but cannot reach others cannot get anything decided.
     pub(crate) fn is_in_touch(&self, keeper: NodeId) -> bool {
         let greeted = self.greeted.lock().unwrap_or_else(PoisonError::into_inner);
         let last = greeted.get(&keeper).copied().unwrap_or(self.began);
         clock::since(last) < self.every * ROUNDS_THERE && self.is_heard(keeper)
     }
 
-    /// The last epoch, as an ordinal, in which a peer looked for this server where it is not: by an
-    /// older cluster file, or by none. 0: none did.
+    /// The ordinal of the last epoch in which a peer had a wrong address for this node, because its
+    /// cluster file is older or it has none. 0 if that never happened.
     pub(crate) fn sought_elsewhere(&self) -> u64 {
         self.sought_elsewhere.load(Ordering::Relaxed)
     }
 
-    /// Warns if a peer of the same epoch was given another cluster file. Says whether it was. Where
-    /// servers are does not count: files may differ in that while one of them moves.
+    /// Returns whether a peer at the same epoch has a different cluster file, and warns if so.
+    /// Addresses are ignored, because they may differ while a node moves.
     pub(crate) fn compare(&self, theirs: &Hello, ours: &Hello) -> bool {
         let same = theirs.epoch == ours.epoch && theirs.generation == ours.generation;
         let disagrees = match theirs.hash == EpochHash::default() {
-            // It does not know of chains.
+            // The peer predates the metadata log.
             true => same && theirs.view_digest != ours.view_digest,
             false => same && theirs.hash != ours.hash,
         };
@@ -174,7 +173,7 @@ impl Peers {
         disagrees
     }
 
-    /// Loudly, but not with every greeting.
+    /// Rate-limits the warning.
     fn may_warn(&self) -> bool {
         let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
         let may = warned.is_none_or(|at| clock::since(at) >= WARN_EVERY);
@@ -191,7 +190,7 @@ impl Peers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Heard>> {
-        // A panic elsewhere does not tear the map, so a poisoned lock is still good.
+        // A panic cannot leave the map inconsistent, so a poisoned lock is still usable.
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -228,7 +227,7 @@ pub(crate) async fn run(state: Arc<State>) {
 
 async fn send_heartbeats(state: &Arc<State>) {
     loop {
-        // First, so that the others are told of it at once.
+        // First, so that this round carries the new age.
         incarnation::keep_up(state).await;
         round(state, next_peers(state)).await;
         moved::seek(state).await;
@@ -254,8 +253,8 @@ async fn round(state: &Arc<State>, peers: Vec<Peer>) {
                 }
                 Err(why) => {
                     tracing::debug!(peer = %peer.address, %why, "heartbeat to a peer failed");
-                    // If it was found elsewhere, it may be where the view says after all: a name to
-                    // join by can lead to one server now and to another one later.
+                    // Drop any discovered address. The one in the view may be right after all,
+                    // because a seed's name can resolve to different nodes over time.
                     state.links.moved.forget(peer.node);
                 }
             }
@@ -274,7 +273,7 @@ fn count_heard(state: &State) {
     state.metrics.peers_disagreeing.set(disagreeing as i64);
 }
 
-/// Says hello to one peer, and compares what both say.
+/// Exchanges a heartbeat with one peer, and compares the two views.
 async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
     let Greeted { ours, theirs } = say_hello(state, peer).await?;
     if theirs.node != peer.node {
@@ -291,8 +290,8 @@ async fn greet(state: &Arc<State>, peer: &Peer) -> Result<Heard, String> {
     })
 }
 
-/// What these members say of themselves now, of those that answer. Nothing is said of anybody's
-/// data, so nobody has anything to note.
+/// Fresh heartbeats from those of these members that answer. The requests carry no store
+/// incarnations, so peers need not write anything.
 pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
     let view = &state.view();
     let ask = |node| async move {
@@ -317,13 +316,13 @@ pub(crate) async fn hellos(state: &State, nodes: Vec<NodeId>) -> Vec<Hello> {
     asked.filter_map(std::future::ready).collect().await
 }
 
-/// What was said.
+/// Both sides of a heartbeat exchange.
 struct Greeted {
     ours: Hello,
     theirs: Hello,
 }
 
-/// Says hello to whoever of the cluster is at the address of a peer.
+/// Exchanges a heartbeat with whichever node of this cluster is at a peer's address.
 async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     let address = state.links.moved.address(peer.node, &peer.address);
     // The clocks are read once the connection is open, so that the handshake does not count.
@@ -359,7 +358,7 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     features::heard(state, &theirs);
     let heard = incarnation::hear(state, &theirs).await;
     heard.map_err(|Failed| "this node is shutting down")?;
-    // Until the chain goes on, the cluster files say where all are.
+    // In the first epoch, addresses come from the cluster files.
     let view = state.view();
     if theirs.epoch > state.epochs.first() && seeks_elsewhere(&view, state.node, &theirs) {
         let sought = &state.peers.sought_elsewhere;
@@ -368,7 +367,7 @@ async fn say_hello(state: &Arc<State>, peer: &Peer) -> Result<Greeted, String> {
     Ok(Greeted { ours, theirs })
 }
 
-/// Whether a peer of the same epoch looks for this server where it is not.
+/// Whether a peer at the same epoch has a wrong address for this node.
 fn seeks_elsewhere(view: &View, own: NodeId, theirs: &Hello) -> bool {
     let is = view.member(own).map(|member| &member.address);
     let sought = theirs.peer_address.as_ref();

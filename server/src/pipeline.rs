@@ -1,24 +1,23 @@
-//! From operations to answers: three lanes over one store.
+//! Runs operations against the store, in three stages.
 //!
-//! | lane | threads | bound |
+//! | stage | threads | limit |
 //! |---|---|---|
-//! | writes | one for each shard of the keys; they share a group commit | operations and bytes |
-//! | reads | none where all is in memory; else a pool | operations |
-//! | pages | a pool of their own: they take long, and no read waits for them | operations |
+//! | writes | one per key shard, sharing a group commit | operations and bytes |
+//! | reads | none if the records are cached, otherwise a pool | operations |
+//! | pages | a separate pool, so that slow range reads do not delay point reads | operations |
 //!
-//! The node's own background writes use the write lane too. So does a new view, which takes effect
-//! between two batches of every shard: a write that was decided under the old view is written
-//! first. A read that has seen a write that is not durable yet waits in the lobby for its sync.
+//! Background writes also use the write stage. So does a new view, which takes effect between two
+//! batches of every shard: a write decided under the old view is written first. A read that has
+//! seen an unsynced write waits for its sync.
 //!
 //! # Layout
 //! - `shards`: which shard takes a write; `writer`: a shard's thread; `commit`: the group commit
-//! - `queue`: hands jobs to a lane's threads; `reply`: hands a shard's answers back
-//! - `readers`: the threads that read, and what is read without them
+//! - `queue`: hands jobs to a stage's threads; `reply`: hands a shard's answers back
+//! - `readers`: the reader pools, and reads from memory
 //! - `prefetch`: reads a request's uncached records in parallel
-//! - `lobby`: answers that wait for a sync; `split`: a request's operations by lane
+//! - `lobby`: answers that wait for a sync; `split`: a request's operations by stage
 //! - `ranges`: purge marks and fingerprints; `changes`: change notices
-//! - `delay`: what is refused since it would be done too late
-//! - `warnings`: of which bucket it is time to warn
+//! - `delay`: load shedding by latency; `warnings`: rate limit of per-bucket warnings
 
 mod changes;
 mod commit;
@@ -74,7 +73,7 @@ use tokio::sync::{oneshot, watch};
 use warnings::Warnings;
 use writer::{Alone, Install, Writer};
 
-/// What a pipeline is made of.
+/// The dependencies of a pipeline.
 pub(crate) struct Parts {
     pub(crate) replica: Replica,
     pub(crate) engine: Arc<dyn Engine>,
@@ -83,11 +82,11 @@ pub(crate) struct Parts {
     pub(crate) current: Arc<Current>,
     pub(crate) ranges: Ranges,
     pub(crate) metrics: Arc<Metrics>,
-    /// Memory of requests and replies.
+    /// The memory budget of requests and replies.
     pub(crate) memory: Arc<Budget>,
 }
 
-/// What the lanes share.
+/// The state that all stages share.
 struct Shared {
     parts: Parts,
     lobby: Lobby,
@@ -100,14 +99,14 @@ struct Shared {
     /// Stamps the siblings that this node creates.
     stamps: Mutex<HybridClock>,
     warnings: Mutex<Warnings>,
-    /// How many batches were written, and how many of them are synced.
+    /// The number of batches written, and of batches synced.
     written: AtomicU64,
     synced: watch::Sender<u64>,
-    /// Since when each shard is at one batch; `None`: it waits for the next.
+    /// When each shard started its current batch, or `None` if it is idle.
     at_work: Vec<Mutex<Option<Instant>>>,
-    /// Storage keys of records that were found damaged, until somebody takes them.
+    /// Storage keys of corrupt records that await repair.
     damaged: Mutex<Vec<Bytes>>,
-    /// What clients said of what was minted here.
+    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
     confirmed: Mutex<Confirmed>,
     forwarder: Mutex<Forwarder>,
     /// Notified when new forwarding hints change when the next batch is due.
@@ -128,31 +127,31 @@ impl Snapshot {
     }
 }
 
-/// The lanes.
+/// The write shards and the reader pools.
 pub(crate) struct Pipeline {
     shared: Arc<Shared>,
     shards: Shards,
     readers: Readers,
-    /// For scans and copies.
+    /// The pool for scans, streaming and anti-entropy.
     pages: Readers,
     in_flight: Arc<Budget>,
     service_us: AtomicU32,
     warmth: Warmth,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    /// A disk that takes longer for one batch of writes does not answer.
+    /// If one write batch takes longer than this, the disk counts as unresponsive.
     pub(crate) disk_answers: Duration,
 }
 
-/// Answers, and the memory that their values take until they are sent.
+/// Answers, and the memory reserved for their values until they are sent.
 #[derive(Debug)]
 pub(crate) struct Answered {
     pub(crate) answers: Vec<Answer>,
-    /// Something may have been written, so that the answers must be heard.
+    /// If set, the reply must not be replaced by a refusal.
     pub(crate) may_have_written: bool,
     pub(crate) shares: [Option<Share>; 5],
 }
 
-/// The store failed: nothing may be answered any more.
+/// The store has failed, and the node must not answer any more requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Failed;
 
@@ -160,7 +159,7 @@ impl Pipeline {
     /// Starts the threads.
     ///
     /// # Errors
-    /// If the system does not give them.
+    /// If a thread cannot be spawned.
     pub(crate) fn start(parts: Parts, limits: &Limits) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
             parts,
@@ -216,11 +215,10 @@ impl Pipeline {
         })
     }
 
-    /// Answers operations of a request of this epoch, in order. What is not begun before
-    /// `deadline` is refused.
+    /// Answers a request's operations, in order. Those not started by `deadline` are refused.
     ///
     /// # Errors
-    /// [`Failed`]: it is not known what was done, and the server is about to stop.
+    /// [`Failed`]: the outcome is unknown, and the node is about to stop.
     pub(crate) async fn answer(
         &self,
         epoch: u64,
@@ -251,7 +249,7 @@ impl Pipeline {
         let (registers, register_share) = self.read(epoch, asked, deadline).await?;
         let asked = Asked::Scans(std::mem::take(&mut split.scans));
         let (pages, page_share) = self.read_pages(epoch, asked, deadline).await?;
-        // Pages for other servers say nothing about how long clients wait.
+        // Streaming and anti-entropy do not count towards client latency.
         let is_page = !split.copies.is_empty() || !split.repairs.is_empty();
         let asked = Asked::Copies(std::mem::take(&mut split.copies));
         let (copies, copy_share) = self.read_pages(epoch, asked, deadline).await?;
@@ -275,11 +273,11 @@ impl Pipeline {
         })
     }
 
-    /// Answers another server, as [`Self::answer`] does. It may let go of its own when it hears
-    /// what is here: so that is durable by then, also where clients do not wait for it.
+    /// Like [`Self::answer`], but also waits for the sync of `async` buckets, because the peer may
+    /// drop its own copy once it has the answer.
     ///
     /// # Errors
-    /// [`Failed`].
+    /// If the store has failed.
     pub(crate) async fn answer_peer(
         &self,
         epoch: u64,
@@ -295,19 +293,19 @@ impl Pipeline {
         Ok(answered)
     }
 
-    /// Whether answers to these operations may come before the sync of what they rest on.
+    /// Whether the answers may depend on unsynced writes.
     fn may_rest_on_unsynced(&self, operations: &[Operation]) -> bool {
         let served = self.shared.parts.current.load();
         let mut buckets = operations.iter().filter_map(Operation::bucket);
         buckets.any(|number| {
-            // One that is not known yet may be by the time of the answer.
+            // An unknown bucket may be known by the time of the answer.
             let bucket = served.view.bucket(number);
             bucket.is_none_or(|bucket| bucket.durability != Durability::Group)
         })
     }
 
-    /// Waits until what was written so far is durable. It asks for no sync, which clients would
-    /// wait for, too: the lane comes to the next one soon.
+    /// Waits until all earlier writes are durable. Forcing a sync would delay clients, so this
+    /// waits for the next periodic one.
     async fn settle(&self) -> Result<(), Failed> {
         let written = self.shared.written.load(Ordering::SeqCst);
         let mut synced = self.shared.synced.subscribe();
@@ -317,11 +315,11 @@ impl Pipeline {
         }
     }
 
-    /// Notes what the server found out by itself, and what it brings itself up to date with.
-    /// `None`: the lane is full, takes too long or ends, and nothing was noted.
+    /// Applies a background task's writes. Returns `None`, with nothing written, if the write stage
+    /// is full, too slow or stopping.
     ///
     /// # Errors
-    /// [`Failed`].
+    /// If the store has failed.
     pub(crate) async fn note(
         &self,
         mutations: Vec<Mutation>,
@@ -348,12 +346,11 @@ impl Pipeline {
         Ok((is_noted || answers.is_empty()).then_some(answers))
     }
 
-    /// Makes notes about the chain durable and, if there is one, a new view take effect. `gained`:
-    /// what that gives this server, and is to be emptied. One such call at a time: there is room
-    /// for one.
+    /// Makes a metadata batch durable, then installs `view`, if any. `gained` lists the newly
+    /// assigned ranges, which must be cleared. The queue has room for one such call at a time.
     ///
     /// # Errors
-    /// [`Failed`].
+    /// If the store has failed.
     pub(crate) async fn install(
         &self,
         batch: Batch,
@@ -374,44 +371,41 @@ impl Pipeline {
     /// Does one step of maintenance between two batches of writes. At most two calls at a time.
     ///
     /// # Errors
-    /// [`Failed`].
+    /// If the store has failed.
     pub(crate) async fn maintain(&self, work: Maintenance) -> Result<Progress, Failed> {
         let (reply, done) = oneshot::channel();
         self.shards.send_alone(Alone::Maintain(work, reply))?;
         done.await.map_err(|_| Failed)
     }
 
-    /// The purge marks and fingerprints.
     pub(crate) fn ranges(&self) -> &Ranges {
         &self.shared.parts.ranges
     }
 
-    /// This node's rules.
     pub(crate) fn replica(&self) -> &Replica {
         &self.shared.parts.replica
     }
 
-    /// From here on nothing is answered, for another reason than the store.
+    /// Stops answering requests, for a reason other than a store failure.
     pub(crate) fn give_up(&self, why: String) {
         self.shared.fail(why);
     }
 
-    /// Storage keys of records that were found damaged since this was last called.
+    /// Takes the storage keys of the corrupt records found since the last call.
     pub(crate) fn take_damaged(&self) -> Vec<Bytes> {
         std::mem::take(&mut *self.shared.damaged())
     }
 
-    /// Notes damaged records, for [`Self::take_damaged`].
+    /// Queues corrupt records for [`Self::take_damaged`].
     pub(crate) fn note_damaged(&self, keys: &[Bytes]) {
         self.shared.note_damaged(keys);
     }
 
-    /// What clients said of what was minted here.
+    /// Clients' confirmations that they replicated `siblings` writes coordinated by this node.
     pub(crate) fn confirmed(&self) -> MutexGuard<'_, Confirmed> {
         self.shared.confirmed()
     }
 
-    /// The state of the forwarding queues.
     pub(crate) fn forwarder(&self) -> MutexGuard<'_, Forwarder> {
         lock(&self.shared.forwarder)
     }
@@ -421,17 +415,15 @@ impl Pipeline {
         self.shared.forwarding_queued.notified().await;
     }
 
-    /// The disk under the store.
     pub(crate) fn disk(&self) -> &Disk {
         &self.shared.parts.disk
     }
 
-    /// Tells when another view has taken effect.
+    /// Signals each new view.
     pub(crate) fn view_changes(&self) -> watch::Receiver<()> {
         self.shared.parts.current.changes()
     }
 
-    /// How busy the lanes are.
     pub(crate) fn load(&self) -> Load {
         Load {
             in_flight: u32::try_from(self.in_flight.used()).unwrap_or(u32::MAX),
@@ -439,7 +431,7 @@ impl Pipeline {
         }
     }
 
-    /// Whether a write shard has been at one batch for so long that its disk does not answer.
+    /// Whether a write batch has run for so long that the disk counts as unresponsive.
     pub(crate) fn is_stuck(&self) -> bool {
         let shards = 0..self.shared.at_work.len();
         let mut since = shards.filter_map(|shard| *self.shared.at_work(shard));
@@ -452,7 +444,7 @@ impl Pipeline {
         Some(self.shared.commits.sync_latency()).filter(|latency| *latency > SLOW)
     }
 
-    /// What is queued, for the metrics.
+    /// Queue depths, for the metrics.
     pub(crate) fn under_way(&self) -> UnderWay {
         let (writes_queued, write_bytes_queued) = self.shards.queued();
         UnderWay {
@@ -463,7 +455,6 @@ impl Pipeline {
         }
     }
 
-    /// The store.
     pub(crate) fn engine(&self) -> &dyn Engine {
         &*self.shared.parts.engine
     }
@@ -494,7 +485,7 @@ impl Pipeline {
         self.shared.failure.borrow().clone()
     }
 
-    /// Ends the threads after what is queued, with a last sync. Blocks until they ended.
+    /// Drains the queues, syncs a last time, and joins the threads.
     pub(crate) fn stop(&self) {
         self.shards.close();
         self.readers.close();
@@ -542,7 +533,7 @@ impl Pipeline {
         self.rest(found).await
     }
 
-    /// Reads pages, which are never looked for in memory only.
+    /// Reads pages, always on the page pool.
     async fn read_pages(
         &self,
         epoch: u64,
@@ -556,7 +547,7 @@ impl Pipeline {
         self.rest(found).await
     }
 
-    /// Waits until what was found may be told.
+    /// Waits until the writes that a read has seen are durable.
     async fn rest(
         &self,
         found: Result<Found, Vec<Answer>>,
@@ -577,7 +568,7 @@ impl Pipeline {
         Ok((read.answers, share))
     }
 
-    /// Moves the mean by an eighth of the way. Two at a time may lose one of them; it is a mean.
+    /// Updates a moving average with weight 1/8. A race may lose a sample, which is harmless.
     fn note_service(&self, us: u128) {
         let us = i64::try_from(us)
             .unwrap_or(i64::MAX)
@@ -588,17 +579,17 @@ impl Pipeline {
     }
 }
 
-/// Longest time that what the server found out waits for the write lane.
+/// The deadline of a background write.
 const NOTE_TIME: Duration = Duration::from_secs(10);
-/// See [`Pipeline::disk_answers`].
+/// The default of [`Pipeline::disk_answers`].
 const DISK_ANSWERS: Duration = Duration::from_secs(10);
-/// Most damaged records that wait to be looked at.
+/// The most corrupt records queued for repair.
 const DAMAGED_MAX: usize = 10_000;
 const RETRY_MS_MIN: u64 = 10;
 const RETRY_MS_MAX: u64 = 1_000;
 
 impl Drop for Pipeline {
-    /// The threads use the store: it is not closed before they ended.
+    /// Joins the threads, which must exit before the store is closed.
     fn drop(&mut self) {
         self.stop();
     }
@@ -612,7 +603,7 @@ impl Shared {
         }
     }
 
-    /// The moment of a read, which depends on no room on disk.
+    /// The context of a read, which ignores free disk space.
     fn moment<'a>(&self, at: &'a Snapshot) -> Moment<'a> {
         let (time, now) = (self.parts.clock.time(), clock::read());
         Moment {
@@ -629,7 +620,7 @@ impl Shared {
         }
     }
 
-    /// The moment of a batch of writes, whose first stamp is this.
+    /// The context of a write batch, whose first timestamp is `stamp`.
     fn write_moment<'a>(&self, at: &'a Snapshot, stamp: Stamp) -> Moment<'a> {
         Moment {
             stamp,
@@ -658,7 +649,7 @@ impl Shared {
         lock(&self.confirmed)
     }
 
-    /// Notes what clients of this epoch say of what was minted here.
+    /// Records the replication that clients confirm in a request of `epoch`.
     fn confirm(&self, epoch: u64, spreads: &[Spread]) {
         if spreads.is_empty() {
             return;
@@ -671,7 +662,7 @@ impl Shared {
         }
     }
 
-    /// What is over the bound is found again when it is next looked at.
+    /// Keys over the limit are dropped. The next read of them finds the corruption again.
     fn note_damaged(&self, keys: &[Bytes]) {
         if keys.is_empty() {
             return;
@@ -681,7 +672,7 @@ impl Shared {
         damaged.extend(keys.iter().take(room).cloned());
     }
 
-    /// From here on nothing is answered.
+    /// Stops answering requests, permanently.
     fn fail(&self, why: String) {
         self.failed.store(true, Ordering::Release);
         self.lobby.close();
@@ -703,10 +694,10 @@ fn thread(name: String, run: impl FnOnce() + Send + 'static) -> std::io::Result<
     std::thread::Builder::new().name(name).spawn(run)
 }
 
-/// Works in a lane until its queue is closed. If the store fails, nothing is answered from then on,
-/// and whoever waits for an answer learns that there is none.
+/// Runs a stage's thread until its queue is closed. After a store failure it drops all jobs, so
+/// that their callers fail.
 fn run_lane<J>(shared: &Shared, jobs: &Jobs<J>, work: impl FnOnce() -> Result<(), StoreError>) {
-    // A panic is a mistake of ours; it must not leave a server that takes work and never answers.
+    // A panic must not leave a node that accepts work and never answers.
     let why = match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
@@ -722,7 +713,7 @@ fn refuse_all(count: usize, refusal: &Refusal) -> Vec<Answer> {
     vec![Answer::Refused(refusal.clone()); count]
 }
 
-/// Come back when about half of what is queued is done.
+/// Asks the client to retry after half of the recent latency.
 fn overloaded(what: &str, delay: &Delay) -> Refusal {
     let retry_ms = u64::try_from(delay.last().as_millis() / 2).unwrap_or(u64::MAX);
     Refusal {

@@ -1,22 +1,22 @@
-//! How soon a thread runs that has something to do.
+//! Reduces the wake-up latency of request threads.
 //!
-//! Linux lets a thread have a processor for some 3 ms at a time. Where all processors are busy, be
-//! it with a compaction, a copy or another program, a thread that a disk or a connection has just
-//! woken waits for as long, and the request with it. Threads that ask for short turns come first,
-//! and have no larger share for it: `sched_attr::sched_runtime` of Linux 6.12 and newer
-//! (Documentation/scheduler/sched-eevdf.rst). Older kernels take no notice of it.
+//! Linux's time slice is about 3 ms. If all CPUs are busy, with compaction, streaming or another
+//! program, a thread woken by I/O waits that long, and so does its request. Threads that ask for
+//! short slices are scheduled first, without getting a larger share. This uses
+//! `sched_attr::sched_runtime` of Linux 6.12 and newer, which older kernels ignore
+//! (Documentation/scheduler/sched-eevdf.rst).
 
-/// The shortest turn that Linux gives.
+/// The shortest time slice that Linux allows.
 #[cfg(target_os = "linux")]
 const TURN_NS: u64 = 100_000;
 
-/// Lets the calling thread run soon when it wakes, for short turns. Threads that it starts are not
-/// meant: each asks for itself. Where the system does not do it, nothing changes.
+/// Requests short time slices for the calling thread, so that it runs sooner after waking. Threads
+/// that it spawns do not inherit this. It does nothing on systems without support.
 pub fn run_soon() {
     #[cfg(target_os = "linux")]
     if let Some(mut attributes) = linux::attributes() {
         let is_usual = i32::try_from(attributes.sched_policy) == Ok(libc::SCHED_OTHER);
-        // Whoever gave the process another policy has decided.
+        // Respect any other policy that the operator has set.
         if is_usual {
             attributes.sched_runtime = TURN_NS;
             attributes.sched_flags |= libc::SCHED_FLAG_RESET_ON_FORK as u64;
@@ -30,9 +30,9 @@ pub fn run_soon() {
 mod linux {
     use libc::{SYS_sched_getattr, SYS_sched_setattr, sched_attr, syscall};
 
-    /// How the calling thread is scheduled, if the system says so.
+    /// The calling thread's scheduling attributes, if they can be read.
     pub(super) fn attributes() -> Option<sched_attr> {
-        // SAFETY: all of it is integers.
+        // SAFETY: all fields are integers, for which zero is valid.
         let mut found: sched_attr = unsafe { std::mem::zeroed() };
         let size = size_of::<sched_attr>();
         // SAFETY: the kernel writes at most `size` bytes to `found`, which has as many.
@@ -40,10 +40,10 @@ mod linux {
         (outcome == 0).then_some(found)
     }
 
-    /// Asks for another way. What the system refuses stays as it is.
+    /// Sets the calling thread's scheduling attributes, and ignores failure.
     pub(super) fn set(attributes: &sched_attr) {
-        // SAFETY: the kernel reads as many bytes as the first field says, which `attributes` has:
-        // the kernel has set it itself.
+        // SAFETY: the kernel reads `attributes.size` bytes. It set that field itself, to at most
+        // the size of the struct.
         unsafe { syscall(SYS_sched_setattr, 0, &raw const *attributes, 0) };
     }
 }

@@ -1,4 +1,4 @@
-//! One server, from its configuration to its stop.
+//! A node's lifecycle, from startup to shutdown.
 
 use crate::background::{self, Background};
 use crate::budget::Budget;
@@ -51,7 +51,7 @@ mod port;
 #[cfg(test)]
 mod tests;
 
-/// How long a server whose store failed tells callers so before it exits.
+/// How long a node whose store failed keeps answering with errors before it exits.
 const FAILED_STOP: Duration = Duration::from_secs(1);
 
 /// How long the last writes and the final flush may take before the store's background work is
@@ -60,13 +60,13 @@ const FINISH_MAX: Duration = Duration::from_secs(3);
 /// The time after that for closing the store and exiting.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// A server that listens and has its data open; [`Server::run`] makes it serve.
+/// A node that has opened its data and is listening. [`Server::run`] makes it serve.
 pub struct Server {
     listener: TcpListener,
     pub(crate) state: Arc<State>,
     tls: Arc<Tls>,
     connections_max: usize,
-    /// Last of all, so that the folder stays locked while anything may write to it.
+    /// Dropped last, so that the directory stays locked while anything may write to it.
     folder: Folder,
 }
 
@@ -79,20 +79,20 @@ impl std::fmt::Debug for Server {
 }
 
 impl Server {
-    /// Reads the files of a configuration, opens the data and listens. It blocks while it reads;
-    /// nothing else is to be done yet. A node with `peers` answers health checks meanwhile, and
-    /// without data it waits for its peers without limit.
+    /// Loads the configured files, opens the data and starts listening. It blocks its thread during
+    /// disk reads. A node with `peers` answers health checks meanwhile, and without data it waits
+    /// for its peers indefinitely.
     ///
     /// # Errors
-    /// Says what to do before the next start.
+    /// If the node cannot start. The message says what to do.
     pub async fn bind(config: Config) -> Result<Self, ServerError> {
         Self::opened(config, None).await
     }
 
-    /// As [`Server::bind`], on a socket that listens already; `listen` only names it.
+    /// Like [`Server::bind`], but uses an existing listener instead of binding `listen`.
     ///
     /// # Errors
-    /// As those of [`Server::bind`].
+    /// The same as [`Server::bind`].
     pub async fn with_listener(config: Config, listener: TcpListener) -> Result<Self, ServerError> {
         Self::opened(config, Some(listener)).await
     }
@@ -173,12 +173,12 @@ impl Server {
     /// The address that it listens on.
     ///
     /// # Errors
-    /// If the system does not know it.
+    /// If the operating system cannot report it.
     pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// The member of the cluster that it is.
+    /// This node's id.
     pub fn node(&self) -> NodeId {
         self.state.node
     }
@@ -239,10 +239,10 @@ impl Server {
     }
 }
 
-/// A server that reads its files and opens its data.
+/// The future that opens a server.
 type Opening = Pin<Box<dyn Future<Output = Result<Server, ServerError>> + Send>>;
 
-/// What a server does at the same time.
+/// The long-running tasks of a server.
 struct Tasks {
     stop: watch::Sender<bool>,
     serving: JoinHandle<()>,
@@ -251,8 +251,8 @@ struct Tasks {
 }
 
 impl Tasks {
-    /// A plain function: what it spawns is compiled once, with this crate, and not anew in every
-    /// program that runs a server.
+    /// Not generic or async, so that the tasks are compiled once with this crate, and not again in
+    /// every program that runs a server.
     fn start(
         listener: TcpListener,
         state: &Arc<State>,
@@ -293,14 +293,14 @@ impl Tasks {
         }
     }
 
-    /// Ends what goes on beside, and waits for what is under way, not for long if the store failed.
+    /// Aborts the other tasks, and waits for the requests in flight, only briefly if `failed`.
     async fn stop(self, failed: bool) {
         self.background.abort();
         self.beside.iter().for_each(|(_, task)| task.abort());
         if self.serving.is_finished() {
             return;
         }
-        // Without receivers nothing serves any more, and nobody needs to be told.
+        // This fails only if the accept loop has already exited.
         let _ = self.stop.send(true);
         let aborter = self.serving.abort_handle();
         if failed {
@@ -327,8 +327,8 @@ async fn close(state: Arc<State>) -> Option<String> {
         .unwrap_or_else(|panic| Some(panic.to_string()))
 }
 
-/// Ends the lanes, and leaves the store tidy if it is well. Says why if it failed, be it at the
-/// very last sync.
+/// Stops the pipeline, and flushes the store if it is healthy. Returns the store's failure, if any,
+/// including one of the final sync.
 fn finish(state: &State) -> Option<String> {
     state.pipeline.stop();
     if let Some(why) = state.pipeline.failed() {
@@ -352,8 +352,8 @@ fn owner(first: &FirstView) -> Result<Owner, ServerError> {
     })
 }
 
-/// By which data the members are known, and this server, too. It is noted before the store has
-/// anything else, or an empty one might be taken for one that was in use.
+/// Loads the known store incarnations, and records this node's own. That must be the store's first
+/// write, or an empty store could be mistaken for one that was in use.
 fn marks_of(
     config: &Config,
     first: &FirstView,
@@ -377,8 +377,8 @@ fn marks_of(
         identity.incarnation,
         is_empty && first.needs_witnesses(),
     );
-    // The others are told of it: a crash must not take it back. What was read may come from a log
-    // that was never synced, so it is written once more.
+    // Peers will learn this incarnation, so it must survive a crash. It is written even if
+    // unchanged, because it may have been read from an unsynced log.
     store
         .write(vec![incarnation::note(node, own)])
         .map_err(failed)?;
@@ -420,7 +420,7 @@ fn open_ranges(
     Ok(ranges)
 }
 
-/// The chain of the store, or a new one with the first view that there is.
+/// Loads the stored metadata log, or starts one from the first view.
 async fn chain_of(
     config: &Config,
     first: FirstView,
@@ -434,7 +434,7 @@ async fn chain_of(
         true => (first.of_file(), Batch::new()),
         false => {
             let (view, earlier) = first.get(config, node, tls, notice).await?;
-            // What could not be served is not begun: it stays as it is then.
+            // Check before storing the view, so that a failed start leaves the store empty.
             check_memory(config, &view)?;
             if !config.peers.is_empty() {
                 folder.set_predecessor(membership::predecessor(
@@ -451,7 +451,7 @@ async fn chain_of(
     Ok(chain)
 }
 
-/// The chain of the store, or a new one with this view and these notes of the epochs before.
+/// Opens the metadata log. A new one starts with the view in `file` and the `earlier` records.
 fn begin_chain(
     engine: &dyn Engine,
     node: NodeId,
@@ -485,7 +485,7 @@ fn begin_chain(
     Ok(chain)
 }
 
-/// Refuses less memory for messages than the longest value takes.
+/// Checks that `limits.message_bytes` holds two requests with the largest value.
 fn check_memory(config: &Config, view: &View) -> Result<(), ServerError> {
     let is = config.limits.message_bytes;
     let values = view.value_bytes_max;
@@ -499,7 +499,7 @@ fn check_memory(config: &Config, view: &View) -> Result<(), ServerError> {
     }
 }
 
-/// What is acted under at the start.
+/// The view in effect at startup.
 fn first_served(engine: &dyn Engine, view: Arc<View>) -> Result<Arc<ServedView>, ServerError> {
     let noted = RangeOwnership::load(&Plain(engine));
     let noted = noted.map_err(|error| ServerError::StoreFailed(error.to_string()))?;
@@ -524,7 +524,7 @@ async fn follow_revocations(state: &State, tls: &Tls) {
     }
 }
 
-/// Takes over changed certificates, at times and whenever told to by SIGHUP.
+/// Reloads changed certificates, periodically and on SIGHUP.
 async fn reload_certificates(state: &State, tls: &Arc<Tls>) {
     let mut hangup = Hangup::new();
     let every = Duration::from_millis(state.limits.certificates_ms);
@@ -550,7 +550,7 @@ async fn reload_certificates(state: &State, tls: &Arc<Tls>) {
     }
 }
 
-/// SIGHUP, where there is such a thing.
+/// Receives SIGHUP on Unix, and never fires elsewhere.
 struct Hangup {
     #[cfg(unix)]
     signal: Option<tokio::signal::unix::Signal>,

@@ -31,15 +31,14 @@ pub(crate) struct State {
     pub(crate) peers: Peers,
     pub(crate) links: Links,
     pub(crate) known: KnownIncarnations,
-    /// How it is a member.
     pub(crate) membership: Membership,
-    /// Addresses that it was given to join by.
+    /// The addresses in `join` or `peers`.
     pub(crate) seeds: Vec<String>,
     pub(crate) upkeep: Background,
     pub(crate) turns: key_queue::Turns,
     pub(crate) sampler: top::Sampler,
     pub(crate) metrics: Arc<Metrics>,
-    /// Memory of requests and replies.
+    /// The memory budget of requests and replies.
     pub(crate) memory: Arc<Budget>,
     pub(crate) stopping: AtomicBool,
 }
@@ -50,7 +49,7 @@ impl State {
         self.epochs.is_recovering() || self.pipeline.ranges().marks().loss() == Some(Loss::Synced)
     }
 
-    /// What this server says of itself to another one.
+    /// This node's heartbeat for a peer.
     pub(crate) fn hello(&self, time_ms: u64, to: NodeId) -> Hello {
         let disk = self.pipeline.disk().state();
         let first = self.epochs.first();
@@ -71,19 +70,19 @@ impl State {
         }
     }
 
-    /// The view that this server acts under, and its bytes.
+    /// The view in effect, with its encoding.
     pub(crate) fn served(&self) -> Arc<ServedView> {
         self.epochs.served()
     }
 
-    /// Whether it may own something.
+    /// Whether this node is a member that has finished joining, and so can be a replica.
     pub(crate) fn is_member(&self) -> bool {
         let view = self.view();
         let member = view.member(self.node);
         member.is_some_and(|member| member.state != MemberState::Joining)
     }
 
-    /// The view that this server acts under.
+    /// The view in effect.
     pub(crate) fn view(&self) -> Arc<View> {
         Arc::clone(&self.served().view)
     }

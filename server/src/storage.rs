@@ -15,18 +15,18 @@ use bytes::Bytes;
 /// The result of reading one key.
 pub type Entry = Result<Option<Bytes>, StoreError>;
 
-/// Longest record that readers are given without counting it. One of many concurrent values may be
-/// a thousand times as long, and is treated as long values are.
+/// The longest record that is not charged to the memory budget. A record with many siblings can be
+/// a thousand times longer, and is treated like a large value.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 * INLINE_VALUE_BYTES_MAX;
 
 /// A store that is shared between threads.
 pub trait Engine: Store + Send + Sync {
-    /// Reads what clients ask for, and so may ask for again.
+    /// Reads keys for a client, which makes them worth caching.
     fn read_asked(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
         self.read(family, keys)
     }
 
-    /// Reads records if all of them are in memory; else `None`, without having waited for a disk.
+    /// Reads records from memory without blocking on the disk. `None` if any is not in memory.
     fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>>;
 
     /// Whether reading a record needs no work beyond a lookup in the cache.
@@ -42,7 +42,7 @@ pub trait Engine: Store + Send + Sync {
     /// [`Engine::before_write`] first, and to [`Engine::after_write`] if this succeeds.
     ///
     /// # Errors
-    /// As those of [`Store::write`].
+    /// The same as [`Store::write`].
     fn write_together(&self, batches: &[&Batch]) -> Result<(), StoreError> {
         self.write(batches.iter().copied().flatten().cloned().collect())
     }
@@ -51,7 +51,7 @@ pub trait Engine: Store + Send + Sync {
     /// before the next write of the same keys begins.
     fn after_write(&self, _batch: &Batch) {}
 
-    /// How much it holds, for the metrics.
+    /// Its memory and disk usage.
     fn usage(&self) -> Usage {
         Usage::default()
     }
@@ -78,11 +78,11 @@ pub trait Engine: Store + Send + Sync {
         Ok(Reclaimed::Done)
     }
 
-    /// Writes out what only memory and log hold: then it is durable, be the log synced or not, and
-    /// the next start is quick.
+    /// Flushes the memtables. All writes are then durable, even if the log is not synced, and the
+    /// next start has no log to replay.
     ///
     /// # Errors
-    /// If the disk does not take it.
+    /// If a flush fails.
     fn settle(&self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -136,17 +136,17 @@ pub enum Stall {
 /// A store's memory and disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Writes that are not yet in sorted files.
+    /// Memtables.
     pub memtables: u64,
-    /// Sorted files.
+    /// SST files.
     pub tables: u64,
-    /// Files of long values.
+    /// Blob files, which hold large values.
     pub blobs: u64,
     /// Records and blocks in memory.
     pub cache: u64,
-    /// What compaction still has to rewrite.
+    /// The data that awaits compaction.
     pub pending_compaction: u64,
-    /// Keys, roughly.
+    /// The estimated number of keys.
     pub keys: u64,
 }
 

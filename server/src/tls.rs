@@ -1,8 +1,8 @@
-//! TLS 1.3 for clients and peers, and who is at the other end.
+//! TLS 1.3 for clients and peers, and the identity of the remote end.
 //!
-//! A certificate is optional at the handshake, so that health checks need none; one that is
-//! presented must come from the cluster's authority, else the handshake fails. What a caller may do
-//! is decided per endpoint, by the [`role`] in its certificate.
+//! A client certificate is optional, so that health checks need none. One that is presented must
+//! come from the cluster's CA, or the handshake fails. Each endpoint then checks the [`role`] in
+//! the certificate.
 
 pub(crate) mod role;
 
@@ -28,17 +28,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// HTTP/2, as negotiated.
+/// The ALPN id of HTTP/2.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
 const ALPN_HTTP1: &[u8] = b"http/1.1";
-/// Sessions kept for resumption, each with its client's certificates. The oldest go first; a client
-/// whose session is gone makes a full handshake.
+/// The most sessions kept for resumption, each with its client's certificates. The oldest are
+/// evicted first, and their clients make a full handshake.
 const SESSIONS_MAX: usize = 2048;
 /// The hosts of peers whose sessions are kept for resumption.
 const PEER_HOSTS_MAX: usize = 1_024;
 /// rustls divides the size of a client's session cache by this.
 const TICKETS_PER_HOST: usize = 8;
-/// Longest certificate or key file that is read.
+/// The size limit of a certificate or key file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The cluster of a node without a cluster file: its `cluster_id`, or else its certificate's.
@@ -58,18 +58,18 @@ pub(crate) fn cluster_of(config: &Config) -> Result<ClusterId, String> {
     role::cluster_of(leaf).map_err(|why| named(&files.cert, why))
 }
 
-/// What the certificate of the server at `host:port` must name: whoever connects there looks.
+/// The name that the certificate of the node at `host:port` must cover.
 ///
 /// # Errors
-/// If it cannot be a host.
+/// If the host is not a valid name or IP address.
 pub(crate) fn name_at(address: &str) -> Result<ServerName<'static>, String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())
 }
 
-/// The certificates in use. They are replaced as a whole, and sessions made under older ones are
-/// not resumed, so that a certificate of a former authority ends with it.
+/// The certificates in use. A reload replaces all of them and drops the resumable sessions, so that
+/// certificates of a former CA stop working.
 #[derive(Debug)]
 pub(crate) struct Tls {
     settings: Settings,
@@ -78,7 +78,7 @@ pub(crate) struct Tls {
     expiry: ArcSwap<Expiry>,
     /// The revoked certificates of the view in effect, sorted.
     revoked: watch::Sender<Vec<CertificateId>>,
-    /// Of the files when they were last looked at, usable or not.
+    /// The digest of the files at the last check, whether or not they were usable.
     digest: AtomicU64,
 }
 
@@ -100,19 +100,19 @@ pub(crate) struct Expiry {
     pub(crate) ca_ms: u64,
 }
 
-/// What a look at the files found.
+/// The result of checking the certificate files.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Reload {
-    /// They are as before.
+    /// They have not changed.
     Unchanged,
     /// They changed and are in use.
     Done,
-    /// They changed and cannot be used; those before stay in use.
+    /// They changed but are unusable, so the previous ones stay in use.
     Failed(String),
 }
 
 impl Tls {
-    /// Reads the files of a server of this cluster.
+    /// Loads and checks this node's certificates.
     ///
     /// # Errors
     /// Names the file that cannot be used, and why.
@@ -135,7 +135,7 @@ impl Tls {
         })
     }
 
-    /// Who presented this verified chain to a node of `cluster`.
+    /// Identifies the holder of a verified chain, for a node of `cluster`.
     pub(crate) fn identify(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -184,11 +184,11 @@ impl Tls {
         self.client.load_full()
     }
 
-    /// Takes the files over if they changed. Reads files: not for a thread that serves.
+    /// Reloads the files if they changed. It blocks on the disk.
     pub(crate) fn reload(&self) -> Reload {
         let content = match Content::read(&self.settings) {
             Ok(content) => content,
-            // A file may be missing for the moment of its replacement: the next look tells.
+            // A file may be missing briefly while it is replaced. The next check retries.
             Err(why) => return self.failed(0, why),
         };
         let digest = content.digest();
@@ -206,12 +206,12 @@ impl Tls {
                 self.digest.store(digest, Ordering::Relaxed);
                 Reload::Done
             }
-            // It is tried again at each look, since it may only be too early for it, and said once.
+            // The certificate may not be valid yet, so every check retries. It is reported once.
             Err(why) => self.failed(!digest, why),
         }
     }
 
-    /// Says so once for each content of the files.
+    /// Reports a failure only once per digest.
     fn failed(&self, digest: u64, why: String) -> Reload {
         match self.digest.swap(digest, Ordering::Relaxed) {
             before if before == digest => Reload::Unchanged,
@@ -220,7 +220,7 @@ impl Tls {
     }
 }
 
-/// The files' bytes, read at one time.
+/// A snapshot of the files' contents.
 struct Content<'a> {
     settings: &'a Settings,
     files: &'a TlsFiles,
@@ -269,7 +269,7 @@ impl<'a> Content<'a> {
         Ok(Arc::new(roots))
     }
 
-    /// This server's own certificates. Peers and clients expect role `peer` of a server.
+    /// This node's chain and key. Peers and clients require it to have role `peer`.
     fn chain(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
         let key = PrivateKeyDer::from_pem_slice(&self.key)
             .map_err(|error| named(&self.files.key, format!("no private key: {error:?}")))?;
@@ -290,7 +290,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// The others have the same authority: what it does not vouch for now, they refuse.
+    /// Checks the chain against the CA, as peers will.
     fn check_vouched(
         &self,
         verifier: &dyn ClientCertVerifier,
@@ -310,7 +310,7 @@ impl<'a> Content<'a> {
         checked.map_err(|error| named(&self.files.cert, error))
     }
 
-    /// Whoever connects to this server refuses a certificate that does not name its host.
+    /// Checks that the certificate covers the advertised host, as clients and peers will.
     fn check_named(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         let Some(own) = chain.first() else {
             return Ok(());

@@ -25,20 +25,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long to wait with a page where this server's disk is full.
+/// The backoff before a page is retried while this node's disk is full.
 const FULL_AGAIN: Duration = Duration::from_secs(10);
-/// Time between two looks while there is nothing to do.
+/// The polling interval while there is nothing to do.
 const EVERY: Duration = Duration::from_millis(200);
-/// Longest time that an owner has for a page.
+/// The timeout of a page request.
 const PAGE: Duration = Duration::from_secs(30);
-/// Longest time that an owner has to compare.
+/// The timeout of a comparison.
 const COMPARE: Duration = Duration::from_secs(10);
-/// Longest answer to a comparison.
+/// The size limit of the reply to a comparison.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// Parts that cannot be handed over and are remembered, so that each is told once.
+/// The most drain errors that are remembered, so that each is logged once.
 const TOLD_MAX: usize = 10_000;
 
-/// Empties and copies for ever.
+/// Clears and streams newly assigned ranges until the node stops.
 pub(super) async fn run(state: &Arc<State>) {
     let loaded = in_store(state, |state| {
         Streamer::load(&Plain(state.pipeline.engine()))
@@ -46,7 +46,7 @@ pub(super) async fn run(state: &Arc<State>) {
     match loaded.await {
         Some(Ok(copier)) => *state.upkeep.copier() = copier,
         Some(Err(error)) => {
-            // What is noted is only how far copies are: they begin anew.
+            // Only progress is lost, so streaming starts over.
             tracing::error!(%error, "failed to read streaming progress");
         }
         None => return,
@@ -107,7 +107,7 @@ pub(super) async fn probe(state: &Arc<State>) {
     }
 }
 
-/// Empties what was gained, as far as there is something. `None`: the runtime ends.
+/// Clears the newly assigned ranges, if any. `None`: the node is stopping.
 async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeClearer> {
     loop {
         let served = state.served();
@@ -134,7 +134,7 @@ async fn empty(state: &Arc<State>, mut emptier: RangeClearer) -> Option<RangeCle
     }
 }
 
-/// The next page to ask for.
+/// The next page to request.
 fn next(state: &State, unready: &[OwnershipChange]) -> Option<PageRequest> {
     let mut copier = state.upkeep.copier();
     copier.next(state.node, unready, clock::now_ms())
@@ -151,14 +151,14 @@ fn unready(state: &State) -> Vec<OwnershipChange> {
     unready
 }
 
-/// A page that is on the way: if nothing comes of it, it is put off.
+/// A page request in flight. Dropping it schedules a retry.
 struct Asked<'a> {
     state: &'a State,
     errand: Option<PageRequest>,
 }
 
 impl Asked<'_> {
-    /// Something came of it: it is not put off.
+    /// Marks the request as handled, so that dropping it schedules no retry.
     fn end(mut self) {
         self.errand = None;
     }
@@ -229,7 +229,7 @@ async fn fetch(state: &Arc<State>, mut errand: PageRequest) {
     }
 }
 
-/// An owner cannot read what it has there.
+/// Handles a source replica that cannot read the page because of corruption.
 fn handle_damage(state: &State, errand: &PageRequest, refusal: &Refusal) {
     if state.upkeep.copier().handle_damage(errand) {
         tracing::error!(
@@ -242,19 +242,19 @@ fn handle_damage(state: &State, errand: &PageRequest, refusal: &Refusal) {
     }
 }
 
-/// Whether an owner is there and has too much to do.
+/// Whether a refusal means that the replica is up but overloaded.
 fn is_busy(kind: RefusalKind) -> bool {
     matches!(kind, RefusalKind::Overloaded | RefusalKind::TooLate)
 }
 
-/// Whether this server has no room for what was copied.
+/// Whether a write was refused because this node's disk is full.
 fn is_full(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(refusal) if refusal.kind == RefusalKind::Full)
 }
 
 /// Merges a page.
 async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copied) {
-    // What an owner that stays lacks may use the reserve, but not up to the last byte.
+    // Catching up on a range that it already holds may use most of the disk reserve, but not all.
     if !page.entries.is_empty() && !state.pipeline.disk().takes_copies() {
         tokio::time::sleep(FULL_AGAIN).await;
         return;
@@ -268,7 +268,7 @@ async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copie
     drop(turn);
     match noted {
         Ok(Some(answers)) if answers.iter().any(is_full) => {
-            // No owner is to blame, and more would be fetched in vain.
+            // The source is not at fault, and fetching more would be useless.
             tokio::time::sleep(FULL_AGAIN).await;
             drop(asked);
         }
@@ -278,12 +278,12 @@ async fn take(state: &State, asked: Asked<'_>, errand: &PageRequest, page: Copie
             copier.handle_done(errand, &tasks, &answers);
             state.metrics.copied_bytes.inc_by(bytes as u64);
         }
-        // There is no room in the lane, or the server ends: no owner is to blame.
+        // The write stage is full or the node is stopping, so the source is not at fault.
         Ok(None) | Err(_) => drop(asked),
     }
 }
 
-/// Hands over for ever.
+/// Drains the ranges that this node has lost, until it stops.
 pub(super) async fn hand_over(state: &Arc<State>) {
     let mut handover = Drain::default();
     let mut told = HashSet::new();
@@ -323,8 +323,8 @@ pub(super) async fn hand_over(state: &Arc<State>) {
     }
 }
 
-/// Says what cannot be handed over, each part once for each cause: while any of it may be well, it
-/// is looked at every few seconds.
+/// Logs the data that cannot be drained, once per range and cause. The drain retries every few
+/// seconds while any of it may be readable.
 fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
     let mut is_news = |what: String| {
         if told.len() >= TOLD_MAX {
@@ -358,7 +358,8 @@ fn tell_damage(state: &State, told: &mut HashSet<String>, ended: &Ended) {
     }
 }
 
-/// Compares, and brings what was found to be lacking. `None`: the runtime ends.
+/// Compares records with their replicas, and sends those that are missing. `None`: the runtime is
+/// shutting down.
 pub(super) async fn compare(state: &Arc<State>, mut round: Round) -> Option<Ended> {
     loop {
         let mut asked = JoinSet::new();

@@ -9,10 +9,10 @@ use annulet_protocol::ids::NodeId;
 use annulet_protocol::message::{Answer, Operation, Request};
 use std::time::Duration;
 
-/// Asks an owner. `answer_bytes_max`: longest answer.
+/// Sends operations to a replica. `limits` has the timeout and the reply's size limit.
 ///
 /// # Errors
-/// For people.
+/// If the request fails, or the reply does not match it.
 pub(super) async fn ask(
     state: &State,
     owner: NodeId,
@@ -72,7 +72,8 @@ pub(super) async fn ask_under(
     Ok(reply.results)
 }
 
-/// What this server itself answers. Others may know it by an address that it cannot reach.
+/// Runs the operations locally, because this node may be unable to reach its own advertised
+/// address.
 async fn answer(
     state: &State,
     epoch: u64,

@@ -21,11 +21,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
-/// For so long an answer is given again: whoever asks much does not make this server ask others as
-/// much.
+/// A result is reused for this long, so that frequent callers do not multiply requests to peers.
 const FRESH: Duration = Duration::from_millis(500);
-/// What was minted so short a time ago is on its way from the client that wrote it, in
-/// milliseconds.
+/// A `siblings` write younger than this is assumed to be still being replicated by its client.
 const ON_ITS_WAY_MS: u64 = 2_000;
 
 /// The most recent result and its time. It stays locked while peers are queried, so that concurrent
@@ -33,10 +31,10 @@ const ON_ITS_WAY_MS: u64 = 2_000;
 #[derive(Debug, Default)]
 pub(crate) struct Last(Mutex<Option<(Instant, StopReply)>>);
 
-/// Whether this server can be stopped now.
+/// Whether this node can be stopped now.
 ///
 /// # Errors
-/// What the store says.
+/// If the store cannot be read.
 pub(crate) async fn ask(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let mut last = state.upkeep.stop.0.lock().await;
     if let Some((at, reply)) = &*last
@@ -58,7 +56,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     let asked: Vec<_> = asked.into_iter().collect();
     let held = reconcile::held_by(state, asked.clone());
     let (mut peers, hellos) = tokio::join!(held, peers::hellos(state, asked));
-    // Of who does not say how it is, it is not known that it takes writes.
+    // A peer that sent no heartbeat is not known to accept writes.
     peers.retain(|node, _| hellos.iter().any(|hello| hello.node == *node));
     let hindered = hindered(state, &hellos);
     let lags = hellos.iter();
@@ -102,7 +100,7 @@ async fn look(state: &Arc<State>) -> Result<StopReply, StoreError> {
     looked.await.unwrap_or_else(|| Err(stops()))
 }
 
-/// Who takes no new writes, of those that greet so and this server.
+/// The nodes that refuse writes, among these peers and this node.
 fn hindered(state: &State, hellos: &[Hello]) -> BTreeMap<NodeId, WriteBlock> {
     let own = state.hello(clock::now_ms(), state.node);
     let hindered = |hello: &Hello| Some((hello.node, WriteBlock::of(hello)?));

@@ -1,5 +1,5 @@
-//! Connections: accepted up to a bound, shaken hands with in bounded time, served until they end,
-//! are idle for too long, have to make room, or the server stops.
+//! Accepts connections up to the limit, and serves each until it closes, idles out, is evicted, or
+//! the node stops.
 
 use super::body::{Arriving, Source};
 use super::coalesce::Coalescing;
@@ -29,33 +29,29 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 
-/// Bytes that a sender may be ahead of us, for one request and for a connection. Together with the
-/// bound on connections this bounds what waits unread; on fast networks it does not slow a sender
-/// down.
+/// The HTTP/2 flow-control windows. With the connection limit, they bound the unread bytes. They
+/// are large enough not to slow a sender on a fast network.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
-/// Longest frame: long values in fewer pieces.
+/// Above the HTTP/2 default, so that large values take fewer frames.
 const FRAME_BYTES_MAX: u32 = 64 << 10;
 pub(super) const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// Bytes of one reply that wait for the connection.
+/// The send buffer of one reply.
 const SEND_BUFFER_BYTES: usize = 1 << 20;
-/// How often a silent connection is asked whether it is alive, and how long it has to answer.
+/// The ping interval of a silent connection, and the ping's timeout.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(20);
-/// How long to wait before accepting again after the system refused: it has no descriptor or no
-/// memory, and will have some when connections end.
+/// The backoff after `accept` fails for lack of file descriptors or memory.
 pub(super) const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
-/// Concurrent requests of a connection whose holder may ask only how the server is.
+/// The concurrent requests of an unauthenticated connection, which can only check health.
 pub(super) const STRANGER_STREAMS: u32 = 16;
-/// Requests that a client may have cancelled before the node has looked at them; more end the
+/// The most requests that a client may cancel before the node has read them. More close the
 /// connection. Clients cancel hedged and timed-out reads, which pile up while a node is paused.
-/// Strangers keep h2's limit of 20.
+/// Unauthenticated connections keep h2's limit of 20.
 const CANCELLED_MAX: usize = 1_024;
-/// How long the other end of an idle connection has to agree that it ends, so that a request that
-/// is on its way is still answered.
+/// The grace period for closing an idle connection, so that a request in flight is still answered.
 pub(super) const IDLE_GRACE: Duration = Duration::from_secs(1);
 
-/// Accepts and serves until told to stop; then waits until connections have ended, at most for the
-/// time configured.
+/// Serves until `stop` is set, then waits up to `limits.stop_ms` for the connections to close.
 pub(crate) async fn serve(
     listener: TcpListener,
     state: Arc<State>,
@@ -79,7 +75,7 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        // Further ones wait in the system's backlog meanwhile.
+        // Meanwhile, further connections wait in the listen backlog.
         let seat = tokio::select! {
             () = told(&mut stop) => break,
             seat = room.seat() => seat,
@@ -103,13 +99,12 @@ pub(crate) async fn serve(
     }
 }
 
-/// Waits until the server is told to stop, or is gone.
+/// Waits until `stop` is set or its sender is dropped.
 async fn told(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// What a part of a connection's life does. Each is allocated by itself, and gone when it is over:
-/// there are many connections, most of them idle.
+/// One phase of a connection. Each is boxed and freed separately, to keep idle connections small.
 type Part<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 async fn connection(
@@ -119,7 +114,7 @@ async fn connection(
     stop: watch::Receiver<bool>,
     seat: Seat,
 ) {
-    // A handshake has a bound of its own, so that it can only have to make room.
+    // The handshake has its own timeout, so the idle timeout does not apply.
     let limit = Duration::from_millis(state.limits.handshake_ms);
     let handshake: Part<_> = Box::pin(timeout(limit, handshake::perform(stream, tls)));
     let mut stopping = stop.clone();
@@ -130,7 +125,7 @@ async fn connection(
     let shaken = tokio::select! {
         shaken = handshake => shaken,
         why = seat.closing(Duration::MAX) => return seat.count(why),
-        // It has asked nothing yet.
+        // No request has arrived yet.
         () = stopped => return,
     };
     match shaken {
@@ -258,8 +253,8 @@ fn note(ended: Result<(), impl std::fmt::Display>) {
     }
 }
 
-/// Waits until a connection must end, and gives the time that it has for that. `None`: all that
-/// it takes until its requests are answered.
+/// Waits until a connection must close, and returns its grace period. `None` means until its
+/// requests are answered.
 async fn end(seat: &Seat, service: &Service, mut stop: watch::Receiver<bool>) -> Option<Duration> {
     let Service {
         state,
@@ -278,12 +273,12 @@ async fn end(seat: &Seat, service: &Service, mut stop: watch::Receiver<bool>) ->
     seat.count(why);
     match why {
         Closing::Idle | Closing::Revoked => Some(IDLE_GRACE),
-        // It is told, if it takes that at once; somebody waits for its place, or for its memory.
+        // Its slot or memory is needed, so the close is announced only if that does not block.
         Closing::Room | Closing::Stalled => Some(Duration::ZERO),
     }
 }
 
-/// Lets a connection end in the time that it has for that; then it is cut.
+/// Lets a connection close within its grace period, and then drops it.
 async fn within<E>(
     grace: Option<Duration>,
     ending: impl Future<Output = Result<(), E>>,
@@ -305,7 +300,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// The request stays under way until it is answered, or until a long answer is sent.
+    /// The request counts as in flight until it is answered, or until a long reply is sent.
     pub(super) fn call(
         &self,
         request: Request<Source>,
@@ -349,7 +344,7 @@ fn http1_settings(state: &State) -> http1::Builder {
     let mut settings = http1::Builder::new();
     settings
         .timer(TokioTimer::new())
-        // Who has said all and ends its side still gets its answer.
+        // A client that shuts down its sending side still gets its reply.
         .half_close(true)
         .header_read_timeout(Duration::from_millis(state.limits.request_ms))
         .max_buf_size(HEADER_BYTES_MAX as usize);

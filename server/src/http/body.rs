@@ -1,4 +1,4 @@
-//! Bodies of requests, within bounds.
+//! Reads request bodies within the size, memory and time limits.
 
 use super::respond::{Refused, overloaded, refusal};
 use crate::budget::{Budget, Share};
@@ -12,12 +12,12 @@ use hyper::body::{Body, Incoming};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The body of a request as it comes.
+/// The body of an incoming request.
 #[derive(Debug)]
 pub(crate) struct Arriving {
     pub(super) body: Source,
-    /// Memory for the requests of its connection, and for their answers. It is not by address or
-    /// certificate, since many clients may share one.
+    /// The connection's memory budget for requests and replies. It is not per address or
+    /// certificate, because many clients may share one.
     pub(super) memory: Arc<Budget>,
 }
 
@@ -29,11 +29,11 @@ pub(super) enum Source {
     Frame(Result<(Bytes, Share), Refused>),
 }
 
-/// Reads a message of at most `most` bytes, and what it takes of the memory.
+/// Reads a body of at most `most` bytes, and reserves memory for it.
 ///
 /// # Errors
-/// 415 for another type of content, 413 as soon as it is known to be too long, 503 if there is no
-/// memory for it, 408 if it does not come, 400 if it breaks off.
+/// 415 for a wrong content type, 413 as soon as it is known to be too long, 503 if the memory
+/// budget is exhausted, 408 on timeout, and 400 if it is truncated.
 pub(super) async fn message(
     state: &State,
     request: Request<Arriving>,
@@ -127,7 +127,7 @@ impl Collector {
                 .reserve(self.announced.min(RESERVE_MAX).max(length));
             self.all.extend_from_slice(&std::mem::take(&mut self.first));
         } else if length > self.all.capacity() {
-            // The client has sent a good part, so the body is moved only once.
+            // The client has sent a substantial part, so reserve the rest and reallocate only once.
             self.all
                 .reserve(self.announced.max(length) - self.all.len());
         }

@@ -1,24 +1,23 @@
-//! A connection whose small writes leave together.
+//! Coalesces the small writes of a connection.
 //!
-//! To a connection that can write several buffers at once, h2 gives every short body by itself and
-//! flushes it, which over TLS is a record and a system call for each answer. To any other it copies
-//! bodies of up to a KiB together first, and the first KiB of a longer one, which leaves with
-//! the rest.
+//! If a stream supports vectored writes, h2 writes and flushes each short body separately, which
+//! costs a TLS record and a system call per reply. Otherwise h2 first copies bodies of up to 1 KiB
+//! into one buffer, as well as the first KiB of a longer body, which is sent with the rest.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// As long as a TLS record can be.
+/// The largest TLS record.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// A buffered stream that takes one buffer at a time: it keeps the defaults of the two methods on
-/// vectored writes. Most connections are idle at most times, and then it holds no memory.
+/// A buffered stream that deliberately does not advertise vectored writes. It holds no buffer while
+/// idle, as most connections are.
 pub(super) struct Coalescing<S> {
     stream: S,
     waiting: Vec<u8>,
-    /// How much of what waits has been written.
+    /// The bytes of `waiting` that have been written.
     written: usize,
 }
 
@@ -31,7 +30,7 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         }
     }
 
-    /// Writes all that waits, and says how much of what follows went with it.
+    /// Writes out the buffer, and returns how many bytes of `follows` were written with it.
     fn poll_empty(&mut self, context: &mut Context<'_>, follows: &[u8]) -> Poll<io::Result<usize>> {
         while self.written < self.waiting.len() {
             let both = [&self.waiting[self.written..], follows].map(IoSlice::new);

@@ -1,4 +1,4 @@
-//! The beginning of a connection: TLS, or a word to whom came without.
+//! The TLS handshake, and an error message for plaintext clients.
 
 use crate::tls::Tls;
 use std::io;
@@ -10,13 +10,13 @@ use tokio_rustls::server::TlsStream;
 
 /// A TLS connection begins with a record of this type.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Reads of what the other end still sends when it was told that it is refused.
+/// The most reads that drain a refused connection.
 const DRAIN_READS_MAX: usize = 64;
 
-/// Shakes hands, as long as it takes.
+/// Performs the handshake. The caller sets the timeout.
 ///
 /// # Errors
-/// If it came without TLS, or one side does not accept the other.
+/// If the client does not speak TLS, or either side rejects the other.
 pub(super) async fn perform(
     mut stream: TcpStream,
     tls: Arc<Tls>,
@@ -34,7 +34,7 @@ pub(super) async fn perform(
     match accept.await {
         Ok(stream) => Ok(stream),
         Err((error, mut stream)) => {
-            // rustls has written the alert that says why; it must not be lost.
+            // Make sure that the alert which rustls has written reaches the client.
             stream.shutdown().await?;
             drain(&mut stream).await?;
             Err(error)
@@ -42,7 +42,7 @@ pub(super) async fn perform(
     }
 }
 
-/// Tells somebody who came without TLS what is wrong, in the plainest way.
+/// Answers a plaintext client with an HTTP error.
 async fn tell_plain(stream: &mut TcpStream) -> io::Result<()> {
     const TEXT: &str = "This port speaks HTTPS: use https:// and a certificate of the cluster.\n";
     let response = format!(
@@ -55,8 +55,8 @@ async fn tell_plain(stream: &mut TcpStream) -> io::Result<()> {
     drain(stream).await
 }
 
-/// Reads what the other end still sends, until it ends or has sent too much: to close with bytes
-/// unread would take the last words away from it.
+/// Discards a bounded amount of input. Closing a socket with unread bytes resets it, and the client
+/// could lose the error message.
 async fn drain(stream: &mut TcpStream) -> io::Result<()> {
     let mut unread = [0; 1024];
     for _ in 0..DRAIN_READS_MAX {

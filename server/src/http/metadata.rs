@@ -18,7 +18,7 @@ use http::{Request, StatusCode, Uri};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// The records that follow the epoch that the path names.
+/// Serves the log records after the epoch in the query.
 pub(super) async fn deltas(
     state: &Arc<State>,
     uri: &Uri,
@@ -56,7 +56,7 @@ fn after(query: &str) -> Result<EpochId, String> {
     Ok(point)
 }
 
-/// Answers a server that proposes an epoch, or has one to tell.
+/// Answers a peer that proposes or announces an epoch.
 pub(super) async fn answer(
     state: &Arc<State>,
     request: Request<Arriving>,
@@ -77,7 +77,7 @@ pub(super) async fn answer(
     }))
 }
 
-/// Makes a change of a bucket.
+/// Creates, changes or deletes a bucket.
 pub(super) async fn change(
     state: &Arc<State>,
     request: Request<Arriving>,
@@ -88,13 +88,13 @@ pub(super) async fn change(
     if request.cluster != cluster {
         return Err(respond::wrong_cluster(request.cluster, cluster));
     }
-    // It goes on if the caller does not wait: what was begun is better finished.
+    // Spawned, so that the change finishes even if the request is cancelled.
     let changing = Arc::clone(state);
     let changed = tokio::spawn(async move { propose::change(&changing, &request).await });
     made(changed.await.unwrap_or(Err(NotMade::Failed)))
 }
 
-/// Makes a change of a member. A server may do no more than join.
+/// Applies a membership change. A peer may only join.
 pub(super) async fn change_member(
     state: &Arc<State>,
     request: Request<Arriving>,
@@ -116,7 +116,7 @@ pub(super) async fn change_member(
     made(changed.await.unwrap_or(Err(NotMade::Failed)))
 }
 
-/// Begins the chain anew, or says what would be done.
+/// Runs a forced reconfiguration, or a dry run of it.
 pub(super) async fn recover(
     state: &Arc<State>,
     request: Request<Arriving>,
@@ -133,7 +133,7 @@ pub(super) async fn recover(
         let (status, kind) = (StatusCode::SERVICE_UNAVAILABLE, FailureKind::Unavailable);
         return Err(refusal(status, kind, why));
     }
-    // It goes on if the caller does not wait: members that are sealed need an end.
+    // Spawned, so that a cancelled request does not leave members fenced.
     let recovering = Arc::clone(state);
     let recovered = tokio::spawn(async move { recover::recover(&recovering, request).await });
     match recovered.await.unwrap_or(Err(Failed)) {
@@ -144,7 +144,7 @@ pub(super) async fn recover(
     }
 }
 
-/// What is told of a change.
+/// The response for the result of a change.
 fn made(changed: Result<impl Serialize, NotMade>) -> Result<Response, Refused> {
     match changed {
         Ok(reply) => Ok(message(&reply)),

@@ -1,4 +1,4 @@
-//! Requests for data.
+//! The data endpoint, `POST /v1/ops`.
 
 use super::body::{self, Arriving};
 use super::respond::{self, Refused, Response, Rest, held, overloaded, refusal};
@@ -26,14 +26,14 @@ use http::{Request, StatusCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Bytes of values in one reply, where it has more than one answer.
+/// The size limit of a reply with more than one answer.
 const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 8 * REQUEST_OVERHEAD_BYTES;
-/// Room for what a reply has besides its answers. A buffer that is a few bytes too short grows to
-/// twice its length, and counts with all of that.
+/// An allowance for a reply's header. A buffer that is slightly too short doubles, and its whole
+/// capacity counts against the memory budget.
 const REPLY_HEAD_BYTES: usize = 512;
-/// When to come back for what found no room in a reply.
+/// The retry delay for reads that did not fit in a reply.
 const AGAIN_MS: u32 = 50;
-/// The part of their time that pages may wait.
+/// Pages wait for the throttle for at most this fraction of their time budget.
 const PAGE_WAITS: u32 = 3;
 
 /// Whether a request streams or compares token ranges.
@@ -46,7 +46,7 @@ fn is_held_back(operations: &[Operation]) -> bool {
     matches!(operations, [Operation::Queue(_)]) || is_between_nodes(operations)
 }
 
-/// Only other servers may ask for pages.
+/// Only peers may request pages.
 fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     if !is_between_nodes(operations) {
         return Ok(());
@@ -56,7 +56,7 @@ fn refuse_pages(operations: &[Operation]) -> Result<(), Refused> {
     Err(refusal(status, kind, why))
 }
 
-/// Bytes of the pages that are asked for.
+/// The most bytes that the requested pages can have.
 fn page_bytes(operations: &[Operation]) -> usize {
     let pages = operations.iter().map(|operation| match operation {
         Operation::CopyArc(asked) => (asked.bytes_max as usize).min(PAGE_BYTES),
@@ -66,14 +66,14 @@ fn page_bytes(operations: &[Operation]) -> usize {
     pages.sum()
 }
 
-/// Bytes of the value that an owner of a strong key shows.
+/// The size of the accepted value in a Paxos promise.
 fn shown_bytes(promise: &Promise) -> usize {
     let shown = promise.accepted.as_ref();
     let value = shown.and_then(|shown| shown.value.as_ref());
     value.map_or(0, Bytes::len)
 }
 
-/// About how many bytes an answer has.
+/// The approximate encoded size of an answer.
 fn answer_bytes(answer: &Answer) -> usize {
     const HEAD_BYTES: usize = 200;
     const NAMES_BYTES: usize = 32;
@@ -95,8 +95,8 @@ fn answer_bytes(answer: &Answer) -> usize {
     }
 }
 
-/// Whether the same may be asked for again. A promise that was given may not be taken back; with it
-/// come short values only.
+/// Whether an answer may be replaced by a retryable refusal. A promise to a prepare may not, and it
+/// carries only short values.
 fn is_read(answer: &Answer) -> bool {
     match answer {
         Answer::Found(_) | Answer::Siblings(_) | Answer::Page(_) | Answer::Settled(_) => true,
@@ -105,8 +105,8 @@ fn is_read(answer: &Answer) -> bool {
     }
 }
 
-/// Lets reads come again whose values would make the reply too long, and says about how many bytes
-/// it has then.
+/// Replaces the reads that do not fit in the reply by retryable refusals. Returns the reply's
+/// approximate size.
 fn shorten(answers: &mut [Answer]) -> usize {
     let (mut bytes, mut refused) = (0, 0);
     for answer in answers {
@@ -125,7 +125,7 @@ fn shorten(answers: &mut [Answer]) -> usize {
     REPLY_HEAD_BYTES + bytes + refused
 }
 
-/// Whether a request of these operations waits for the disk.
+/// The request's latency class for the throttle.
 fn kind(operations: &[Operation]) -> Kind {
     let reads = |operation: &Operation| {
         use Operation::{Read, ReadRegister, Scan};
@@ -137,7 +137,7 @@ fn kind(operations: &[Operation]) -> Kind {
     }
 }
 
-/// A request that is timed until it is over: one that its client gives up took at least so long.
+/// Records a request's latency when dropped. A cancelled request records a lower bound.
 struct Timed<'a> {
     metrics: &'a Metrics,
     arrived: Instant,
@@ -154,7 +154,6 @@ impl Drop for Timed<'_> {
     }
 }
 
-/// Answers a request's operations.
 pub(super) async fn answer(
     state: &Arc<State>,
     request: Request<Arriving>,
@@ -167,7 +166,7 @@ pub(super) async fn answer(
     let memory = Arc::clone(&request.body().memory);
     let (body, _share) = body::message(state, request, most).await?;
     let mut request = codec::sharing(&body, |body| codec::decode_request(body, value_bytes_max))?;
-    // Only what is needed stays in memory while the lanes work.
+    // Free the body before the pipeline runs.
     drop(body);
     let folds = batch::unfold(&mut request.operations);
     if !is_peer {
@@ -182,7 +181,7 @@ pub(super) async fn answer(
         is_held_back: is_held_back(&request.operations),
     };
     let budget = Duration::from_millis(u64::from(request.budget_ms.min(BUDGET_MS_MAX)));
-    // A client is told of the recovery for each operation, so that a cache can answer with a miss.
+    // A client gets one refusal per operation, so that a cache can answer with a miss.
     let is_recovering = !is_peer && state.epochs.is_recovering();
     if !is_recovering {
         await_epoch(state, &request, arrived + budget).await?;
@@ -205,8 +204,8 @@ pub(super) async fn answer(
     let reply = Reply {
         cluster: view.cluster,
         node: state.node,
-        // It may have changed while the lanes worked: a refusal that tells of a newer epoch must
-        // not come with an older one, which would tell the client that there is nothing to fetch.
+        // Read again, because the view may have changed. A refusal for a newer epoch that came with
+        // an older epoch number would tell the client that there is nothing to fetch.
         epoch: state.view().ordinal(),
         time_ms: state.pipeline.clock().now_ms(),
         load: state.pipeline.load(),
@@ -215,7 +214,7 @@ pub(super) async fn answer(
     };
     let pieces = Pieces::encode(&reply, about, reply.results.iter().find_map(value_of));
     drop((reply, answered.shares));
-    // A refusal would say that nothing was done.
+    // After a write the reply must be sent, because a refusal means that nothing was done.
     let share = match answered.may_have_written {
         true => memory.take_anyway(pieces.capacity()),
         false => {
@@ -241,7 +240,7 @@ fn refuse_all(operations: &[Operation]) -> Answered {
     }
 }
 
-/// The value that an answer brings, if it may be large.
+/// The value in an answer, if it may be large.
 fn value_of(answer: &Answer) -> Option<&Bytes> {
     match answer {
         Answer::Found(record) => Some(&record.value),
@@ -250,7 +249,7 @@ fn value_of(answer: &Answer) -> Option<&Bytes> {
     }
 }
 
-/// Waits until this node can serve the request's epoch, or has looked for it.
+/// Waits until this node has the request's epoch, or has tried to fetch it.
 async fn await_epoch(
     state: &Arc<State>,
     request: &message::Request,
@@ -308,8 +307,8 @@ async fn run(
     Ok(answered)
 }
 
-/// Lets the lanes work. Pages for other servers wait until they may move; for how long clients wait
-/// is noted for that.
+/// Runs the operations in the pipeline. Pages for peers first wait for the stream throttle, which
+/// adapts to the client latency measured here.
 async fn work(
     state: &State,
     request: message::Request,
@@ -329,8 +328,8 @@ async fn work(
     let priority = state.upkeep.priority(&request.operations);
     let passed = gate.pass_as(page_bytes(&request.operations), priority, waits_until);
     let passed = passed.await;
-    // What waited too long is refused as too late, and asked for again: nobody is to take this
-    // server for absent.
+    // If the throttle timed out, the pipeline refuses with `TooLate`. The peer then retries, and
+    // does not consider this node down.
     let deadline = match passed {
         Some(_) => arrived + budget,
         None => arrived,

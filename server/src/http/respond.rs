@@ -1,4 +1,4 @@
-//! Responses.
+//! Builds responses and error responses.
 
 use crate::budget::Share;
 use annulet_protocol::codec::{self, DecodeError};
@@ -66,7 +66,7 @@ pub(crate) fn refusal(
     }
 }
 
-/// Too much to do: come back a moment later.
+/// A 503 that asks the client to retry shortly.
 pub(crate) fn overloaded(message: &str) -> Refused {
     let kind = FailureKind::Overloaded;
     let mut refused = refusal(StatusCode::SERVICE_UNAVAILABLE, kind, message);
@@ -125,7 +125,7 @@ pub(crate) fn of(status: StatusCode, content_type: &'static str, body: Bytes) ->
     response
 }
 
-/// A message whose bytes give back their share of the memory when they are sent and dropped.
+/// A response that releases its share of the memory budget when its body is dropped.
 pub(crate) fn held(bytes: Vec<u8>, share: Share) -> Response {
     struct Held(
         Vec<u8>,

@@ -1,10 +1,8 @@
-//! Room for connections: how many are open, and which one goes when another wants in.
+//! Enforces the connection limit by evicting idle connections.
 //!
-//! Idle connections must not keep others out, whoever holds them and however many. So when all
-//! places are taken, the connection goes that is worth least: one whose holder has presented no
-//! certificate of the cluster before one whose holder has, and among these the one that has had no
-//! request for longest. Nobody goes who has a request under way. A connection that still shakes
-//! hands has had none.
+//! Idle connections must never lock out new ones. When all slots are taken, unauthenticated
+//! connections are evicted first, and within each class the least recently used. A connection with
+//! a request in flight is never evicted. One that is still in its handshake counts as idle.
 
 use crate::clock;
 use crate::metrics::{ClosedLabels, Metrics};
@@ -15,13 +13,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// How long one that wants in waits before it looks again who can go.
+/// How long a new connection waits for a slot before it tries another eviction.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// Connections that are looked at for one that can go. Those with requests under way are looked at
-/// last the next time.
+/// The most connections examined per eviction. Busy ones move to the back of their class.
 const LOOKS_MAX: usize = 1024;
 
-/// All connections of a server.
+/// All connections of a node.
 #[derive(Debug)]
 pub(super) struct Room {
     free: Arc<Semaphore>,
@@ -30,17 +27,17 @@ pub(super) struct Room {
     listed: Mutex<Listed>,
 }
 
-/// Connections by their worth, the least first. A worth may be out of date, and is then too low:
-/// it is corrected when its turn comes, so that a request costs no lock.
+/// Connections in eviction order. An entry's priority may be stale, and is then too low. It is
+/// refreshed when it reaches the front, so that requests take no lock.
 #[derive(Debug, Default)]
 struct Listed {
     order: BTreeMap<Worth, Arc<Place>>,
-    /// Under which worth each connection is listed.
+    /// Each connection's key in `order`.
     worths: HashMap<u64, Worth>,
     last: u64,
 }
 
-/// What a connection is worth. It only grows.
+/// A connection's priority. The lowest is evicted first, and it never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Worth {
     known: bool,
@@ -48,28 +45,28 @@ struct Worth {
     number: u64,
 }
 
-/// What is known of one connection.
+/// The activity of one connection.
 #[derive(Debug)]
 struct Place {
     number: u64,
     started: Instant,
-    /// Whether its holder has presented a certificate of the cluster.
+    /// Whether the client presented a certificate of the cluster.
     known: AtomicBool,
-    /// Requests under way, long answers that are being sent included.
+    /// Requests in flight, including long replies that are being sent.
     requests: AtomicUsize,
-    /// When the last request ended, or when it was accepted.
+    /// When the last request finished, or else when the connection was accepted.
     used_ms: AtomicU64,
     leave: Notify,
 }
 
-/// Why a connection is closed that could have gone on.
+/// Why the node closes a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Closing {
     /// It had no request for too long.
     Idle,
-    /// Another one wanted in.
+    /// It was evicted for a new connection.
     Room,
-    /// It left an answer for too long.
+    /// The client did not read a reply in time.
     Stalled,
     /// Its certificate was revoked.
     Revoked,
@@ -87,7 +84,6 @@ impl Closing {
 }
 
 impl Room {
-    /// Room for so many.
     pub(super) fn new(most: usize, metrics: Arc<Metrics>) -> Arc<Self> {
         Arc::new(Self {
             free: Arc::new(Semaphore::new(most)),
@@ -97,7 +93,7 @@ impl Room {
         })
     }
 
-    /// A place for one more, as soon as there is one.
+    /// Waits for a slot, evicting an idle connection if necessary.
     pub(super) async fn seat(self: &Arc<Self>) -> Seat {
         loop {
             if let Ok(free) = self.free.clone().try_acquire_owned() {
@@ -125,12 +121,12 @@ impl Room {
         }
     }
 
-    /// Tells the connection of least worth to go. Says whether there is one that can.
+    /// Evicts the idle connection with the lowest priority. Returns whether it found one.
     fn make_room(&self) -> bool {
         let mut listed = self.lock();
         let mut busy = Vec::new();
         let mut told = false;
-        // Twice each, so that one whose worth was out of date has its turn as well.
+        // Two visits each, so that an entry can be evicted after its priority is refreshed.
         for _ in 0..LOOKS_MAX.min(2 * listed.order.len()) {
             let Some((worth, place)) = listed.order.pop_first() else {
                 break;
@@ -152,7 +148,7 @@ impl Room {
         told
     }
 
-    /// Nothing leaves the list torn, so a poisoned lock is still good.
+    /// A panic cannot leave the list inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Listed> {
         self.listed.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -211,7 +207,7 @@ impl Place {
     }
 }
 
-/// The place of one connection, given back when dropped.
+/// A connection's slot, released when dropped.
 #[derive(Debug)]
 pub(super) struct Seat {
     room: Arc<Room>,
@@ -220,18 +216,16 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// Notes that its holder has presented a certificate of the cluster.
+    /// Marks the connection as authenticated.
     pub(super) fn note_known(&self) {
         self.place.known.store(true, Ordering::Relaxed);
     }
 
-    /// For the requests of the connection.
     pub(super) fn requests(&self) -> Requests {
         Requests(self.place.clone())
     }
 
-    /// Waits until the connection must go, and says why: it had no request for `idle`, or has to
-    /// make room.
+    /// Waits until the connection is evicted or has had no request for `idle`.
     pub(super) async fn closing(&self, idle: Duration) -> Closing {
         loop {
             tokio::select! {
@@ -241,12 +235,12 @@ impl Seat {
             if self.place.is_idle() {
                 return Closing::Room;
             }
-            // A request came in between: somebody else has to go.
+            // A request has arrived since, so another connection must be evicted.
             self.room.lock().list(self.place.clone());
         }
     }
 
-    /// Waits until the connection had no request for so long.
+    /// Waits until the connection has had no request for `limit`.
     async fn unused(&self, limit: Duration) {
         loop {
             let place = &self.place;
@@ -255,7 +249,7 @@ impl Seat {
                 let unused_ms = place.now_ms().saturating_sub(used_ms);
                 limit.saturating_sub(Duration::from_millis(unused_ms))
             } else {
-                // What is under way now ends after this moment, and then all of the time is left.
+                // The idle time starts only when the requests in flight finish.
                 limit
             };
             if left.is_zero() {
@@ -265,7 +259,7 @@ impl Seat {
         }
     }
 
-    /// Counts that the connection is closed for this reason.
+    /// Counts the close in the metrics.
     pub(super) fn count(&self, why: Closing) {
         let labels = ClosedLabels { why: why.name() };
         self.room.metrics.closed.get_or_create(&labels).inc();
@@ -279,19 +273,19 @@ impl Drop for Seat {
     }
 }
 
-/// Begins requests of one connection.
+/// Tracks the requests of one connection.
 #[derive(Clone, Debug)]
 pub(super) struct Requests(Arc<Place>);
 
 impl Requests {
-    /// A request is under way until what this gives is dropped.
+    /// Counts a request as in flight until the guard is dropped.
     pub(super) fn begin(&self) -> UnderWay {
         self.0.requests.fetch_add(1, Ordering::AcqRel);
         UnderWay(self.0.clone())
     }
 }
 
-/// A request, and its answer if that takes long to send.
+/// The guard of a request in flight. A long reply holds it until it is sent.
 #[derive(Debug)]
 pub(super) struct UnderWay(Arc<Place>);
 

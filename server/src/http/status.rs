@@ -1,4 +1,4 @@
-//! What a server says of itself to people and their tools.
+//! The endpoints that report on this node to operators and their tools.
 
 use super::respond::{self, Refused, Response, refusal};
 use crate::background::{self, safe_to_stop, space};
@@ -10,21 +10,21 @@ use http::StatusCode;
 use serde::Serialize;
 use std::sync::Arc;
 
-/// What is kept for servers that are away.
 pub(super) async fn hints(state: &Arc<State>) -> Result<Response, Refused> {
     let report = background::report(state).await;
     let report = report.map_err(|error| unread("the hints", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
-/// How much is held, and how far copies are.
+/// Reports stored bytes and rebalance progress.
 pub(super) async fn status(state: &Arc<State>) -> Result<Response, Refused> {
     let report = background::status(state).await;
     let report = report.map_err(|error| unread("the storage status", &error))?;
     Ok(message(StatusCode::OK, &report))
 }
 
-/// Whether this server can be stopped. A status says it, so that a script need not read the answer.
+/// Reports whether this node can be stopped, also in the status code, so that a script need not
+/// decode the body.
 pub(super) async fn safe_to_stop(state: &Arc<State>) -> Result<Response, Refused> {
     let reply = safe_to_stop::ask(state).await;
     let reply = reply.map_err(|error| unread("the pending work", &error))?;

@@ -1,9 +1,9 @@
-//! The requests of one HTTP/2 connection, worked on by the connection's own task.
+//! Runs the requests of an HTTP/2 connection on the connection's own task.
 //!
-//! With a task for each request, the first answer that is ready wakes the connection, which writes
-//! that one answer: a system call and a TLS record for each. Here all requests that can go on do,
-//! and then the connection writes all their answers at once. Nothing is left behind when the
-//! connection ends. A client that wants more than one core of a server opens another connection.
+//! With a task per request, each reply would wake the connection and cost a system call and a TLS
+//! record. Here all ready requests run first, and the connection then writes their replies
+//! together. No task outlives the connection. A client that needs more than one core of a node
+//! opens another connection.
 
 use super::repoll::repolling;
 use futures_util::StreamExt;
@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Takes requests as hyper begins them. Bounded by the streams of the connection.
+/// The executor that collects hyper's new requests. The connection's stream limit bounds it.
 #[derive(Clone, Default)]
 pub(super) struct Begun(Arc<Mutex<Vec<Task>>>);
 
@@ -35,7 +35,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Begun {
     }
 }
 
-/// The requests under way.
+/// The requests in flight.
 #[derive(Default)]
 pub(super) struct Tasks {
     begun: Begun,
@@ -43,7 +43,7 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// For the connection.
+    /// The executor to give to the connection.
     pub(super) fn begun(&self) -> Begun {
         self.begun.clone()
     }
@@ -59,8 +59,8 @@ impl Tasks {
         context: &mut Context<'_>,
     ) -> Poll<C::Output> {
         loop {
-            // What is done is done; `Pending` means that the rest waits, or that it is the turn of
-            // other connections.
+            // `Pending` means that the remaining requests are waiting, or that this task must
+            // yield.
             while let Poll::Ready(Some(())) = self.running.poll_next_unpin(context) {}
             if let Poll::Ready(ended) = connection.as_mut().poll(context) {
                 return Poll::Ready(ended);

@@ -1,11 +1,11 @@
-//! Answers that wait to be taken, and for how long they may.
+//! Detects clients that do not read their replies.
 //!
-//! Until its caller takes it, an answer holds memory that all callers share. So each has a time of
-//! its own for that, whatever else its connection does. A long one has as much for every piece: a
-//! slow network is no reason to cut its reader off.
+//! An unread reply holds shared memory, so each reply has its own timeout, regardless of other
+//! traffic on the connection. The timeout restarts with each piece of a long reply, so that a slow
+//! network does not trigger it.
 //!
-//! Time passes in turns, and a connection only counts the answers that wait since this turn and
-//! since the one before. So a short answer costs no lock, no timer and no look at the clock.
+//! Time is divided into turns, and a connection only counts the replies waiting since this turn and
+//! since the previous one. So a short reply needs no lock, timer or clock reading.
 
 use super::respond::Rest;
 use super::room::UnderWay;
@@ -16,21 +16,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// An answer has its time anew for each further piece of this length. A shorter one fits into the
-/// system's buffers, or else its reader does not read.
+/// A reply's timeout restarts after this many bytes. A shorter reply fits in the socket buffer,
+/// unless the client has stopped reading.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// How many answers of one connection wait to be taken.
+/// Counts the unread replies of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Unread {
     /// The number of this turn.
     turn: AtomicUsize,
-    /// Answers that wait since this turn, and since the one before: each at its number modulo two.
+    /// The replies waiting since this turn and since the previous one, indexed by turn modulo 2.
     waiting: [AtomicUsize; 2],
 }
 
 impl Unread {
-    /// Waits until a piece of an answer was left for `limit`. It may be left for up to twice that.
+    /// Waits until a reply has stalled for between `limit` and twice `limit`.
     pub(super) async fn stalled(&self, limit: Duration) {
         loop {
             sleep(limit).await;
@@ -40,13 +40,13 @@ impl Unread {
         }
     }
 
-    /// Begins another turn. Says whether an answer has waited for the whole of the last one.
+    /// Starts the next turn. Returns whether a reply has waited for the whole of the last one.
     fn end_turn(&self) -> bool {
         let next = self.turn.fetch_add(1, Ordering::Relaxed) + 1;
         self.waiting[next % 2].load(Ordering::Relaxed) > 0
     }
 
-    /// Counts an answer, and gives the turn since which it waits.
+    /// Counts a reply, and returns the current turn.
     fn add(&self) -> usize {
         let turn = self.turn.load(Ordering::Relaxed);
         self.waiting[turn % 2].fetch_add(1, Ordering::Relaxed);
@@ -58,21 +58,20 @@ impl Unread {
     }
 }
 
-/// The bytes of an answer until they are taken.
+/// A reply's unsent bytes.
 #[derive(Debug)]
 pub(super) struct Waiting {
     bytes: Chain<Bytes, Chain<Bytes, Bytes>>,
     unread: Arc<Unread>,
-    /// The turn in which this piece of it began to wait.
+    /// The turn in which the current piece began to wait.
     since: usize,
-    /// Bytes of this piece that were taken.
+    /// The bytes of the current piece that were sent.
     taken: usize,
-    /// A long answer takes time to send, and its request is under way for so long.
+    /// Keeps the request in flight while a long reply is sent.
     _request: Option<UnderWay>,
 }
 
 impl Waiting {
-    /// The answer to a request.
     pub(super) fn new(body: Bytes, rest: Rest, request: UnderWay, unread: Arc<Unread>) -> Self {
         let bytes = body.chain(rest.0.chain(rest.1));
         Self {
@@ -94,7 +93,6 @@ impl Buf for Waiting {
         self.bytes.chunk()
     }
 
-    /// The connection has taken so many bytes.
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
         self.taken += count;

@@ -24,32 +24,32 @@ use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Longest time that one server has to give its view.
+/// The timeout for fetching the view from one seed.
 const GIVE: Duration = Duration::from_secs(10);
-/// One server is given so long before the next is asked as well: any of them may be down.
+/// The delay before the next seed is tried in parallel, because any of them may be down.
 const NEXT_AFTER: Duration = Duration::from_millis(500);
-/// How often all servers to join are asked, until it is given up.
+/// The most rounds over all `join` addresses.
 const ROUNDS: usize = 20;
-/// Time between two rounds.
+/// The pause between two rounds.
 const AGAIN: Duration = Duration::from_millis(500);
-/// The name for people of a cluster that a server begins.
+/// The display name of a cluster that is founded without a cluster file.
 const NAME: &str = "annulet";
 
 /// The source of a node's first view.
 pub(crate) enum FirstView {
-    /// The cluster file's, which of its members this server is, and its `feature_level_max`.
+    /// The cluster file's view, this node's id in it, and its `feature_level_max`.
     File(Box<View>, NodeId, Option<u32>),
-    /// That of the cluster whose certificate this server has, from a server that runs.
+    /// The view of a running node of this cluster.
     Join(ClusterId),
-    /// Of nobody but this server, in the cluster whose certificate it has.
+    /// A new view with this node as its only member.
     Bootstrap(ClusterId),
-    /// The view that the `peers` have, or else one of all of them.
+    /// The view that the `peers` have, or else a new one with all of them as members.
     Peers(ClusterId),
 }
 
 impl FirstView {
     /// # Errors
-    /// If a file cannot be used, or the cluster file does not list this server.
+    /// If a file cannot be used, or the cluster file does not list this node.
     pub(crate) fn of(config: &Config) -> Result<Self, ServerError> {
         if config.cluster.is_some() {
             return of_file(config);
@@ -90,10 +90,10 @@ impl FirstView {
         }
     }
 
-    /// The member whose data folder it is.
+    /// The node id with which to open the data directory.
     ///
     /// # Errors
-    /// If the system has no randomness: an id must never be drawn twice.
+    /// If the system provides no randomness, because ids must be unique.
     pub(crate) fn claim(&self) -> Result<Claim, ServerError> {
         Ok(match self {
             Self::File(_, node, _) => Claim::Is(*node),
@@ -104,7 +104,7 @@ impl FirstView {
         })
     }
 
-    /// The cluster file's, which is compared with what is stored.
+    /// The cluster file's view, if any, for comparison with the stored log.
     pub(crate) fn of_file(self) -> Option<View> {
         match self {
             Self::File(view, ..) => Some(*view),
@@ -112,11 +112,10 @@ impl FirstView {
         }
     }
 
-    /// The view that the chain of a new data folder begins with, and what is noted with it of the
-    /// epochs before.
+    /// The first view of a new data directory, and a batch with the records of earlier epochs.
     ///
     /// # Errors
-    /// [`ServerError::NoSeed`], or what of the settings cannot be.
+    /// [`ServerError::NoSeed`], or if the settings do not form a valid view.
     pub(crate) async fn get(
         self,
         config: &Config,
@@ -158,7 +157,7 @@ fn of_file(config: &Config) -> Result<FirstView, ServerError> {
     Ok(FirstView::File(Box::new(view), member.id, level_max))
 }
 
-/// A view of this server alone.
+/// A view with this node as its only member.
 fn bootstrap(cluster: ClusterId, config: &Config, node: NodeId) -> Result<View, ServerError> {
     create(cluster, config, vec![member(config, node)], SUPPORTED)
 }
@@ -174,7 +173,8 @@ pub(super) fn member(config: &Config, node: NodeId) -> MemberEntry {
     }
 }
 
-/// The first view of a new cluster. Its seed is drawn, so that no two clusters place keys alike.
+/// The first view of a new cluster. Its hash seed is random, so that clusters place keys
+/// differently.
 pub(super) fn create(
     cluster: ClusterId,
     config: &Config,
@@ -190,7 +190,7 @@ pub(super) fn create(
     Ok(annulet_ring::metadata::begin(view))
 }
 
-/// What the first server gives that can. All are asked again until it is given up.
+/// Fetches the view from the seeds, retrying for [`ROUNDS`] rounds.
 async fn join(
     cluster: ClusterId,
     seeds: &[String],
@@ -213,8 +213,8 @@ async fn join(
     Err(ServerError::NoSeed(why.join("; ")))
 }
 
-/// What the first server gives that can, or what is wrong with each. The next one is asked as soon
-/// as one fails or is slow.
+/// Returns the first view that a seed provides, or all seeds' errors. The next seed is tried as
+/// soon as one fails or is slow.
 pub(super) async fn first_given(
     cluster: ClusterId,
     seeds: &[String],
@@ -245,7 +245,7 @@ async fn ask(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch),
     given.map_err(|error| format!("`{seed}`: {error}"))
 }
 
-/// A server's view, and what is to be noted of the epochs that led to it.
+/// Fetches a seed's view, and the records of the epochs that led to it.
 async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Batch), String> {
     let mut link = Link::open(cluster, tls, seed).await?;
     let body = link.get("/v1/view", VIEW_BYTES_MAX).await?;
@@ -265,15 +265,15 @@ async fn given_by(cluster: ClusterId, seed: &str, tls: &Tls) -> Result<(View, Ba
     if view.epoch > 1
         && let Err(why) = records_before(&view, &mut link, &mut records).await
     {
-        // They only help who is asked again for a change of long ago.
+        // They only serve to recognise a retry of an old change.
         tracing::info!(%why, "failed to fetch all earlier epochs");
     }
     let noted = earlier(&view, &records);
     Ok((view, noted))
 }
 
-/// The records that led to a server's view, as far back as changes are looked for. Those of later
-/// epochs may be among them; a server of an older version gives none.
+/// Fetches the records before a view, as far back as retried changes are recognised. They may
+/// include later epochs. A node of an older version returns none.
 async fn records_before(
     view: &View,
     link: &mut Link,

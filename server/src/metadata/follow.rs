@@ -22,21 +22,22 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Longest time that a majority of the keepers has until this server goes on with what it has.
+/// The longest wait for a majority of the voters, after which this node continues with its own
+/// view.
 const MAJORITY: Duration = Duration::from_secs(1);
-/// Longest time that one look-up takes.
+/// The timeout of one lookup.
 const LOOK_UP: Duration = Duration::from_secs(1);
-/// For so long after the end of a look-up that found nothing new, requests start no other.
+/// After a lookup that found nothing new, requests start no other for this long.
 const FRUITLESS: Duration = Duration::from_millis(250);
-/// Longest time to fetch from a peer that has more.
+/// The timeout for fetching from a peer that is ahead.
 const FETCH: Duration = Duration::from_secs(10);
 
 /// Locks that serialize epoch lookups. Each is held by the lookup in progress.
 #[derive(Debug, Default)]
 pub(crate) struct LookUps {
-    /// Look-ups for requests: when the last one ended, if it found nothing new.
+    /// For lookups that requests trigger. Holds the end time of the last one, if it found nothing.
     fruitless: Arc<Mutex<Option<Instant>>>,
-    /// Fetches from a peer that told of more. They may take long: no look-up waits for them.
+    /// For fetches that heartbeats trigger. They can be slow, so lookups do not wait for them.
     told: Mutex<()>,
 }
 
@@ -50,8 +51,8 @@ pub(super) async fn at_start(state: &Arc<State>) {
     let _ = timeout(MAJORITY, asked.join_all()).await;
 }
 
-/// Asks the keepers whether there is more, until a majority of them has answered or the time for it
-/// is over: after the start, and before a change is refused.
+/// Asks the voters for newer epochs, until a majority has answered or the time is up. Runs at
+/// startup, and before a change is rejected.
 pub(super) async fn ask_majority(state: &Arc<State>) {
     let keepers = state.view().tip.keepers.clone();
     let others: Vec<_> = keepers
@@ -80,11 +81,11 @@ pub(super) async fn ask_majority(state: &Arc<State>) {
     }
 }
 
-/// A peer tells of its chain.
+/// Compares the log position in a peer's heartbeat with this node's, and catches up if needed.
 pub(crate) fn heard(state: &Arc<State>, theirs: &Hello) {
     super::features::heard(state, theirs);
     let point = theirs.point();
-    // A peer without a hash does not know of chains.
+    // A peer that sends no hash predates the metadata log.
     if point.hash == Default::default() || point == state.view().point() {
         return;
     }
@@ -116,7 +117,7 @@ async fn compare(
                 .await
                 .map_err(|_| "timed out")?
         }
-        // It acts under what is only held here: a majority of its keepers holds it.
+        // The peer has applied an epoch that is only stored here, so a majority of voters has it.
         Relation::Same => settle(state, newest).await,
         Relation::Behind => Ok(()),
         Relation::Abandoned => {
@@ -129,7 +130,8 @@ async fn compare(
             Ok(())
         }
         Relation::Fork => {
-            // What a cluster file says was decided by nobody.
+            // A different first epoch only means different cluster files, and no conflicting
+            // decision.
             if theirs.number > first {
                 stop(state, format!("peer {node} is at epoch {}", theirs.number));
             }
@@ -146,11 +148,11 @@ async fn settle(state: &Arc<State>, settled: EpochId) -> Result<(), String> {
         .map_err(|_| "this node is shutting down".into())
 }
 
-/// A request is about an epoch or a bucket that is not known here: waits until it is, or until
-/// peers were asked for it, and leaves time to answer that this server is behind. A look-up that
-/// found nothing is not repeated at once, whatever requests are about.
+/// Waits until this node knows a request's epoch and buckets, or has asked peers for them. It
+/// leaves time to reply that the node is behind. A fruitless lookup is not repeated at once, for
+/// any request.
 pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: Instant) {
-    // From before the first look at the view: no change after it is missed.
+    // Subscribe before the first check, so that no change is missed.
     let mut views = state.pipeline.view_changes();
     let is_ahead = || request.is_ahead_of(&state.view());
     let left = deadline.saturating_duration_since(clock::now()) / 2;
@@ -168,9 +170,10 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
                         let _ = timeout(FRUITLESS, views.changed()).await;
                         continue;
                     }
-                    // The look-up that was waited for may have found it.
+                    // The lookup that held the lock may have found it.
                     if is_ahead() {
-                        // It is for all that wait, and goes on if this request is given up.
+                        // Spawned, because other requests wait for it even if this one is
+                        // cancelled.
                         tokio::spawn(look_up(Arc::clone(state), fruitless));
                     }
                 }
@@ -185,14 +188,13 @@ pub(crate) async fn catch_up(state: &Arc<State>, request: &Request, deadline: In
     }
 }
 
-/// Asks peers for newer epochs, until one of them had some.
+/// Asks peers for newer epochs, until one of them has some.
 async fn look_up(state: Arc<State>, mut fruitless: OwnedMutexGuard<Option<Instant>>) {
     state.metrics.epoch_lookups.inc();
     let view = state.view();
     let has_news = || state.view().ordinal() > view.ordinal();
     let mut asked = ask_all(&state, sources(&state, &view));
     let asking = async { while !has_news() && asked.join_next().await.is_some() {} };
-    // Who has not answered by then is not waited for.
     let _ = timeout(LOOK_UP, asking).await;
     *fruitless = (!has_news()).then(clock::now);
 }
@@ -208,7 +210,7 @@ fn asks_voters(state: &State) -> bool {
     gossip::asks_voters(view.members.ids(), &view.tip.keepers, state.node)
 }
 
-/// Fetches from each of these servers at once.
+/// Fetches from these nodes concurrently.
 fn ask_all(state: &Arc<State>, nodes: Vec<NodeId>) -> JoinSet<Result<(), String>> {
     let mut asked = JoinSet::new();
     for node in nodes.into_iter().filter(|node| *node != state.node) {
@@ -218,7 +220,7 @@ fn ask_all(state: &Arc<State>, nodes: Vec<NodeId>) -> JoinSet<Result<(), String>
     asked
 }
 
-/// Takes what a server has more.
+/// Fetches and applies all epochs that a peer has beyond this node's.
 pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String> {
     loop {
         let ours = newest(state).await?;
@@ -270,7 +272,7 @@ pub(super) async fn fetch(state: &Arc<State>, node: NodeId) -> Result<(), String
     }
 }
 
-/// The newest epoch that is held here.
+/// The head of this node's log.
 async fn newest(state: &Arc<State>) -> Result<EpochId, String> {
     let newest = super::in_chain(state, |chain, _| Ok(chain.newest())).await;
     newest.map_err(|error| error.to_string())

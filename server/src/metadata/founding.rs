@@ -128,7 +128,7 @@ async fn ask(cluster: ClusterId, address: &str, tls: &Tls) -> Answer {
     answer.unwrap_or_else(Answer::Unreachable)
 }
 
-/// Each value is replaced whole, so a poisoned lock is still good.
+/// Each value is replaced whole, so a poisoned lock is still usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -19,38 +19,36 @@ use annulet_ring::metadata::{self, Rejection};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two looks at the view.
+/// The interval between checks of the view.
 const LOOK: Duration = Duration::from_millis(200);
-/// Time until a change is tried again that could not be decided.
+/// The delay before a failed change is retried.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// How this node becomes a member of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Membership {
-    /// By the cluster file, in which it has this address.
+    /// The cluster file lists it, with this address.
     Listed(String),
-    /// By itself.
+    /// It proposes its own admission.
     Joins(JoinRequest),
 }
 
 /// The settings with which a node asks to join.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinRequest {
-    /// It, as it joins.
     member: Member,
-    /// Names the change that admits it, at every start the same.
+    /// The id of the change that admits it, which is the same across restarts.
     change: ChangeId,
     replaces: Option<NodeId>,
     /// Whether it has `peers`, and so replaces any member at its address when it joins.
     takes_address: bool,
     /// See [`Identity::predecessor`].
     predecessor: Option<NodeId>,
-    /// Whether it was a member under the view that was stored when it started.
+    /// Whether it was a member in the view that was stored at startup.
     was_member: bool,
 }
 
 impl Membership {
-    /// How the server of a data folder is one that holds this view.
     pub(crate) fn of(config: &Config, identity: &Identity, stored: &View) -> Self {
         if config.cluster.is_some() {
             return Self::Listed(config.advertised().to_owned());
@@ -99,18 +97,18 @@ pub(crate) fn predecessor(view: &View, node: NodeId, address: &str) -> Option<No
         .filter(|_| view.member(node).is_none())
 }
 
-/// What is to be done next.
+/// The next step towards this node's configured membership.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
     Join,
     Move(SetMember),
     Replace(LeaveMember),
-    /// Others have to go on first.
+    /// The controller must activate this node first.
     Wait,
     Nothing,
 }
 
-/// What tells the others where a member is.
+/// The change that sets a member's address.
 fn is_at(id: NodeId, address: &str) -> SetMember {
     SetMember {
         id,
@@ -119,7 +117,6 @@ fn is_at(id: NodeId, address: &str) -> SetMember {
     }
 }
 
-/// What a view lacks of what a server is to be in it.
 fn next(view: &View, wish: &JoinRequest) -> Next {
     let Some(member) = view.member(wish.member.id) else {
         // Only the recorded predecessor is remembered after the join, so any other member at this
@@ -144,7 +141,7 @@ fn next(view: &View, wish: &JoinRequest) -> Next {
     }
 }
 
-/// Sees to it that this server is the member that it is to be.
+/// Makes the cluster's record of this node match its configuration.
 pub(super) async fn run(state: &Arc<State>) {
     match &state.membership {
         Membership::Listed(address) => stay(state, address).await,
@@ -152,14 +149,14 @@ pub(super) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Until a member of the cluster file is none any more. Whoever changes something else of it also
-/// says where it is, as far as is known there, which may be by an older file. And where this server
-/// knows of its own file that it has moved, others may not: who has joined later has none.
+/// Keeps the address of a node from the cluster file up to date, until it is removed. Any change to
+/// a member also sets its address, possibly from an older file. And nodes that joined later have no
+/// file, so they miss a move that only the file records.
 async fn stay(state: &Arc<State>, address: &str) {
     if state.view().member(state.node).is_none() {
         return has_left(state);
     }
-    // The epoch, as an ordinal, since which all know it.
+    // The ordinal of the epoch in which the address was last announced.
     let mut told = 0;
     loop {
         let is_known = match state.view().member(state.node) {
@@ -186,7 +183,7 @@ async fn stay(state: &Arc<State>, address: &str) {
     }
 }
 
-/// Until this server is what it is to be.
+/// Proposes changes until this node's membership matches its configuration.
 async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
     let mut was_member = wish.was_member;
     loop {
@@ -214,7 +211,8 @@ async fn become_member(state: &Arc<State>, wish: &JoinRequest) {
             Ok(()) => {
                 tracing::info!(?next, "membership change applied");
                 if next == Next::Join && state.view().member(state.node).is_none() {
-                    // It was made before, and undone since: asking again at once changes nothing.
+                    // The join was applied earlier and undone since, so retrying at once is
+                    // useless.
                     tokio::time::sleep(AGAIN).await;
                 }
             }
@@ -252,14 +250,14 @@ async fn change(state: &Arc<State>, command: MemberCommand) -> Result<(), NotMad
     propose::make(state, change, own).await.map(drop)
 }
 
-/// Ends this server: as it is set up it cannot be a member.
+/// Stops a node whose join was rejected.
 fn refused(state: &State, objection: &Rejection, view: &View, wish: &JoinRequest) {
     let why = format!("{objection}{}", advice(view, wish));
     tracing::error!(why, "this node cannot join");
     end(state, Ended::Refused(why.clone()), why);
 }
 
-/// What to do about the member that has this server's address.
+/// Advice for the operator about the member that has this node's address.
 fn advice(view: &View, wish: &JoinRequest) -> String {
     let there = metadata::taken_by(view, &wish.member, wish.replaces);
     let Some(Member { id, address, .. }) = there else {
@@ -267,7 +265,7 @@ fn advice(view: &View, wish: &JoinRequest) -> String {
     };
     let replaced = wish.replaces.and_then(|id| view.member(id));
     let to_do = match replaced.is_some_and(|member| member.address == *address) {
-        // Two were lost here, and it replaces one.
+        // Two members were lost at this address, and this node replaces only one.
         true => {
             format!("decommission it with `annulet node leave {id}`, then start this node again")
         }
@@ -276,7 +274,7 @@ fn advice(view: &View, wish: &JoinRequest) -> String {
     format!("; if that node's data is lost or the node is being retired, {to_do}")
 }
 
-/// Ends a node that the cluster removed automatically, or without waiting for its data.
+/// Stops a node that the cluster removed automatically, or without waiting for its data.
 ///
 /// After an orderly decommission, the node runs until the operator stops it, because a supervisor
 /// would restart it in a loop.
@@ -306,13 +304,13 @@ fn has_left(state: &State) {
     end(state, Ended::Left, "the node has left the cluster");
 }
 
-/// Ends a server whose store is well.
+/// Stops a node whose store is healthy.
 pub(crate) fn end(state: &State, ended: Ended, why: impl Into<String>) {
     let _ = state.epochs.ended.set(ended);
     state.pipeline.give_up(why.into());
 }
 
-/// What a member is was said when it joined; later an operator changes it, all but the region.
+/// Warns if the configuration differs from the member's settings, which it sets only at the join.
 fn warn_of_differences(view: &View, wish: &JoinRequest) {
     let Some(is) = view.member(wish.member.id) else {
         return;

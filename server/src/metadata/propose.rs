@@ -31,28 +31,29 @@ use tokio::sync::MutexGuard;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Longest time that a change is tried.
+/// How long a change is retried.
 const CHANGE: Duration = Duration::from_secs(4);
-/// Longest time that a change which was made waits for a majority of the keepers to act under it.
+/// How long a decided change waits for a majority of the voters to apply it.
 const KEEPERS: Duration = Duration::from_secs(1);
-/// Longest time that one server has for one question.
+/// The timeout of one message to one node.
 pub(super) const QUESTION: Duration = Duration::from_millis(QUESTION_MS);
-/// Shortest time between two attempts; up to twice as long, at random, so that of two servers that
-/// are in each other's way one goes first.
+/// The backoff after being preempted. Jitter of up to the same again separates duelling proposers.
 const AGAIN: Duration = Duration::from_millis(20);
-/// The same after too few keepers answered.
+/// The backoff after too few voters answered.
 const UNREACHABLE_AGAIN: Duration = Duration::from_millis(200);
-/// How long whoever began something has for it before others finish it; up to twice as long.
+/// How long a proposer has to finish its epoch before others do. Jitter up to doubles it.
 const FINISH_AFTER: Duration = Duration::from_millis(1_500);
 
 /// Why a change was not applied.
 #[derive(Debug)]
 pub(crate) enum NotMade {
-    /// It cannot be.
     Rejection(Rejection),
-    /// Too few keepers answer. It may be made later all the same, if `exposed`.
-    Unavailable { why: String, exposed: bool },
-    /// The server is about to stop.
+    /// Too few voters answered. If `exposed`, the change may still be applied later.
+    Unavailable {
+        why: String,
+        exposed: bool,
+    },
+    /// The node is about to stop.
     Failed,
 }
 
@@ -62,10 +63,10 @@ impl From<Failed> for NotMade {
     }
 }
 
-/// Makes a change of a bucket, or says why it cannot be made.
+/// Creates, changes or deletes a bucket.
 ///
 /// # Errors
-/// [`NotMade`].
+/// If the change is rejected or cannot be decided.
 pub(crate) async fn change(
     state: &Arc<State>,
     request: &BucketRequest,
@@ -76,13 +77,13 @@ pub(crate) async fn change(
     features::prepare(state, command).await?;
     let own = |view: &View| metadata::propose(view, *change, command);
     let (view, record) = make(state, *change, own).await?;
-    // The change is made, whoever has heard of it by then.
+    // The change is decided even if this times out.
     let _ = timeout(KEEPERS, tell_keepers(state, &view, record.point())).await;
     reply(&view, request, &record)
 }
 
-/// Has the keepers act under an epoch that they hold, until a majority does. Until then they say
-/// nothing of it, and they are asked whether there is a bucket.
+/// Tells the voters that an epoch is settled, until a majority has applied it. Voters do not reveal
+/// an epoch before that, and they are the nodes that are asked whether a bucket exists.
 async fn tell_keepers(state: &Arc<State>, view: &View, epoch: EpochId) {
     let keepers = &view.tip.keepers;
     let mut asked = JoinSet::new();
@@ -101,10 +102,10 @@ async fn tell_keepers(state: &Arc<State>, view: &View, epoch: EpochId) {
     }
 }
 
-/// Makes a change of a member, or says why it cannot be made.
+/// Applies a membership change.
 ///
 /// # Errors
-/// [`NotMade`].
+/// If the change is rejected or cannot be decided.
 pub(crate) async fn change_member(
     state: &Arc<State>,
     request: &MemberRequest,
@@ -127,8 +128,8 @@ pub(crate) async fn change_member(
     let absent = absent(state, &state.view());
     let own = |view: &View| {
         let record = metadata::propose_member(view, *change, command, &absent);
-        // Where nobody was heard of who could be a keeper in the place of who leaves, as after the
-        // second server has joined, one is asked: nothing is proposed before it answers.
+        // No successor for a leaving voter may have sent a heartbeat yet, such as just after the
+        // second node joined. Choose one anyway: nothing is proposed until it answers.
         record.or_else(|_| metadata::propose_member(view, *change, command, &[]))
     };
     let (view, record) = make(state, *change, own).await?;
@@ -150,8 +151,8 @@ pub(crate) async fn change_member(
     })
 }
 
-/// Only who does not answer can be given up. Who was given up already may be back: that it is given
-/// up stays true.
+/// Only an unreachable node can be marked as lost. One that is already marked stays lost, even if
+/// it is back.
 async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
     let question = ChainQuestion::Copies(Copies {});
     let view = state.view();
@@ -166,18 +167,18 @@ async fn check_silent(state: &Arc<State>, node: NodeId) -> Result<(), NotMade> {
     Err(NotMade::Rejection(Rejection::Conflict(why)))
 }
 
-/// Members that were not heard of lately, and so are not made keepers, in order of id.
+/// The members without a recent heartbeat, sorted by id. They are not made voters.
 pub(super) fn absent(state: &State, view: &View) -> Vec<NodeId> {
     let others = view.members.iter().map(|member| member.id);
     let others = others.filter(|node| *node != state.node);
     others.filter(|node| !state.peers.is_heard(*node)).collect()
 }
 
-/// Proposes what `own` says until it is made. Gives the view in which it was, or a later one, and
-/// the record that made it.
+/// Proposes the record that `own` builds until the change is decided. Returns a view that includes
+/// the change, and its record.
 ///
 /// # Errors
-/// [`NotMade`].
+/// If the change is rejected or cannot be decided.
 pub(super) async fn make(
     state: &Arc<State>,
     change: ChangeId,
@@ -210,7 +211,7 @@ pub(super) async fn make(
         let wanted = match own(&before) {
             Ok(record) => record.encode(),
             Err(objection) if is_newest => return Err(NotMade::Rejection(objection)),
-            // It may rest on a change that was made elsewhere and is not known here yet.
+            // The change may depend on an epoch that this node does not have yet.
             Err(_) => {
                 follow::ask_majority(state).await;
                 is_newest = true;
@@ -243,7 +244,7 @@ pub(super) async fn make(
     }
 }
 
-/// The attempt that is due: what was decided already and is only held is spread first.
+/// The next proposer. An epoch that is decided but not yet settled is replicated first.
 async fn next(
     state: &Arc<State>,
     turn: &mut MutexGuard<'_, Ballot>,
@@ -258,7 +259,7 @@ async fn next(
     Proposer::new(view, own, **turn)
 }
 
-/// The epoch that made the change, if one did.
+/// The record of the epoch that applied the change, if any.
 async fn made(state: &Arc<State>, change: ChangeId) -> Result<Option<EpochRecord>, NotMade> {
     let made = in_chain(state, move |chain, state| {
         chain.made(&Plain(state.pipeline.engine()), change)
@@ -269,8 +270,8 @@ async fn made(state: &Arc<State>, change: ChangeId) -> Result<Option<EpochRecord
     })
 }
 
-/// What is told of a change that was made: of a bucket that is there, how it is now, else how it
-/// was made; of one that is gone, its number and name.
+/// The reply to an applied change. It has the bucket's current settings, or else those that it was
+/// created with, or else only its number and name.
 fn reply(
     view: &View,
     request: &BucketRequest,
@@ -306,7 +307,7 @@ fn reply(
     })
 }
 
-/// A record was decided and is held by its keepers: it is acted under, and the others are told.
+/// Applies and announces a record that is decided and stored by a majority of its voters.
 pub(super) async fn conclude(state: &Arc<State>, record: Bytes) -> Result<(), Failed> {
     let Ok(decoded) = EpochRecord::decode(&record) else {
         return Ok(());
@@ -324,8 +325,8 @@ async fn pause(least: Duration) {
     tokio::time::sleep(least + more).await;
 }
 
-/// Brings to an end what was begun, if nobody else does for some time. `since`: when it was first
-/// seen unfinished, with the time that others are given; the same is returned.
+/// Completes an unfinished epoch if no other node does so in time. `since` is the time at which to
+/// step in, and the result is its value for the next call.
 pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option<Instant> {
     let unfinished = state.epochs.chain.lock().await.unfinished();
     let unfinished = unfinished?;
@@ -333,7 +334,7 @@ pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option
         let more = random::spread() % FINISH_AFTER.as_millis() as u64;
         return Some(clock::now() + FINISH_AFTER + Duration::from_millis(more));
     };
-    // Whoever has the turn is at it.
+    // A proposal in progress will finish it.
     let Ok(mut turn) = state.epochs.turn.try_lock() else {
         return Some(due);
     };
@@ -346,18 +347,18 @@ pub(super) async fn finish(state: &Arc<State>, since: Option<Instant>) -> Option
     match attempt(state, proposer, &mut exposed).await {
         Ok(Outcome::Settled(record)) => {
             tracing::info!("completed an epoch that was left unfinished");
-            // A store that failed ends the server.
+            // A store failure stops the node by itself.
             let _ = conclude(state, record).await;
             return None;
         }
         Ok(Outcome::Lost(ballot)) => *turn = (*turn).max(ballot),
         Ok(Outcome::Unsettled(_) | Outcome::Unreachable { .. }) | Err(Failed) => {}
     }
-    // Later again, at another time.
+    // Retry later, with new jitter.
     None
 }
 
-/// Makes one attempt. `exposed` becomes true if what is proposed may be decided without it.
+/// Runs one Paxos attempt. Sets `exposed` if another proposer could still decide its proposal.
 pub(super) async fn attempt(
     state: &Arc<State>,
     mut proposer: Proposer,
@@ -400,7 +401,8 @@ pub(super) async fn attempt(
                 effects.extend(proposer.handle_failure(from));
             }
             Some(Err(_)) => return Err(Failed),
-            // Every question is answered or fails, so the attempt was over before.
+            // Unreachable in practice: the attempt ends once every question is answered or has
+            // failed.
             None => return Ok(Outcome::Unreachable { why: None }),
         }
     }
@@ -413,7 +415,7 @@ fn spawn(asked: &mut JoinSet<Said>, state: &Arc<State>, to: Question, question: 
     asked.spawn(async move { (to, ask(&state, to.node, question).await) });
 }
 
-/// Asks a server; this one, too.
+/// Sends a metadata question to a node, which may be this one.
 pub(super) async fn ask(
     state: &Arc<State>,
     node: NodeId,

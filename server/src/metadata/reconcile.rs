@@ -19,12 +19,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Time between two looks while nothing is under way.
+/// The interval between checks while no rebalance is in progress.
 const EVERY: Duration = Duration::from_millis(EVERY_MS);
-/// Servers that are asked at a time.
+/// The most nodes that are asked at a time.
 const ASKED_MAX: usize = 64;
 
-/// Looks for ever.
+/// Proposes rebalance steps while this node is the controller.
 pub(super) async fn run(state: &Arc<State>) {
     let started = clock::now();
     let mut controller = Controller::default();
@@ -54,7 +54,7 @@ pub(super) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Has decided what should follow. Says whether there was something.
+/// Proposes the next step. Returns whether there was one.
 async fn step(
     state: &Arc<State>,
     view: &Arc<View>,
@@ -78,7 +78,7 @@ async fn step(
     Ok(true)
 }
 
-/// The record that should follow, by what the members say that have a part in it.
+/// Asks the members involved for their progress, and returns the next record, if any.
 async fn look(
     state: &Arc<State>,
     view: &Arc<View>,
@@ -108,7 +108,7 @@ async fn look(
     }
 }
 
-/// The record that follows by itself. `None`: none, or there is no plan.
+/// Plans the next record. `None` if nothing is due or planning fails.
 async fn plan(
     state: &Arc<State>,
     view: &Arc<View>,
@@ -133,7 +133,7 @@ async fn plan(
             tracing::error!(%error, "cannot plan a partition table for the current nodes");
             Ok(None)
         }
-        // Others of this server's duties go on, and the next view may be no such case.
+        // The node's other tasks continue, and the next view may not trigger the bug.
         Err(error) if error.is_panic() => {
             tracing::error!(%error, "rebalance planning panicked; this is a bug, please report it");
             Ok(None)
@@ -142,7 +142,7 @@ async fn plan(
     }
 }
 
-/// The newest epoch, as an ordinal, that each of these servers holds, of those that answer.
+/// The ordinal of the log head of each node that answers.
 pub(crate) async fn held_by(state: &Arc<State>, nodes: Vec<NodeId>) -> BTreeMap<NodeId, u64> {
     let offer = ChainQuestion::Offer(Offer::question());
     let answers = ask_all(state, nodes, &offer).await.into_iter();
@@ -153,7 +153,7 @@ pub(crate) async fn held_by(state: &Arc<State>, nodes: Vec<NodeId>) -> BTreeMap<
     held.collect()
 }
 
-/// What those who answer say.
+/// Asks the nodes concurrently, and omits those that fail.
 async fn ask_all(
     state: &Arc<State>,
     nodes: Vec<NodeId>,

@@ -26,27 +26,27 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Longest time until an attempt that is under way is over.
+/// The longest wait for a proposal in progress.
 const TURN: Duration = Duration::from_secs(5);
-/// Longest time to fetch from a member that has more.
+/// The timeout for fetching from a member that is ahead.
 const FETCH: Duration = Duration::from_secs(5);
-/// How often the new keepers are told before the rest is left to the background.
+/// The attempts to replicate the record to the new voters, before the background task takes over.
 const SPREADS_MAX: usize = 5;
-/// Time between two of these.
+/// The pause between those attempts.
 const SPREAD_AGAIN: Duration = Duration::from_millis(200);
 
-// Whoever asks still waits when half of twenty thousand members are silent. All are asked up to
-// three times: before and after newer epochs are fetched, and to be sealed.
+// Clients must still be waiting if half of 20,000 members are unreachable. Members are asked up to
+// three times: before and after fetching newer epochs, and to fence them.
 const _: () = {
     let silence = 10_000_usize.div_ceil(QUESTIONS_MAX) as u64 * QUESTION.as_secs();
     let longest = TURN.as_secs() + FETCH.as_secs() + 3 * silence;
     assert!(longest < RECOVERY_SECONDS_MAX, "clients would give up");
 };
 
-/// Begins the chain anew, or says why not, or what would be done.
+/// Runs a forced reconfiguration, or a dry run unless the request sets `proceed`.
 ///
 /// # Errors
-/// [`Failed`]: the server is about to stop.
+/// [`Failed`]: the node is about to stop.
 pub(crate) async fn recover(
     state: &Arc<State>,
     request: RecoverRequest,
@@ -59,7 +59,7 @@ pub(crate) async fn recover(
         return Ok(reply(state, empty(state), RecoverOutcome::Refused(why)));
     };
     if let Some(begun) = begun(state, recovery).await {
-        // It was asked for before, and the answer was lost.
+        // This is a retry after a lost reply.
         let report = drive(state, recovery, false).await?;
         let outcome = settle(state, begun).await?;
         return Ok(reply(state, report, outcome));
@@ -84,7 +84,7 @@ pub(crate) async fn recover(
     Ok(reply(state, report, outcome))
 }
 
-/// Loudly: what only those knew that did not answer is lost.
+/// Logs that epochs known only to the unreachable members are lost.
 fn warn(report: &Report, anew: &ForcedReconfiguration) {
     let silent = report.members.iter().filter(|found| found.newest.is_none());
     let silent: Vec<_> = silent.map(|found| found.id.to_string()).collect();
@@ -127,7 +127,7 @@ fn empty(state: &State) -> Report {
     }
 }
 
-/// The record of this recovery, if it was begun here.
+/// The record of this recovery, if it is already stored here.
 async fn begun(state: &Arc<State>, recovery: ChangeId) -> Option<(Bytes, ForcedReconfiguration)> {
     let made = in_chain(state, move |chain, state| {
         if let Some(Unfinished::Held(record)) = chain.unfinished() {
@@ -143,7 +143,7 @@ async fn begun(state: &Arc<State>, recovery: ChangeId) -> Option<(Bytes, ForcedR
     (record.change == recovery).then(|| (record.encode(), anew))
 }
 
-/// Sees to it that a majority of the new keepers holds the record.
+/// Replicates the record to a majority of the new voters.
 async fn settle(
     state: &Arc<State>,
     (record, anew): (Bytes, ForcedReconfiguration),
@@ -162,8 +162,8 @@ async fn settle(
     Ok(RecoverOutcome::Unsettled(anew))
 }
 
-/// Drives a recovery until the record that begins anew is held here. If another member holds more,
-/// that is fetched once.
+/// Drives a recovery until its record is stored here. If another member is ahead, its epochs are
+/// fetched, once.
 async fn drive(state: &Arc<State>, recovery: ChangeId, proceed: bool) -> Result<Report, Failed> {
     let mut fetched = false;
     loop {
@@ -200,7 +200,7 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
                 Effect::Ask(to, question) => {
                     let (state, room) = (Arc::clone(state), Arc::clone(&room));
                     asked.spawn(async move {
-                        // It is never closed.
+                        // The semaphore is never closed.
                         let _place = room.acquire_owned().await;
                         (to, ask(&state, to, question).await)
                     });
@@ -224,13 +224,13 @@ async fn run(state: &Arc<State>, mut machine: Recovery) -> Result<Report, Failed
                 effects.extend(machine.handle_answer(from, answer, relation));
             }
             Some(Ok((from, Err(why)))) => effects.extend(machine.handle_failure(from, why)),
-            // Every question is answered or fails, so it was over before.
+            // A task panicked, or the recovery did not end with its last answer.
             Some(Err(_)) | None => return Err(Failed),
         }
     }
 }
 
-/// Asks a member, and compares where it stands with what is held here.
+/// Asks a member, and compares its log with this node's.
 async fn ask(
     state: &Arc<State>,
     to: Question,

@@ -25,7 +25,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Returns once the metadata is recovered, or at once if there is nothing to recover.
 ///
 /// # Errors
-/// [`Failed`]: the server is about to stop.
+/// [`Failed`]: the node is about to stop.
 pub(super) async fn run(state: &Arc<State>) -> Result<(), Failed> {
     let Some(first) = next_probe(state).await? else {
         return Ok(());

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::{OnceCell, watch};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Fast, and nearly as small as it gets: owner lists are close to random.
+/// Higher levels gain little, because preference lists are close to random.
 const ZSTD_LEVEL: i32 = 3;
 
 /// A view and its encoding.
@@ -21,13 +21,13 @@ const ZSTD_LEVEL: i32 = 3;
 pub(crate) struct ServedView {
     pub(crate) view: Arc<View>,
     pub(crate) encoded: Bytes,
-    /// See [`ServedView::compressed`].
+    /// Filled on first use.
     compressed: Arc<OnceCell<Option<Bytes>>>,
     /// xxh3 of `encoded`.
     pub(crate) digest: u64,
-    /// Entity tag: the digest.
+    /// The digest as an HTTP entity tag.
     pub(crate) tag: HeaderValue,
-    /// What it gives this server to own and what has still to be emptied.
+    /// The newly assigned ranges that must still be cleared.
     pub(crate) unready: Arc<[OwnershipChange]>,
 }
 
@@ -46,11 +46,10 @@ impl ServedView {
         }
     }
 
-    /// The bytes compressed, which is done when somebody first asks for them: in a cluster of
-    /// thousands they are megabytes, and most epochs are over before. `None`: the compressor gets
-    /// no memory.
+    /// The compressed encoding, or `None` if compression fails. It is computed lazily, because a
+    /// large cluster's view takes megabytes and most epochs are superseded before any request.
     pub(crate) async fn compressed(&self) -> Option<Bytes> {
-        // Thousands of clients may ask at once: one thread is enough for all of them.
+        // Thousands of clients may ask at once, and share one compression.
         let compress = || async {
             let encoded = self.encoded.clone();
             let compress = move || zstd::bulk::compress(&encoded, ZSTD_LEVEL);
@@ -60,7 +59,6 @@ impl ServedView {
         self.compressed.get_or_init(compress).await.clone()
     }
 
-    /// The same with this to be emptied.
     pub(crate) fn with_unready(self: &Arc<Self>, unready: Vec<OwnershipChange>) -> Arc<Self> {
         Arc::new(Self {
             unready: unready.into(),
@@ -68,8 +66,8 @@ impl ServedView {
         })
     }
 
-    /// What this server says of itself, without its data and what it thinks of its clock. `first`:
-    /// the epoch that its chain begins with.
+    /// This node's heartbeat, without store incarnations, clock status and repair status. `first`
+    /// is the number of its log's first epoch.
     pub(crate) fn hello(&self, node: NodeId, time_ms: u64, disk: DiskState, first: u64) -> Hello {
         Hello {
             cluster: self.view.cluster,
@@ -118,7 +116,7 @@ impl Current {
         self.changed.send_replace(());
     }
 
-    /// Tells when another one is in use.
+    /// Signals each new view.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }

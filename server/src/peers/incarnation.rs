@@ -18,7 +18,8 @@ use std::time::Instant;
 pub(crate) struct KnownIncarnations {
     own: NodeId,
     marks: Mutex<StoreIncarnations>,
-    /// Held while something is noted: who meets two stores of one member must note one of them.
+    /// Serializes updates, so that only one of two stores of a member is recorded. Holds the time
+    /// at which this node's own store last aged.
     turn: tokio::sync::Mutex<Instant>,
 }
 
@@ -31,33 +32,33 @@ impl KnownIncarnations {
         }
     }
 
-    /// The data of a member.
+    /// A member's recorded store incarnation.
     pub(crate) fn of(&self, node: NodeId) -> Option<StoreMark> {
         self.lock().of(node)
     }
 
-    /// Whether this server has to ask the others before it answers anybody: its data is new, and
-    /// its member may have had another.
+    /// Whether this node's store is new. It must then ask its peers before serving, because its
+    /// member may have had another store.
     pub(crate) fn is_new(&self) -> bool {
         self.of(self.own).is_none_or(|mark| mark.age == 0)
     }
 
-    /// A mark is set or not, so a poisoned lock is still good.
+    /// Updates are atomic, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, StoreIncarnations> {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A member speaks: ends this server if that one knows its member by other data, and notes durably
-/// which data it has itself.
+/// Handles the incarnations in a heartbeat. Stops this node if the peer knows a different or newer
+/// store for it, and durably records the peer's own store.
 ///
 /// # Errors
-/// [`Failed`]: this server stops.
+/// [`Failed`]: this node is stopping.
 pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
-    // First of all: a note may take longer than a server waits before it answers.
+    // First, because the write below may outlast this node's wait before it starts serving.
     judge(state, theirs)?;
     let is_member = state.view().member(theirs.node).is_some() && theirs.node != state.node;
-    // Only of members: what anybody may say would fill the disk.
+    // Only members are recorded, because arbitrary senders could fill the disk.
     let Some(mark) = theirs.store.filter(|_| is_member) else {
         return Ok(());
     };
@@ -67,16 +68,16 @@ pub(crate) async fn hear(state: &Arc<State>, theirs: &Hello) -> Result<(), Faile
     if state.known.of(theirs.node).is_none() {
         return note(state, theirs.node, mark).await;
     }
-    // That the same data is a little older is no reason to let a greeting wait for the disk.
+    // A mere increase in age need not delay the heartbeat for a sync.
     let (state, node) = (Arc::clone(state), theirs.node);
     tokio::spawn(async move { note(&state, node, mark).await });
     Ok(())
 }
 
-/// Whom others look for here, where this server has begun a cluster of its own: who was told to
-/// begin theirs, and has lost its data since, begins another one beside it. Where a cluster was
-/// begun anew on purpose, and a server of the old one is still there, it looks the same: the id is
-/// that of the certificates. So the operator is told of both.
+/// The member that another cluster expects at this address, if this node has bootstrapped a cluster
+/// of its own. A node with `bootstrap` does that again after losing its disk. A deliberate new
+/// cluster with a surviving old node looks the same, because the cluster id comes from the
+/// certificates, so the error covers both cases.
 fn sought_instead(view: &View, own: NodeId, theirs: &Hello) -> Option<NodeId> {
     let is_alone = view.members.ids() == [own];
     let has_gone_on = theirs.point().ordinal() > view.ordinal();
@@ -94,8 +95,8 @@ fn sought_by_stranger(view: &View, theirs: &Hello) -> Option<NodeId> {
     sought.filter(|sought| is_older && is_stranger(sought) && is_stranger(&theirs.node))
 }
 
-/// Whether a member knows this server's own member by other data than is here, or another one in
-/// its place: then it ends.
+/// Stops this node if the peer knows a different or newer store for it, or expects another member
+/// at its address.
 fn judge(state: &Arc<State>, theirs: &Hello) -> Result<(), Failed> {
     if state.membership.has_peers()
         && let Some(sought) = sought_by_stranger(&state.view(), theirs)
@@ -140,7 +141,7 @@ fn refuse(state: &State, why: String) -> Result<(), Failed> {
     Err(Failed)
 }
 
-/// Notes a member's data, if it is still news when it is its turn.
+/// Records a member's store incarnation, unless a concurrent update has superseded it.
 async fn note(state: &Arc<State>, node: NodeId, mark: StoreMark) -> Result<(), Failed> {
     let _turn = state.known.turn.lock().await;
     if state.known.lock().is_news(node, mark) {
@@ -150,14 +151,14 @@ async fn note(state: &Arc<State>, node: NodeId, mark: StoreMark) -> Result<(), F
     Ok(())
 }
 
-/// Notes that this server's data is in use, and no new one any more.
+/// Durably increases the age of this node's store, which then no longer counts as new.
 ///
 /// # Errors
-/// [`Failed`]: this server stops.
+/// [`Failed`]: this node is stopping.
 pub(crate) async fn age(state: &Arc<State>) -> Result<(), Failed> {
     let mut noted = state.known.turn.lock().await;
     if state.epochs.ended().is_some() {
-        // What the others refused must not look newer at the next start.
+        // A store that peers rejected must not look newer at the next start.
         return Err(Failed);
     }
     *noted = clock::now();
@@ -169,13 +170,13 @@ pub(crate) async fn age(state: &Arc<State>) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Notes now and then that this server's data is in use.
+/// Ages this node's store, if that is due.
 pub(crate) async fn keep_up(state: &Arc<State>) {
     let since_ms = clock::since(*state.known.turn.lock().await).as_millis() as u64;
     let heard = state.peers.lock().len();
     let own = state.known.of(state.node);
     if own.is_some_and(|own| incarnation::ages(own, heard, since_ms)) {
-        // If it fails, the server ends.
+        // A failure stops the node by itself.
         let _ = age(state).await;
     }
 }

@@ -1,6 +1,5 @@
-//! The first greetings after the start: one of the others may know that the data which this server
-//! has is not what its member had. Who must have answered before this server does is said by
-//! [`may_answer`].
+//! The first heartbeats after startup, in which a peer may report that this node's store was lost
+//! or rolled back. [`may_answer`] decides how many peers must reply before this node serves.
 
 use super::{GREETING, Peer, incarnation, peers_at_start, say_hello};
 use crate::clock;
@@ -11,28 +10,28 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Time until the others are greeted again, and between two looks at the time.
+/// The pause before a heartbeat is retried, and between two checks of the elapsed time.
 const AGAIN: Duration = Duration::from_millis(100);
-/// Longest time that this server waits for others to hear that its data is in use.
+/// The longest wait for peers to learn the store's new age.
 const TOLD: Duration = Duration::from_millis(500);
 
-/// Returns when this server may answer, as far as the others know. Never, if it must not.
+/// Returns once this node may serve. Never returns if it must not.
 pub(crate) async fn run(state: &Arc<State>) {
     let ages = match state.known.is_new() {
         true => {
             wait(state).await;
             true
         }
-        // The others are greeted on and on, so who knows better still ends this server.
+        // Heartbeats continue, so a peer that detects a rollback later still stops this node.
         false => {
             let greetings = round(state).await;
             greetings.is_some_and(ages_at_start)
         }
     };
-    // Before anything is answered: what is acknowledged from now on is lacking in older copies.
+    // Age the store before serving, because older snapshots lack all later writes.
     let failed = ages && incarnation::age(state).await.is_err();
     if ages && !failed {
-        // The others hear of it first: such a copy may be put back a moment later.
+        // Tell the peers first, because such a snapshot may be restored a moment later.
         let _ = timeout(TOLD, super::round(state, peers_at_start(state))).await;
     }
     if failed || state.epochs.ended().is_some() {
@@ -40,7 +39,7 @@ pub(crate) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Until this server's data is known to be the first of its member.
+/// Waits until enough peers confirm that this node had no earlier store.
 async fn wait(state: &Arc<State>) {
     let mut told = false;
     while round(state).await.is_none() {
@@ -55,7 +54,7 @@ async fn wait(state: &Arc<State>) {
     }
 }
 
-/// Greets the others. Says how far that came if this server may answer, as far as they know.
+/// Sends one round of heartbeats. Returns its counts if this node may now serve.
 async fn round(state: &Arc<State>) -> Option<Greetings> {
     let peers = peers_at_start(state);
     let (is_new, began) = (state.known.is_new(), clock::now());
@@ -82,8 +81,8 @@ async fn round(state: &Arc<State>) -> Option<Greetings> {
     }
 }
 
-/// Greets a peer. A server with data does so until that answers: where all start at the same time,
-/// the first one finds nobody. One without data begins another round.
+/// Sends a heartbeat, and returns whether the peer answered. A node with data retries until it
+/// does, because its peers may start later. A node without data starts another round instead.
 async fn answers(state: &Arc<State>, peer: &Peer, is_new: bool) -> bool {
     loop {
         let greeted = timeout(GREETING, say_hello(state, peer)).await;

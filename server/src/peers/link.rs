@@ -1,5 +1,4 @@
-//! Connections to peers, for what servers say to each other while no client waits, and those that
-//! are left open for the next question.
+//! Pooled connections to peers, for heartbeats, metadata and background work.
 
 use super::moved::Moved;
 use crate::clock;
@@ -21,7 +20,6 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Longest time to connect for a question.
 const CONNECT: Duration = Duration::from_secs(2);
 /// The most idle connections of both pools together.
 pub(crate) const IDLE_MAX: usize = BRIEF.count_max + LASTING.count_max;
@@ -54,7 +52,7 @@ pub(crate) enum Reuse {
 /// millisecond of CPU time, and more bytes than most requests.
 pub(crate) struct Links {
     pub(crate) tls: Arc<Tls>,
-    /// Where members are that the view has elsewhere.
+    /// Discovered addresses that override the view's.
     pub(crate) moved: Moved,
     brief: Pool,
     lasting: Pool,
@@ -157,8 +155,8 @@ impl Links {
             Reuse::Lasting => Some(&self.lasting),
         };
         let (method, path, most) = (call.method, call.path, call.limits.1);
-        // A failure on an idle connection says nothing of the peer, which may have restarted. A
-        // peer that refuses is there, and is not asked twice.
+        // A failure on an idle connection is retried, because the peer may have restarted. A
+        // refusal is not.
         if let Some(pool) = pool
             && let Some(mut link) = pool.take(address, &self.tls)
             && let Ok(answer) = link.ask(method.clone(), path, (call.body)(), most).await
@@ -199,13 +197,13 @@ impl Pool {
         idle.push(link);
     }
 
-    /// A connection is there or not, so a poisoned lock is still good.
+    /// Updates are atomic, so a poisoned lock is still usable.
     fn idle(&self) -> MutexGuard<'_, Vec<Link>> {
         self.1.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A connection. Requests go one after the other.
+/// An HTTP/1.1 connection, which carries one request at a time.
 pub(crate) struct Link {
     address: String,
     opened: Instant,
@@ -218,10 +216,10 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Connects to the server at `host:port`, and checks that it is a peer.
+    /// Connects to the node at `host:port`, and checks that it has role `peer`.
     ///
     /// # Errors
-    /// For people.
+    /// If connecting or the handshake fails, or the certificate is not a peer's.
     pub(crate) async fn open(cluster: ClusterId, tls: &Tls, address: &str) -> Result<Self, String> {
         let name = tls::name_at(address)?;
         let stream = net::connect(address)
@@ -258,10 +256,10 @@ impl Link {
         })
     }
 
-    /// Gets a document of at most `most` bytes.
+    /// Gets a body of at most `most` bytes.
     ///
     /// # Errors
-    /// For people. After one, the connection may be of no use.
+    /// If the request fails or is refused. The connection may then be unusable.
     pub(crate) async fn get(&mut self, path: &str, most: usize) -> Result<Bytes, String> {
         self.ask(Method::GET, path, Bytes::new(), most).await?
     }
@@ -286,7 +284,7 @@ impl Link {
         body: Bytes,
         most: usize,
     ) -> Result<Answer, String> {
-        // An answer may be read before its connection is ready for the next question.
+        // The previous reply may have been read before the connection became ready again.
         let ready = self.sender.ready().await;
         ready.map_err(|error| error.to_string())?;
         let request = Request::builder()
@@ -310,10 +308,10 @@ impl Link {
     }
 }
 
-/// The body of an answer, or why the peer does not do as asked, for people.
+/// The body of a reply, or the message of the peer's refusal.
 type Answer = Result<Bytes, String>;
 
-/// Ends a connection's task with the connection.
+/// Aborts a connection's task when the connection is dropped.
 struct AbortOnDrop<T>(tokio::task::JoinHandle<T>);
 
 impl<T> Drop for AbortOnDrop<T> {

@@ -1,9 +1,8 @@
-//! Members that are not where the view says.
+//! Finds members whose address in the view is stale.
 //!
-//! A member that has moved has its new address decided by the keepers, and asks them where the view
-//! says that they are. Where most of them have moved at once, nobody finds enough of them that way.
-//! So a server that hears too little looks who is at the addresses that it was given to join by,
-//! and reaches these members there until the chain says where they are.
+//! A member that moves asks the voters to record its new address, at their addresses in the view.
+//! If most voters move at once, no node can reach a majority that way. So a node that is cut off
+//! probes its seeds, and uses the addresses that it discovers until the metadata log has new ones.
 
 use super::link::{Link, Reuse};
 use super::{GREETING, Peer, greet};
@@ -17,22 +16,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Where members were found.
+/// The discovered addresses of members.
 #[derive(Debug, Default)]
 pub(crate) struct Moved(Mutex<BTreeMap<NodeId, Found>>);
 
 #[derive(Debug)]
 struct Found {
     address: String,
-    /// Where the view said then that it was.
+    /// The member's address in the view at the time of the discovery.
     listed: String,
 }
 
 impl Moved {
-    /// Where to reach a member that the view has at `listed`.
+    /// The address at which to reach a member that the view has at `listed`.
     pub(crate) fn address(&self, node: NodeId, listed: &str) -> String {
         let mut all = self.lock();
-        // What the chain says since then counts, also if that is the old place again one day.
+        // A newer address in the view wins, even if it later reverts to the old one.
         if all.get(&node).is_some_and(|found| found.listed != listed) {
             all.remove(&node);
         }
@@ -44,19 +43,19 @@ impl Moved {
         self.lock().insert(node, found);
     }
 
-    /// It does not answer there.
+    /// Drops a discovered address that no longer answers.
     pub(super) fn forget(&self, node: NodeId) {
         self.lock().remove(&node);
     }
 
-    /// An address is noted or not, so a poisoned lock is still good.
+    /// Updates are atomic, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Found>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether a server hears so few others that it can neither have anything decided nor learn what
-/// was. Who is no keeper greets the keepers by chance only, and learns of epochs from anybody.
+/// Whether a node reaches too few peers to decide or learn epochs. A voter needs a majority of the
+/// voters. Any other node rarely contacts voters, and can learn epochs from any peer.
 fn is_cut_off(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bool {
     let keepers = &view.tip.keepers;
     if !keepers.contains(&own) {
@@ -68,7 +67,7 @@ fn is_cut_off(view: &View, own: NodeId, is_heard: impl Fn(NodeId) -> bool) -> bo
     2 * there.count() <= keepers.len()
 }
 
-/// Looks for members where this server was given to join, if it is cut off.
+/// Probes the seeds for members, if this node is cut off.
 pub(super) async fn seek(state: &Arc<State>) {
     if !is_cut_off(&state.view(), state.node, |node| state.peers.is_heard(node)) {
         return;
@@ -85,7 +84,7 @@ pub(super) async fn seek(state: &Arc<State>) {
     while looks.join_next().await.is_some() {}
 }
 
-/// Notes who is at an address, if it is a member that is not heard of.
+/// Records the address of the node at `address`, if it is a member without a recent heartbeat.
 async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
     let view = state.view();
     let mut link = Link::open(view.cluster, &state.links.tls, address).await?;
@@ -104,7 +103,7 @@ async fn look(state: &Arc<State>, address: &str) -> Result<(), String> {
         address,
         reuse: Reuse::Brief,
     };
-    // Before it is asked anything: it ends if its member is known here by other data.
+    // The heartbeat comes first, so that a node with a lost store stops before it is used.
     let heard = greet(state, &peer).await?;
     state.peers.lock().insert(node, heard);
     let found = Found {

@@ -121,7 +121,7 @@ async fn own_reply(state: &Arc<State>, topic: &Topic) -> SurveyReply {
 }
 
 async fn own_copies(state: &Arc<State>) -> Option<ChainAnswer> {
-    // Until then, the store may be one that must not be used.
+    // Until the startup heartbeats are done, the store may be a lost or rolled-back one.
     state
         .epochs
         .introduced(clock::now() + OWN_ANSWER)

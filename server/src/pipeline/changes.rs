@@ -34,7 +34,7 @@ impl Pipeline {
     /// Waits for a change, a newer epoch, shutdown or the end of the poll's time.
     ///
     /// # Errors
-    /// Why the node takes no poll at the moment.
+    /// If the node is shutting down or has too many open polls.
     pub(crate) async fn poll_changes(
         &self,
         poll: ChangePoll,

@@ -1,33 +1,32 @@
-//! How long a lane takes, and whether what comes now would be done in time.
+//! Load shedding by a stage's recent latency.
 //!
-//! A lane that is given more than it can do would in the end begin everything just too late. So
-//! work is refused at the door while what was last done took more than half of the time that the
-//! new work has, from the moment that it was queued; a lane with nothing to do takes anything.
+//! An overloaded stage would end up starting every job just after its deadline. So a busy stage
+//! refuses a job if the previous one took more than half of the new job's remaining time. An idle
+//! stage accepts any job.
 
 use crate::clock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// See the module.
+/// The latency of a stage's last job.
 #[derive(Debug, Default)]
 pub(super) struct Delay {
-    /// From queue to answer, the last time, in microseconds.
+    /// Measured from queueing to answer.
     last_us: AtomicU64,
 }
 
 impl Delay {
-    /// Something that was queued then is done.
+    /// Records the completion of a job that was queued at `queued`.
     pub(super) fn note(&self, queued: Instant) {
         let us = u64::try_from(clock::since(queued).as_micros()).unwrap_or(u64::MAX);
         self.last_us.store(us, Ordering::Relaxed);
     }
 
-    /// How long it takes to be done.
     pub(super) fn last(&self) -> Duration {
         Duration::from_micros(self.last_us.load(Ordering::Relaxed))
     }
 
-    /// Whether what has so much time left can be done in it.
+    /// Whether a job with `left` remaining is likely to finish in time.
     pub(super) fn fits(&self, left: Duration) -> bool {
         self.last() <= left / 2
     }

@@ -1,4 +1,4 @@
-//! Answers that wait until what they rest on is durable.
+//! Holds back answers until the writes that they depend on are durable.
 
 use annulet_protocol::hash::KeyHash;
 use annulet_replica::rules::Decided;
@@ -6,11 +6,10 @@ use annulet_replica::storage::durability::{DurabilityBarrier, SyncPoint};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Most answers that wait at a time; more are refused.
+/// The most waiting answers. Further ones are refused.
 const WAITING_MAX: usize = 65_536;
 
-/// The gate, and who waits at it. One lock for both: whoever finds the gate closed is in the list
-/// before it opens.
+/// The durability barrier and its waiters. They share a lock, so that no wake-up is lost.
 #[derive(Debug, Default)]
 pub(super) struct Lobby(Mutex<Inner>);
 
@@ -21,27 +20,27 @@ struct Inner {
     closed: bool,
 }
 
-/// Whether an answer may be given.
+/// When an answer may be sent.
 #[derive(Debug)]
 pub(super) enum Rest {
     /// At once.
     Open,
-    /// When this is received; never, if its sender is dropped.
+    /// When the receiver fires, or never if its sender is dropped.
     Until(oneshot::Receiver<()>),
-    /// Too many wait already.
+    /// Too many answers are waiting.
     Full,
 }
 
 impl Lobby {
-    /// Notes a batch before it is written. Says which point its answers wait for, and whether that
-    /// takes a sync.
+    /// Registers a batch before it is written. Returns the sync point that its answers wait for,
+    /// and whether reaching it takes a sync.
     pub(super) fn enter(&self, decided: &Decided) -> (SyncPoint, bool) {
         let mut inner = self.lock();
         let point = decided.enter(&mut inner.gate);
         (point, !inner.gate.is_open(point))
     }
 
-    /// Everything up to `point` is durable: lets go who waited for it.
+    /// Wakes the waiters up to `point`, which is now durable.
     pub(super) fn synced(&self, point: SyncPoint) {
         let mut inner = self.lock();
         inner.gate.synced(point);
@@ -51,12 +50,12 @@ impl Lobby {
             .collect();
         drop(inner);
         for (_, sender) in released {
-            // Whoever gave up waiting needs no answer.
+            // The request may have been cancelled.
             let _ = sender.send(());
         }
     }
 
-    /// What an answer about these keys waits for. Call it after the read.
+    /// The wait for an answer about these keys. Call it after the read.
     pub(super) fn rest(&self, touched: Vec<KeyHash>) -> Rest {
         if touched.is_empty() {
             return Rest::Open;
@@ -76,14 +75,14 @@ impl Lobby {
         Rest::Until(receiver)
     }
 
-    /// There will be no further sync: who waits, waits in vain.
+    /// Fails all present and future waiters, because no further sync will happen.
     pub(super) fn close(&self) {
         let mut inner = self.lock();
         inner.closed = true;
         inner.waiting.clear();
     }
 
-    /// A panic elsewhere does not tear the lists, so a poisoned lock is still good.
+    /// A panic cannot leave the lists inconsistent, so a poisoned lock is still usable.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

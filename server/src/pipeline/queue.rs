@@ -1,4 +1,4 @@
-//! The bounded queue between network threads and a lane's threads.
+//! The bounded queue between network threads and a stage's threads.
 //!
 //! An idle thread sleeps at once. Library channels first spin and yield, which costs a lone request
 //! four system calls, and on a busy machine whole time slices.
@@ -13,7 +13,7 @@ use std::time::Instant;
 /// The sending end. Dropping it closes the queue.
 pub(super) struct Queue<J>(Arc<Jobs<J>>);
 
-/// The receiving end, which the threads of a lane share.
+/// The receiving end, which the threads of a stage share.
 pub(super) struct Jobs<J> {
     state: Mutex<State<J>>,
     changed: Condvar,
@@ -28,7 +28,7 @@ struct State<J> {
 }
 
 impl<J> Queue<J> {
-    /// A job has at least one operation, so the lane's budget of operations refuses work before
+    /// A job has at least one operation, so the stage's operation budget refuses work before
     /// `jobs_max` does.
     pub(super) fn new(jobs_max: usize) -> (Self, Arc<Jobs<J>>) {
         let jobs = Arc::new(Jobs {

@@ -1,4 +1,4 @@
-//! What is read: from memory on the caller's task, else by a small pool of threads.
+//! Reads from memory on the caller's task, or else on a small thread pool.
 
 use super::delay::Delay;
 use super::{
@@ -21,10 +21,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Instant;
 use tokio::sync::oneshot;
 
-/// Most reads tried in memory by the caller's task itself: more would keep it from other requests.
+/// The most reads that the caller's task tries in memory. More would delay its other requests.
 const IN_MEMORY_MAX: usize = 512;
 
-/// What a request asks.
+/// A request's read operations of one kind.
 pub(super) enum Asked {
     Reads(Vec<Read>),
     Registers(Vec<ReadRegister>),
@@ -48,10 +48,10 @@ impl Asked {
         }
     }
 
-    /// Whether all of it may be in memory.
+    /// Whether to try answering from memory.
     fn fits_memory(&self) -> bool {
         let possible = match self {
-            // What is kept for others is always looked for on disk.
+            // Hints are always read from disk.
             Self::Reads(reads) => !reads.iter().any(|read| read.hinted),
             Self::Registers(_) => true,
             Self::Scans(_) | Self::Copies(_) | Self::Repairs(_) | Self::Prefetch(_) => false,
@@ -98,24 +98,23 @@ impl Asked {
     }
 }
 
-/// A request's reads, or its pages.
 struct ReadJob {
     epoch: u64,
     asked: Asked,
     queued: Instant,
     deadline: Instant,
     reply: oneshot::Sender<Found>,
-    /// Its places in the queue, held until it is answered.
+    /// Its share of the queue limit, held until it is answered.
     place: Share,
 }
 
-/// What a thread found.
+/// The result of a read job, and the memory reserved for it.
 pub(super) struct Found {
     pub(super) read: ReadAnswers,
     pub(super) share: Option<Share>,
 }
 
-/// The way to a pool of threads.
+/// The handle of a reader pool.
 pub(super) struct Readers {
     jobs: Queue<ReadJob>,
     queued: Arc<Budget>,
@@ -143,7 +142,7 @@ impl Readers {
         (readers, reader)
     }
 
-    /// Operations that wait or are under way.
+    /// The operations that are queued or in progress.
     pub(super) fn queued(&self) -> usize {
         self.queued.used()
     }
@@ -153,12 +152,12 @@ impl Readers {
         self.threads > 1 && self.jobs.waiting() == 0
     }
 
-    /// Lets the threads end after what is queued.
+    /// Lets the threads exit after the queued jobs.
     pub(super) fn close(&self) {
         self.jobs.close();
     }
 
-    /// Lets a thread read, or says why it does not.
+    /// Runs the reads on the pool. The inner error holds their refusals.
     pub(super) async fn ask(
         &self,
         epoch: u64,
@@ -200,16 +199,16 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Works until the queue is closed. Each request is read by itself: requests are batches
-    /// already, and a short one must not wait for the disk on behalf of a long one.
+    /// Runs until the queue is closed. Jobs are not merged: requests are already batches, and a
+    /// short one must not wait for the disk reads of a long one.
     pub(super) fn run(&self) {
         run_lane(&self.shared, &self.jobs, || {
             while let Ok(job) = self.jobs.take(None) {
                 let found = self.read(&job);
                 self.delay.note(job.queued);
-                // Whoever has an answer finds the places free again.
+                // Released before the reply, so that the caller's next request finds room.
                 drop(job.place);
-                // Whoever gave up waiting needs no answer.
+                // The request may have been cancelled.
                 let _ = job.reply.send(found);
             }
             Ok(())
@@ -218,7 +217,7 @@ impl Reader {
 
     fn read(&self, job: &ReadJob) -> Found {
         let too_late = clock::now() >= job.deadline;
-        // Nobody waits for it any more: the request was cancelled.
+        // A closed channel means that the request was cancelled.
         if too_late || job.reply.is_closed() {
             let answers = refuse_all(job.asked.count(), &super::too_late());
             return Found {
@@ -227,7 +226,7 @@ impl Reader {
             };
         }
         let Shared { parts, .. } = &*self.shared;
-        // What it reads leaves room for others, too, until its answer is made.
+        // One job must not take the whole memory budget.
         let memory = parts.memory.for_one();
         let mut store = Counted::new(&*parts.engine, &memory);
         store.fills_cache = !job.asked.is_page();
@@ -248,11 +247,11 @@ fn resting_on_nothing(answers: Vec<Answer>) -> ReadAnswers {
     }
 }
 
-/// How often memory held all that was asked for. Where it mostly does not, trying costs more than
-/// it saves, and only some requests try.
+/// The hit rate of reads from memory. While most miss, trying costs more than it saves, so only a
+/// sample of requests tries.
 #[derive(Debug, Default)]
 pub(super) struct Warmth {
-    /// Recent share of misses, of [`MISS_UNIT`].
+    /// The recent miss rate, as a fraction of [`MISS_UNIT`].
     misses: AtomicU32,
     turn: AtomicU32,
 }
@@ -261,7 +260,7 @@ const MISS_UNIT: u32 = 1 << 16;
 const TRY_ONE_IN: u32 = 16;
 
 impl Warmth {
-    /// Answers reads from memory, or `None` if a part of them is not there.
+    /// Answers reads from memory, or returns `None` if they must go to the pool.
     pub(super) fn try_memory(
         &self,
         shared: &Shared,
@@ -296,7 +295,7 @@ impl Warmth {
                 .is_multiple_of(TRY_ONE_IN)
     }
 
-    /// Moves the mean by a 64th of the way. Two at a time may lose one of them; it is a mean.
+    /// Updates a moving average with weight 1/64. A race may lose a sample, which is harmless.
     fn note(&self, missed: bool) {
         let mean = self.misses.load(Ordering::Relaxed);
         let target = if missed { MISS_UNIT } else { 0 };

@@ -50,7 +50,7 @@ pub(super) enum Submitted {
 impl Shards {
     /// Also returns the queue that each shard's thread reads.
     pub(super) fn new(limits: &Limits) -> (Self, Vec<Arc<Jobs<Job>>>) {
-        // The next view, and the two tasks that maintain ranges, always find a place.
+        // Extra slots for the next view and for the two tasks that maintain ranges.
         let queues = (0..limits.write_shards).map(|_| Queue::new(limits.operations_queued + 3));
         let (queues, receivers) = queues.unzip();
         let shards = Self {
@@ -73,7 +73,7 @@ impl Shards {
         self.queues[0].waiting()
     }
 
-    /// Lets the threads end after what is queued.
+    /// Lets the threads exit after the queued jobs.
     pub(super) fn close(&self) {
         self.queues.iter().for_each(Queue::close);
     }

@@ -1,4 +1,4 @@
-//! A request's operations by lane.
+//! Divides a request's operations among the stages, and restores the order of their answers.
 
 use annulet_protocol::message::{Answer, Operation, Read, Refusal, RefusalKind, Source, Written};
 use annulet_protocol::rebalance::CopyArc;
@@ -10,10 +10,10 @@ use annulet_protocol::siblings::message::Spread;
 use annulet_replica::rules::{Demand, Mutation, Task};
 use bytes::Bytes;
 
-/// A request's operations by lane, and where their answers go.
+/// A request's operations by kind, with the indexes of their answers.
 #[derive(Default)]
 pub(super) struct Split {
-    /// A place for each answer; none where there are only reads.
+    /// One slot per answer. Empty if the request has only reads.
     answers: Vec<Answer>,
     pub(super) reads: Vec<Read>,
     read_at: Vec<usize>,
@@ -41,7 +41,7 @@ impl Split {
             ..Self::default()
         };
         for (at, operation) in operations.into_iter().enumerate() {
-            // Keeps the place; `join` puts the lane's answer there.
+            // A placeholder, which `join` replaces.
             split.answers.push(Answer::Unknown);
             match Demand::from(operation) {
                 Demand::Change(mutation) => {
@@ -82,7 +82,7 @@ impl Split {
         split
     }
 
-    /// Most requests only read: their answers are in their places as they come.
+    /// The fast path for a request of only reads, whose answers need no reordering.
     fn of_reads(operations: Vec<Operation>) -> Self {
         let mut reads = Vec::with_capacity(operations.len());
         for operation in operations {
@@ -96,7 +96,7 @@ impl Split {
         }
     }
 
-    /// Refuses the values that are brought again: those that another server or a reader has.
+    /// Refuses the repair writes, for a full disk.
     pub(super) fn refuse_repairs(&mut self) {
         let mutations = std::mem::take(&mut self.mutations);
         let places = std::mem::take(&mut self.mutation_at);
@@ -111,8 +111,8 @@ impl Split {
         }
     }
 
-    /// Puts the answers of each lane in their places: reads, registers, scans, copies, repair
-    /// questions and writes.
+    /// Restores the request's order. `answers` holds reads, registers, scans, streamed pages,
+    /// anti-entropy answers and writes.
     pub(super) fn join(mut self, answers: [Vec<Answer>; 6]) -> Vec<Answer> {
         if self.answers.is_empty() {
             let [reads, ..] = answers;
@@ -135,14 +135,14 @@ impl Split {
     }
 }
 
-/// Whether a mutation brings values that another server or a reader has.
+/// Whether a mutation is a repair write that may carry a value.
 pub(super) fn brings_again(mutation: &Mutation) -> bool {
     match mutation {
         Mutation::Write(write) => {
             write.source != Source::FirstHand && !write.record.value.is_empty()
         }
         Mutation::Hint(hint) => hint.source != Source::FirstHand && !hint.record.value.is_empty(),
-        // What was only deleted is not told from values without reading it, and can wait with them.
+        // Recognising a tombstone would take decoding, so tombstones are refused too.
         Mutation::Merge(merge) => merge.source != Source::FirstHand,
         Mutation::Touch(_)
         | Mutation::Mint(_)
@@ -154,7 +154,7 @@ pub(super) fn brings_again(mutation: &Mutation) -> bool {
     }
 }
 
-/// Bytes of keys and values that a mutation waits with.
+/// The bytes that a mutation counts against the queue limit.
 pub(super) fn size(mutation: &Mutation) -> usize {
     match mutation {
         Mutation::Write(write) => write.key.len() + write.record.value.len(),
@@ -171,7 +171,7 @@ pub(super) fn size(mutation: &Mutation) -> usize {
     }
 }
 
-/// What a task counts for: about a key.
+/// The nominal size of a task: about one key.
 const TASK_BYTES: usize = 64;
 fn register_size(key: &Bytes, log: &Log, value: &Bytes) -> usize {
     key.len() + value.len() + log.bytes().len()

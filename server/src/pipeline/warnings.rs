@@ -1,21 +1,20 @@
-//! Of what writes do to a bucket one warning in a while is enough: whatever the writes, they cannot
-//! fill a disk with them.
+//! Rate-limits the warnings about each bucket, so that clients cannot fill the disk with logs.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
-/// Time between two warnings of one bucket.
+/// The shortest time between two warnings about one bucket.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// The buckets that were warned of lately.
+/// The time of each bucket's last recent warning.
 #[derive(Debug, Default)]
 pub(super) struct Warnings {
     last: BTreeMap<u32, Instant>,
 }
 
 impl Warnings {
-    /// Those of these buckets that are to be warned of now, each once.
+    /// Returns the buckets whose warning is due, each once, and records the time.
     pub(super) fn due(&mut self, buckets: &[u32], now: Instant) -> Vec<u32> {
         let recent = |last: &Instant| now.saturating_duration_since(*last) < PAUSE;
         self.last.retain(|_, last| recent(last));

@@ -20,14 +20,13 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Most writes decided together. More would not make a sync cheaper, only later.
+/// The most writes in one batch. More would add latency without making the sync cheaper.
 const BATCH_OPERATIONS_MAX: usize = 1024;
-/// Most bytes of keys and values decided together.
+/// The most bytes of keys and values in one batch.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Longest time that a write of durability `async` stays unsynced.
 const ASYNC_SYNC: Duration = Duration::from_millis(10);
 
-/// What the lane is given to do.
 pub(super) enum Job {
     Write(WriteJob),
     Alone(Alone),
@@ -39,7 +38,7 @@ pub(super) enum Alone {
     Maintain(Maintenance, oneshot::Sender<Progress>),
 }
 
-/// Notes to make durable, then a view that takes effect.
+/// A metadata batch to make durable, and a view to install after it.
 pub(super) struct Install {
     pub(super) batch: Batch,
     pub(super) view: Option<Arc<ServedView>>,
@@ -47,21 +46,21 @@ pub(super) struct Install {
     pub(super) reply: oneshot::Sender<()>,
 }
 
-/// What a request changes.
+/// A request's writes for one shard.
 pub(super) struct WriteJob {
     pub(super) writes: Writes,
     pub(super) bytes: usize,
     pub(super) queued: Instant,
     pub(super) reply: reply::Sender<Vec<Answer>>,
-    /// The request's places in the queue, held until all of its shards have answered.
+    /// The request's shares of the queue limits, held until all of its shards have answered.
     pub(super) shares: Arc<[Share; 2]>,
 }
 
 impl WriteJob {
-    /// Gives it its part of the answers.
+    /// Replies with this job's part of the batch's answers.
     fn answer(self, answers: &mut impl Iterator<Item = Answer>) {
         let answers = answers.take(self.writes.mutations.len()).collect();
-        // Whoever has an answer finds the places free again.
+        // Released before the reply, so that the caller's next request finds room.
         drop((self.writes, self.shares));
         self.reply.send(answers);
     }
@@ -91,7 +90,7 @@ impl Writer {
             while !self.stop {
                 self.round()?;
             }
-            // A shard that has failed never counts itself out.
+            // A failed shard never decrements the count.
             match shared.shards_running.fetch_sub(1, Ordering::SeqCst) {
                 1 => self.save_fingerprints(),
                 _ => Ok(()),
@@ -99,7 +98,7 @@ impl Writer {
         });
     }
 
-    /// Takes what is queued, writes it, and answers it.
+    /// Takes the queued jobs, writes them as one batch, and answers them.
     fn round(&mut self) -> Result<(), StoreError> {
         let mut jobs = Vec::new();
         let alone = self.gather(&mut jobs);
@@ -143,8 +142,8 @@ impl Writer {
         }
     }
 
-    /// Waits for a job, but not longer than unsynced writes may; then takes all that are there, up
-    /// to one that runs alone: what was queued before that is written first.
+    /// Waits for a job or until a sync is due, then fills the batch from the queue. It stops at a
+    /// job that runs alone, so that earlier jobs are written first.
     fn gather(&mut self, jobs: &mut Vec<WriteJob>) -> Option<Alone> {
         let unsynced = self.shared.commits.unsynced();
         let mut next = match self.jobs.take(unsynced.map(|since| since + ASYNC_SYNC)) {
@@ -190,7 +189,7 @@ impl Writer {
             // Watchers must learn of new replicas and deleted buckets.
             self.shared.changes.interrupt();
         }
-        // Whoever gave up waiting needs no answer.
+        // The caller may have stopped waiting.
         let _ = reply.send(());
         Ok(())
     }
@@ -275,7 +274,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Counts writes that left a key with too many concurrent values, and says so now and then.
+    /// Counts sibling explosions, and logs a rate-limited warning.
     fn note_crowded(&self, buckets: &[u32], view: &View) {
         let metrics = &self.shared.parts.metrics;
         metrics.crowded.inc_by(buckets.len() as u64);
@@ -288,8 +287,8 @@ impl Writer {
         }
     }
 
-    /// Says now and then that two things were proposed under one ballot. The answers are counted by
-    /// their kind, as all refusals are.
+    /// Logs a rate-limited warning about two proposals at one ballot. The metrics already count
+    /// these as refusals.
     fn note_contradicted(&self, buckets: &[u32], view: &View) {
         for bucket in self.due(buckets, view) {
             tracing::warn!(
@@ -300,8 +299,8 @@ impl Writer {
         }
     }
 
-    /// Names of those of these buckets that are to be warned of now. A bucket has one mode, and so
-    /// one kind of warning.
+    /// The names of the buckets whose warning is due. A bucket has one mode, and so one kind of
+    /// warning.
     fn due<'a>(&self, buckets: &[u32], view: &'a View) -> Vec<&'a str> {
         if buckets.is_empty() {
             return Vec::new();
@@ -316,8 +315,8 @@ impl Writer {
     }
 }
 
-/// The bucket of each accept that was refused since another register had been accepted under its
-/// ballot: a fault of its proposer.
+/// The bucket of each accept that was refused because a different value had been accepted at its
+/// ballot. That is a bug in the proposer.
 pub(super) fn contradicted<'a>(
     mutations: impl IntoIterator<Item = &'a Mutation>,
     answers: &[Answer],

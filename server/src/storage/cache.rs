@@ -24,11 +24,12 @@ use std::collections::hash_map::Entry::Occupied;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// About how many bytes an entry has: shards are made for so many of them.
+/// The typical size of an entry in bytes, for sizing the shards.
 const ENTRY_USUAL: usize = 300;
-/// One bit of a `u64` stands for each shard.
+/// A set of shards must fit in the bits of a `u64`.
 const SHARDS_MAX: usize = 64;
-/// A shard's counts of ended writes: enough that those of one batch seldom meet a reader's.
+/// A shard's counters of finished writes. There are enough that a batch rarely invalidates an
+/// unrelated read.
 const STRIPES: usize = 512;
 
 /// A cache of stored records, absent keys and large values.
@@ -41,9 +42,9 @@ pub(super) struct RecordCache {
 
 struct Shard {
     slots: Cache<u64, Slot, Bytewise>,
-    /// By hash, the changes that have begun and not ended: they may be visible or not.
+    /// The number of writes in progress, by key hash. They may or may not be visible yet.
     open: HashMap<u64, u32, DefaultHashBuilder>,
-    /// The same of changes that may remove any key.
+    /// The number of range deletions in progress.
     ranges_open: u32,
     ended: [u64; STRIPES],
 }
@@ -80,7 +81,7 @@ impl Shard {
 }
 
 impl RecordCache {
-    /// A cache of about so many bytes.
+    /// A cache of about `bytes` bytes.
     pub(super) fn new(bytes: usize) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let count = (2 * cores).next_power_of_two().min(SHARDS_MAX);
@@ -90,7 +91,7 @@ impl RecordCache {
         }
     }
 
-    /// Bytes that it takes.
+    /// Its current size.
     pub(super) fn bytes(&self) -> u64 {
         let shards = self.shards.iter();
         shards.map(|shard| read(shard).slots.weight()).sum()
@@ -102,8 +103,8 @@ impl RecordCache {
         read(self.shard(hash)).slots.contains_key(&hash)
     }
 
-    /// Reads keys of [`Family::Records`] or [`Family::Values`]; those that are not here by `find`,
-    /// which may give up. `keeps`: what that found is cached.
+    /// Reads keys of [`Family::Records`] or [`Family::Values`]. Misses go to `find`, which may give
+    /// up. Its results are cached if `keeps` is set.
     pub(super) fn read(
         &self,
         family: Family,
@@ -179,8 +180,8 @@ impl RecordCache {
         }
     }
 
-    /// Closes the keys of a batch, now that it is visible. Where it is not known whether it is,
-    /// this is not called, and its keys are looked for in the store from then on.
+    /// Closes the keys of a batch that is now visible. After a failed write this is not called, so
+    /// its keys bypass the cache from then on.
     pub(super) fn end(&self, batch: &Batch) {
         for change in batch {
             match Effect::of(change) {
@@ -213,7 +214,7 @@ impl RecordCache {
     }
 }
 
-/// A key that is not cached: its place among the keys, and its stripe's count at the lookup.
+/// A key that is not cached: its index among the keys, and its stripe's count at the lookup.
 struct Miss {
     at: usize,
     hash: u64,

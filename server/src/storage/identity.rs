@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// Newest format of the folder that this program knows.
+/// The newest disk format that this version supports.
 pub const FORMAT: u32 = 2;
 
 const FILE: &str = "identity.toml";
@@ -25,24 +25,24 @@ const STORE: &str = "store";
 /// The cluster and node that a data directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Format of the folder.
+    /// The disk format.
     pub format: u32,
     /// The cluster.
     pub cluster: ClusterId,
     /// The member.
     pub node: NodeId,
-    /// This very store: 128 random bits, drawn when the folder was made.
+    /// Identifies this store: 128 random bits, drawn when the directory was created.
     pub incarnation: Incarnation,
-    /// When the folder was made, in milliseconds since the Unix epoch.
+    /// When the directory was created, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// Whether the store was opened once, so that it must be there.
+    /// Whether the store has been opened before, and so must exist.
     pub complete: bool,
-    /// The last start of the server over it: 128 random bits. What it mints carries them, so that
-    /// no start is taken for another, whatever the one before has lost.
+    /// Identifies the node's latest start: 128 random bits. The dots that it assigns include them,
+    /// so they stay unique even if an earlier run lost writes.
     #[serde(default)]
     pub start: Incarnation,
-    /// When the file was made that says all this, in milliseconds since the Unix epoch, where the
-    /// system tells. In a copy of the folder it is another file. Without this, any file is taken.
+    /// The identity file's creation time in milliseconds since the Unix epoch, where the system
+    /// reports it. It differs in a copy of the directory. If absent, copies are not detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub born_ms: Option<u64>,
     /// Whether a server has started on it and has not yet made its final sync.
@@ -70,10 +70,10 @@ pub struct Suspicion {
 /// Which node is opening a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// This one; another's folder is refused.
+    /// This node. Another node's directory is refused.
     Is(NodeId),
-    /// The one whose folder it is. A new folder is of this member, whom nobody knows yet: a server
-    /// that lost its data never comes back under its old id.
+    /// Whichever node the directory belongs to. A new directory gets this fresh id, so a node that
+    /// lost its data never returns under its old one.
     New(NodeId),
 }
 
@@ -84,9 +84,9 @@ pub struct Owner {
     pub cluster: ClusterId,
     /// The member.
     pub claim: Claim,
-    /// For a new folder.
+    /// The store incarnation for a new directory.
     pub incarnation: Incarnation,
-    /// For this start.
+    /// The id of this start.
     pub start: Incarnation,
     /// The time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
@@ -98,15 +98,16 @@ pub struct Folder {
     path: PathBuf,
     identity: Identity,
     start: Incarnation,
-    /// The system frees the lock with the file.
+    /// Closing the file releases the lock.
     _lock: File,
 }
 
 impl Folder {
-    /// Opens a folder, or makes it.
+    /// Opens and locks a data directory, creating it if necessary.
     ///
     /// # Errors
-    /// If it is another's, newer than this program, damaged or in use.
+    /// If it is in use, belongs to another node or cluster, has a newer format, is a copy, or has
+    /// an unreadable identity.
     pub fn open(path: &Path, owner: Owner) -> Result<Self, FolderError> {
         let io = |source| FolderError::Io {
             folder: path.to_owned(),
@@ -163,26 +164,26 @@ impl Folder {
         })
     }
 
-    /// Whose data it is.
+    /// The directory's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Where the store is, or is to be made if the identity is not complete.
+    /// The path of the store, which may not exist yet if the identity is not complete.
     pub fn store(&self) -> PathBuf {
         self.path.join(STORE)
     }
 
-    /// This start of the server.
+    /// The id of this start.
     pub fn start(&self) -> Incarnation {
         self.start
     }
 
-    /// Notes that the store is there, and this start of the server. Call it before anything is
-    /// stored or answered.
+    /// Records that the store exists, and the id of this start. Call it before anything is stored
+    /// or answered.
     ///
     /// # Errors
-    /// If the disk does not take the note.
+    /// If the file cannot be written.
     pub fn complete(&mut self) -> Result<(), FolderError> {
         (self.identity.complete, self.identity.start) = (true, self.start);
         self.identity.running = true;
@@ -246,9 +247,9 @@ impl Folder {
     }
 }
 
-/// Reads an identity, and refuses another's.
+/// Parses an identity, and checks that `owner` may use the directory.
 fn check(folder: &Path, text: &str, owner: Owner) -> Result<Identity, FolderError> {
-    /// A newer format may have anything else.
+    /// The only field that a newer format is sure to have.
     #[derive(Deserialize)]
     struct Format {
         format: u32,
@@ -285,15 +286,15 @@ fn check(folder: &Path, text: &str, owner: Owner) -> Result<Identity, FolderErro
     }
 }
 
-/// Whether this is not the file that a server wrote, but a copy of it.
+/// Whether the identity file is a copy of the one that the node wrote.
 fn is_copy(folder: &Path, identity: &Identity) -> bool {
     let file = fs::metadata(folder.join(FILE)).ok();
     let is = file.and_then(|file| born_ms(&file));
     is.zip(identity.born_ms).is_some_and(|(is, was)| is != was)
 }
 
-/// When a file was made, in milliseconds since the Unix epoch. On Linux nobody can set that, so no
-/// copy has the time of its original; elsewhere it may.
+/// A file's creation time, in milliseconds since the Unix epoch. Only on Linux, where it cannot be
+/// set, so a copy never has the time of its original.
 fn born_ms(file: &Metadata) -> Option<u64> {
     let born = file.created().ok().filter(|_| cfg!(target_os = "linux"))?;
     let since = born.duration_since(UNIX_EPOCH).ok()?;
@@ -307,7 +308,7 @@ fn unreadable(folder: &Path, why: &str) -> FolderError {
     }
 }
 
-/// Writes the file durably: whole or not at all, whatever happens in between.
+/// Replaces the identity file atomically and durably.
 fn write(folder: &Path, identity: &Identity) -> io::Result<()> {
     let new = folder.join(NEW_FILE);
     let mut file = File::create(&new)?;
@@ -319,7 +320,7 @@ fn write(folder: &Path, identity: &Identity) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, folder.join(FILE))?;
-    // The new name is durable when the folder is. Systems without open folders need no such call.
+    // Syncing the directory makes the rename durable. Other systems do not need it.
     #[cfg(unix)]
     File::open(folder)?.sync_all()?;
     Ok(())

@@ -34,16 +34,16 @@ const NOTES: &str = "notes";
 /// RocksDB opens this one whether it is used or not.
 const UNUSED: &str = "default";
 
-/// Time between two lines of the log about keys that cannot be read: clients may ask for one of
-/// them thousands of times a second.
+/// The shortest time between two log lines about unreadable keys. Clients may read such a key
+/// thousands of times a second.
 const TOLD_AGAIN: Duration = Duration::from_secs(10);
 
 /// The store's limits on memory, open files and threads.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// Records and blocks in memory, half each, in bytes.
+    /// The bytes of the record cache and the block cache, which get half each.
     pub cache: usize,
-    /// Writes that are not yet in sorted files, in bytes.
+    /// The bytes of the memtables.
     pub write_buffer: usize,
     /// Data files kept open.
     pub open_files: u32,
@@ -65,7 +65,7 @@ pub struct RocksStore {
     in_memory: ReadOptions,
     blob_compression: Compression,
     space: engine::Space,
-    /// When the log was last told of a key that cannot be read.
+    /// When an unreadable key was last logged.
     told: Mutex<Option<Instant>>,
 }
 
@@ -73,16 +73,16 @@ impl RocksStore {
     /// [`RocksStore::open_with`] the default compression.
     ///
     /// # Errors
-    /// RocksDB's message.
+    /// If the store cannot be opened or migrated.
     pub fn open(path: &Path, sizes: Sizes, create: bool) -> Result<Self, String> {
         Self::open_with(path, sizes, Compression::default(), create)
     }
 
-    /// Opens the store in a folder; with `create` it makes it if there is none. A store of disk
-    /// format 1 is migrated.
+    /// Opens the store in a directory, creating it if it is missing and `create` is set. A store of
+    /// disk format 1 is migrated.
     ///
     /// # Errors
-    /// What RocksDB says.
+    /// If the store cannot be opened or migrated.
     pub fn open_with(
         path: &Path,
         sizes: Sizes,
@@ -143,7 +143,7 @@ impl RocksStore {
         Ok(store)
     }
 
-    /// No panic can leave the set half changed, so a poisoned lock is still good.
+    /// No panic can leave the set half changed, so a poisoned lock is still usable.
     fn listed(&self) -> RwLockReadGuard<'_, BTreeSet<u32>> {
         self.buckets.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -210,7 +210,7 @@ impl RocksStore {
         family.expect("every family is open")
     }
 
-    /// `keeps`: records are kept in memory, since clients ask for them.
+    /// Reads from the cache or the disk. With `keeps`, the results are cached.
     fn read_anywhere(&self, family: Family, keys: &[Bytes], keeps: bool) -> Vec<Entry> {
         let find = |keys: &[Bytes]| {
             let handle = self.family(family);
@@ -241,7 +241,7 @@ impl RocksStore {
     fn entry(&self, found: Result<Option<DBPinnableSlice<'_>>, Error>) -> Entry {
         match found {
             Ok(value) => Ok(value.map(|value| Bytes::copy_from_slice(&value))),
-            // Whatever the reason: other keys may be well, and the other owners have this one.
+            // Only this key fails: others may be intact, and the other replicas have this one.
             Err(error) => {
                 if self.may_tell() {
                     tracing::error!(
@@ -254,9 +254,9 @@ impl RocksStore {
         }
     }
 
-    /// Whether the log is to be told of a key that cannot be read.
+    /// Rate-limits the log line about unreadable keys.
     fn may_tell(&self) -> bool {
-        // It is a time or none, so a poisoned lock is still good.
+        // The update is atomic, so a poisoned lock is still usable.
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         let may = told.is_none_or(|at| clock::since(at) >= TOLD_AGAIN);
         if may {
@@ -309,10 +309,9 @@ impl Store for RocksStore {
     }
 }
 
-/// About what a batch takes as RocksDB writes it: else it would be copied again and again as it
-/// grows.
+/// The approximate encoded size of a batch, to avoid reallocations while it is built.
 fn bytes_of(batch: &Batch) -> usize {
-    /// What a change takes besides, at most.
+    /// The most overhead per change.
     const CHANGE: usize = 16;
     let bytes = |change: &Change| match change {
         Change::Put(_, key, value) => key.len() + value.len(),
@@ -323,7 +322,7 @@ fn bytes_of(batch: &Batch) -> usize {
     changes.sum::<usize>() + 2 * CHANGE
 }
 
-/// Makes the folder for the server's own user only: values lie in it as they are.
+/// Creates the directory with access for its owner only, because values are stored unencrypted.
 fn make_private(path: &Path) -> std::io::Result<()> {
     let mut folder = std::fs::DirBuilder::new();
     folder.recursive(true);
@@ -332,9 +331,9 @@ fn make_private(path: &Path) -> std::io::Result<()> {
     folder.create(path)
 }
 
-/// Makes durable what the log holds. A server that was killed may have left the end of it to the
-/// system, which loses it with the power, and RocksDB syncs only what it writes itself: what it
-/// read there would be answered, and gone.
+/// Syncs the existing write-ahead log. A killed node may have left its tail in the page cache, and
+/// RocksDB syncs only what it writes itself. The node could otherwise serve data that a power cut
+/// then loses.
 fn sync_log(path: &Path) -> std::io::Result<()> {
     for file in std::fs::read_dir(path)? {
         let file = file?.path();
@@ -354,7 +353,7 @@ fn name_of(family: Family) -> &'static str {
     }
 }
 
-/// Only what RocksDB calls corrupt is damaged for sure.
+/// Only an error that RocksDB reports as corruption is certain to be corruption.
 fn unreadable(error: Error) -> StoreError {
     match error.kind() {
         ErrorKind::Corruption => StoreError::Damaged(error.into_string()),

@@ -19,7 +19,7 @@ impl<'a> InMemory<'a> {
         Self { engine, missed }
     }
 
-    /// Whether something was asked for that is not in memory, so that the answers are none.
+    /// Whether any read missed, which invalidates the answers.
     pub(crate) fn missed(&self) -> bool {
         self.missed.get()
     }
@@ -27,8 +27,8 @@ impl<'a> InMemory<'a> {
 
 impl Store for InMemory<'_> {
     fn read(&self, family: Family, keys: &[Bytes]) -> Vec<Entry> {
-        // Long values are left to the readers even where they are in memory: copying one takes as
-        // long as answering many.
+        // Large values go to the reader pool even if cached, because copying one takes as long as
+        // answering many small reads.
         let cached = match family {
             _ if self.missed() => None,
             Family::Records => self.engine.read_cached(keys),
@@ -78,7 +78,7 @@ impl<'a> Counted<'a> {
         }
     }
 
-    /// What the values read take of the memory.
+    /// The memory reserved for the values that were read.
     pub(crate) fn into_share(self) -> Option<Share> {
         self.share.into_inner()
     }
@@ -101,7 +101,7 @@ impl Store for Counted<'_> {
             Family::Values | Family::Hints => 0,
             Family::Records | Family::Notes => SHORT_BYTES_MAX,
         };
-        // What does not fit is gone before more is read.
+        // In chunks, so that values over the budget are dropped before more are read.
         let groups = keys.chunks(READ_AT_ONCE);
         let entries = groups.flat_map(|keys| match self.fills_cache {
             true => self.engine.read_asked(family, keys),
@@ -175,7 +175,7 @@ impl Store for Plain<'_> {
     }
 }
 
-/// Entries that are read together: a disk gains nothing by more.
+/// The entries that are read in one batch. Larger batches are no faster.
 const READ_AT_ONCE: usize = 32;
 
 fn length(entry: &Entry) -> usize {

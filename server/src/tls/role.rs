@@ -1,5 +1,5 @@
-//! Who holds a certificate. Either it has a URI name `annulet://CLUSTER/ROLE/NAME`, or an
-//! [`Identity`] setting matches its other names.
+//! Identifies a certificate's holder and role. Either it has a URI name
+//! `annulet://CLUSTER/ROLE/NAME`, or an [`Identity`] setting matches its other names.
 //!
 //! A certificate that is limited to some buckets has the role `scoped` and its [`Scope`] as the
 //! URI's query. Nodes of 0.1.0 refuse that role, whereas they would take a query after `client` for
@@ -13,14 +13,14 @@ use x509_parser::prelude::{AttributeTypeAndValue, FromDer, GeneralName, X509Cert
 
 const SCHEME: &str = "annulet://";
 
-/// What a certificate entitles to.
+/// The permissions of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// A server of the cluster.
+    /// A node of the cluster.
     Peer,
-    /// Who may change the ring and the buckets, and use the data.
+    /// May change members and buckets, and read and write data.
     Admin,
-    /// Who may use the data.
+    /// May read and write data.
     Client,
     /// A client that is limited to some buckets.
     Scoped,
@@ -45,18 +45,15 @@ impl Role {
 pub(crate) enum Caller {
     /// It presented no certificate.
     Unknown,
-    /// It presented a good one.
+    /// It presented a valid certificate.
     Known {
-        /// What it may do.
         role: Role,
-        /// Its buckets, exactly if the role is `scoped`.
+        /// Its buckets. Set if and only if the role is `scoped`.
         scope: Option<Scope>,
-        /// What it is called.
         name: String,
-        /// Its certificate.
         id: CertificateId,
-        /// When its certificate ends, in milliseconds since the Unix epoch. A connection may be
-        /// older than that.
+        /// When its certificate expires, in milliseconds since the Unix epoch. A connection can
+        /// outlive that.
         until_ms: u64,
     },
     /// It presented one of a trusted CA that has no role here, or is revoked.
@@ -64,7 +61,7 @@ pub(crate) enum Caller {
 }
 
 impl Caller {
-    /// Who presented this chain to a server of `cluster`. The chain was verified already.
+    /// Identifies the holder of a verified chain, for a node of `cluster`.
     pub(crate) fn of(
         chain: Option<&[CertificateDer<'_>]>,
         cluster: ClusterId,
@@ -106,7 +103,7 @@ pub fn revocation_entry(der: &[u8], cluster: ClusterId) -> Result<RevokedCertifi
 /// The cluster that a certificate is for.
 ///
 /// # Errors
-/// If it does not say.
+/// If the certificate names no cluster.
 pub(crate) fn cluster_of(leaf: &CertificateDer<'_>) -> Result<ClusterId, String> {
     let certificate = decode(leaf)?;
     let uri = own_uri(&names(&certificate)?)?.ok_or(

@@ -13,11 +13,11 @@ use annulet_replica::storage::StoreError;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So many times longer is the pause after a look that came to nothing: an owner is away, perhaps
-/// for days.
+/// The pause grows by this factor after a review that resolved nothing, because a replica may be
+/// down for days.
 const PAUSES: u32 = 50;
 
-/// Looks at what was set aside for ever.
+/// Reviews quarantined hints until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
     let every = Duration::from_millis(state.limits.deliver_ms);
     let mut pause = every * PAUSES;

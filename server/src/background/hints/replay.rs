@@ -16,23 +16,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Owners that are served at a time.
+/// The most replicas that hints are delivered to at a time.
 const OWNERS_MAX: usize = 8;
-/// Longest time that an owner has for a parcel.
+/// The timeout of one batch of hints.
 const PARCEL: Duration = Duration::from_secs(10);
-/// Longest answer to a parcel.
+/// The size limit of the reply to a batch.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Delivers for ever.
+/// Delivers hints until a batch panics or the runtime shuts down.
 pub(crate) async fn run(state: &Arc<State>) {
     let every = Duration::from_millis(state.limits.deliver_ms);
-    // Parcels that were on the way when a fault ended this are not any more.
+    // Start with no batch in flight.
     *state.upkeep.courier() = Replayer::default();
     let mut underway = JoinSet::new();
     loop {
         tokio::time::sleep(every).await;
         while let Some(ended) = underway.try_join_next() {
-            // Nobody would settle its parcel, and nothing more would go to that owner.
+            // The batch would stay in flight forever, and block that replica's hints.
             if ended.is_err() {
                 return;
             }
@@ -61,8 +61,8 @@ pub(crate) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Serves one owner until nothing can go to it now. A parcel that was packed is on the way until it
-/// is settled.
+/// Delivers batches to one replica until none is due. A batch counts as in flight from `pack` to
+/// `settle`.
 async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
     loop {
         let answers = match send(state, &parcel).await {
@@ -87,13 +87,12 @@ async fn deliver(state: &Arc<State>, mut parcel: HintBatch) {
     }
 }
 
-/// The next parcel for an owner; `None`: one is on the way, or there is none, for a reason that is
-/// logged.
+/// The next batch for a replica. `None` if one is in flight, or after a logged error.
 async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
     let packed = in_store(state, move |state| {
         let store = Plain(state.pipeline.engine());
         let view = &state.view();
-        // Threads that answer clients take this lock, too: it is not held while the disk is read.
+        // Request handlers also take this lock, so it is not held during disk reads.
         let mut part = state.upkeep.courier().part(owner)?;
         let packed = part.parcel(&store, view, state.node, owner);
         state.upkeep.courier().join(part);
@@ -108,7 +107,7 @@ async fn pack(state: &Arc<State>, owner: NodeId) -> Option<HintBatch> {
     }
 }
 
-/// Sends a parcel and gives the answers to its records.
+/// Sends a batch, and returns one answer per hint.
 async fn send(state: &State, parcel: &HintBatch) -> Result<Vec<Answer>, String> {
     let items = parcel.items.iter();
     let operations = items.map(|item| item.operation.clone()).collect();
@@ -116,7 +115,7 @@ async fn send(state: &State, parcel: &HintBatch) -> Result<Vec<Answer>, String> 
     ask(state, parcel.owner, operations, limits).await
 }
 
-/// Notes what became of a parcel, and what was found out when it was packed.
+/// Stores the outcome of a batch, and the changes that were found necessary while packing it.
 async fn settle(state: &State, parcel: &HintBatch, answers: Option<&[Answer]>) {
     let metrics = &state.metrics;
     metrics.hints_damaged.inc_by(parcel.damaged as u64);

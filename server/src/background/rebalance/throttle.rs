@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 
-/// So long after a request there may be another one.
+/// Clients count as active for this long after their last request.
 const BETWEEN_US: u64 = 1_000_000;
 
 /// The throttle shared by all pages that this node sends or receives.
@@ -22,11 +22,11 @@ pub(crate) struct StreamThrottle {
     queues: [tokio::sync::Mutex<()>; 2],
     /// Admitted pages have ended, which may shorten the wait.
     refunded: Notify,
-    /// Until when pages move, so that other times cost no request anything.
+    /// The time until which streaming counts as active. Later requests skip the throttle's lock.
     active_until_us: AtomicU64,
-    /// Requests of clients that are under way.
+    /// The client requests in flight.
     under_way: AtomicUsize,
-    /// When the last one that is over ended.
+    /// When the last client request finished.
     ended_us: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ impl StreamThrottle {
         }
     }
 
-    /// A client's request begins.
+    /// Starts timing a client request.
     pub(crate) fn times(&self, kind: Kind) -> Timed<'_> {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         Timed {
@@ -75,14 +75,14 @@ impl StreamThrottle {
         }
     }
 
-    /// Whether there are clients that ask for anything, be it not at this very moment.
+    /// Whether a client request is in flight or has finished recently.
     pub(crate) fn has_clients(&self) -> bool {
         let ended_us = self.ended_us.load(Ordering::Relaxed);
         self.under_way.load(Ordering::Relaxed) > 0 || self.now_us() < ended_us + BETWEEN_US
     }
 
-    /// Waits until pages of at most so many bytes may move. Where there are none, it does not wait.
-    /// `None`: that is not before `deadline`.
+    /// Waits until `most` bytes of pages may be transferred, which for 0 is at once. Returns `None`
+    /// if that would be after `deadline`.
     pub(crate) async fn pass(&self, most: usize, deadline: Instant) -> Option<Passed<'_>> {
         self.pass_as(most, Priority::Normal, deadline).await
     }
@@ -134,21 +134,21 @@ impl StreamThrottle {
         clock::since(self.began).as_micros() as u64
     }
 
-    /// It decides only how fast something is, so a poisoned lock is still good.
+    /// It affects only the rate, so a poisoned lock is still usable.
     fn throttle(&self) -> MutexGuard<'_, Throttle> {
         self.throttle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Timed<'_> {
-    /// It was refused: how long that took says nothing.
+    /// Discards the sample, because the latency of a refused request is meaningless.
     pub(crate) fn forget(mut self) {
         self.kind = None;
     }
 }
 
 impl Drop for Timed<'_> {
-    /// One that its client gave up took at least so long.
+    /// A cancelled request records a lower bound of its latency.
     fn drop(&mut self) {
         self.gate.under_way.fetch_sub(1, Ordering::Relaxed);
         let now_us = self.gate.now_us();
@@ -162,7 +162,7 @@ impl Drop for Timed<'_> {
 }
 
 impl Passed<'_> {
-    /// They had so many bytes.
+    /// Reports the actual size of the pages.
     pub(crate) fn had(mut self, bytes: usize) {
         self.bytes = bytes;
     }

@@ -13,14 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How often damaged records are looked after.
+/// The interval between checks for corrupt records.
 const EVERY: Duration = Duration::from_millis(500);
-/// Time between two looks at records that stay damaged: the log tells of each that cannot be read.
+/// The interval between rereads of records that stay corrupt. It is long, because failed reads are
+/// logged.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
-/// Longest time that an owner has to say what it holds.
+/// The timeout of a read from another replica.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Looks after damaged records for ever.
+/// Repairs corrupt records until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
     let mut restorer = CorruptionRepair::new(state.limits.damage_wait_ms);
     let start = clock::now();
@@ -42,7 +43,7 @@ pub(crate) async fn run(state: &Arc<State>) {
             }
         }
         let view = &state.view();
-        // What is due again by then waits for the next look, under the view of that time.
+        // Retries that become due during this loop wait for the next pass and its view.
         let began_ms = now_ms();
         while let Some(inquiry) = restorer.due(view, state.node, began_ms) {
             let answers = ask(state, &inquiry).await;
@@ -73,7 +74,7 @@ pub(crate) async fn run(state: &Arc<State>) {
     }
 }
 
-/// What the other owners say.
+/// Reads the record from the other replicas, and omits those that fail.
 async fn ask(state: &Arc<State>, inquiry: &Inquiry) -> Vec<(NodeId, Answer)> {
     let mut asked = JoinSet::new();
     for owner in inquiry.owners.iter().copied() {

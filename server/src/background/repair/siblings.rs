@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Time between two looks, unless notes are waiting that are new, or that become fewer.
+/// The pause between two rounds, unless the last one left more work.
 const EVERY: Duration = Duration::from_secs(1);
-/// Longest time that an owner has to answer.
+/// The timeout of a request to a replica.
 const ANSWER: Duration = Duration::from_secs(10);
-/// Longest answer: a word for each record.
+/// The size limit of a reply, which has one short answer per record.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Spreads for ever.
+/// Replicates pending writes until the node stops.
 pub(crate) async fn run(state: &Arc<State>) {
     let mut spreader = SiblingRepair::new(state.limits.spread_after_ms);
     let mut more = false;
@@ -58,7 +58,8 @@ pub(crate) async fn run(state: &Arc<State>) {
     }
 }
 
-/// Compares, and sends what was found to be lacking. Says whether the next look should come soon.
+/// Compares records with their replicas, and sends those that are missing. Returns whether to start
+/// the next round at once.
 async fn work(state: &Arc<State>, spreader: &mut SiblingRepair, mut round: Round) -> bool {
     while !round.is_empty() {
         for (owner, answers) in ask_all(state, &round).await {
@@ -72,7 +73,7 @@ async fn work(state: &Arc<State>, spreader: &mut SiblingRepair, mut round: Round
     round.has_more()
 }
 
-/// What those who answer say.
+/// Sends a round's requests, and omits the replicas that fail.
 async fn ask_all(state: &Arc<State>, round: &Round) -> Vec<(NodeId, Vec<Answer>)> {
     let mut asked = JoinSet::new();
     for (owner, operations) in round.questions() {

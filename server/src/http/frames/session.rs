@@ -32,7 +32,7 @@ pub(in crate::http) struct Session {
     /// Frames without a payload that are due, at most one of each kind.
     signals: Vec<Kind>,
     is_closing: bool,
-    /// The length of the ticks since the client last sent anything.
+    /// The time since the client last sent anything, counted in ticks.
     silence: Duration,
 }
 

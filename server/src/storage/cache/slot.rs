@@ -4,7 +4,7 @@ use annulet_replica::storage::Family;
 use bytes::{Bytes, BytesMut};
 use quick_cache::Weighter;
 
-/// What a slot takes beside its bytes: its place in the cache, and its allocation.
+/// A slot's overhead in the cache's table and in the allocator.
 const SLOT_BYTES: usize = 112;
 /// The longest key and record that are packed. Copying a longer one costs more than sharing it.
 const PACKED_BYTES_MAX: usize = 8 << 10;

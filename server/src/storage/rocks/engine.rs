@@ -23,11 +23,11 @@ use rocksdb::properties::{
     ESTIMATE_PENDING_COMPACTION_BYTES, IS_WRITE_STOPPED, LIVE_SST_FILES_SIZE,
 };
 
-/// Families whose long values lie in files of their own.
+/// The families whose large values are stored in blob files.
 const WITH_BLOBS: [Family; 2] = [Family::Values, Family::Hints];
 
 impl RocksStore {
-    /// A number that RocksDB tells of a family.
+    /// An integer property of a family, or 0 if it is unavailable.
     fn number(&self, family: Family, property: impl CStrLike) -> u64 {
         let found = self.db.property_int_value_cf(self.family(family), property);
         found.ok().flatten().unwrap_or(0)
@@ -47,7 +47,8 @@ impl Engine for RocksStore {
         self.read_anywhere(family, keys, true)
     }
 
-    /// One by one: a batched read waits for the disk whatever tier it is told.
+    /// Reads one key at a time, because a batched read ignores the read tier and waits for the
+    /// disk.
     fn read_cached(&self, keys: &[Bytes]) -> Option<Vec<Entry>> {
         self.records.read(Family::Records, keys, true, |keys| {
             let family = self.family(Family::Records);
@@ -59,7 +60,7 @@ impl Engine for RocksStore {
                     &self.in_memory,
                 ) {
                     Err(error) if error.kind() == ErrorKind::Incomplete => return None,
-                    // It is not copied for nothing.
+                    // The caller would discard it, so skip the copy.
                     Ok(Some(record)) if record.len() > SHORT_BYTES_MAX => return None,
                     result => found.push(self.entry(result)),
                 }

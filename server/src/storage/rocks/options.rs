@@ -18,16 +18,15 @@ pub(super) const JOB_FILES: u64 = 4;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The most files of pointers in one compaction job.
 const POINTER_JOB_FILES: u64 = 8;
-/// Bits of filter a key; about one read in a hundred of an absent key still looks into a file.
+/// Filter bits per key, for about 1% false positives.
 const FILTER_BITS: f64 = 10.0;
-/// Size of the log's files together that forces the oldest memtables out, which bounds the time of
-/// recovery.
+/// The total log size that forces the oldest memtables to flush, which bounds recovery time.
 const WAL_BYTES_MAX: u64 = 256 << 20;
-/// How much is written between two hints to the system to write it out.
+/// The bytes written between two requests to the kernel to start writeback.
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// Longest sorted file of a family whose values lie elsewhere, some ten thousand of them.
+/// The size of an SST file of blob pointers, which holds some ten thousand of them.
 const POINTERS_BYTES: u64 = 2 << 20;
-/// Files straight out of memory that compaction waits for.
+/// The number of level 0 files that triggers a compaction.
 const NEWEST_FILES: i32 = 8;
 const INFO_LOG_BYTES_MAX: usize = 256 << 10;
 const INFO_LOGS_MAX: usize = 4;
@@ -45,10 +44,10 @@ pub(super) fn of(family: Family, sizes: Sizes, cache: &Cache) -> Options {
     }
 }
 
-/// A write whose sync fails must never be tried again behind our back: with no automatic
-/// resumption, every error of the log or a flush ends writing until the next start.
+/// A failed sync must never be retried silently. Automatic resumption is off, so any log or flush
+/// error stops writes until the next start.
 pub(super) fn database(path: &Path, sizes: Sizes, create: bool) -> Result<Options, Error> {
-    // A store whose disk is full must open: what its log holds is not written out for that.
+    // The store must open on a full disk, so recovery does not flush.
     let text = format!(
         "max_bgerror_resume_count=0;avoid_flush_during_recovery=true;strict_bytes_per_sync={}",
         has_range_sync(path)
@@ -107,12 +106,11 @@ fn family_options(sizes: Sizes, cache: &Cache) -> Options {
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_pin_top_level_index_and_filter(true);
-    // Index and filter in parts: of a large file only the parts in use take memory.
+    // Partitioned indexes and filters: only the parts in use take memory.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_whole_key_filtering(true);
-    // Ribbon filters are smaller, Bloom filters cheaper to build: the newest files are rebuilt
-    // soon.
+    // Ribbon filters are smaller, but Bloom filters are cheaper for the short-lived level 0 files.
     table.set_hybrid_ribbon_filter(FILTER_BITS, 1);
     table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
     table.set_data_block_hash_ratio(0.75);
@@ -135,8 +133,8 @@ fn file_bytes(sizes: Sizes) -> u64 {
 
 fn records_options(sizes: Sizes, cache: &Cache) -> Options {
     let mut options = family_options(sizes, cache);
-    // Records are short and written again and again: what is overwritten in memory gets into no
-    // file, and the newest files are merged seldom, and so not worth compressing.
+    // Records are short and often overwritten. A large memtable absorbs overwrites, and level 0 is
+    // compacted rarely and not worth compressing.
     options.set_write_buffer_size(sizes.write_buffer / 4 * 3);
     options.set_level_zero_file_num_compaction_trigger(NEWEST_FILES);
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
